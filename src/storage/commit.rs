@@ -4,8 +4,10 @@
 //! batches that other threads have queued, and makes them durable with a single sync.
 //!
 //! Invariants:
-//! - Each accepted batch is completed exactly once, in submission order.
-//! - A batch is reported as successful only after the sync that covers it.
+//! - Each accepted batch is completed exactly once, in submission order. Tested by
+//!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`.
+//! - A batch is reported as successful only after the sync that covers it. Tested by
+//!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -85,20 +87,25 @@ impl<M: Medium> GroupCommit<M> {
     pub fn start(log: Log<M>, options: GroupOptions) -> Result<Self, LogError> {
         let waiting_max = options.waiting_max.max(1);
         let (jobs, received) = sync_channel(waiting_max);
+
         // A channel of capacity 1 is enough. Each time the preallocation thread wakes up, it
         // prepares all the spare log files that are missing.
         let (wake_up, wake_ups) = sync_channel(1);
-        let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
+        let reader = log.reader();
+        let pool = log.pool();
+        let counts = log.counts();
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wake_ups))?;
         wake_up
             .try_send(())
             .expect("a new channel must have room for one wake-up message");
+
         let writer = Writer {
             log,
             options,
             wake_up,
         };
         let commit = spawn("log-commit", move || writer.run(&received))?;
+
         Ok(Self {
             jobs: Some(jobs),
             waiting_max,
@@ -154,6 +161,7 @@ impl<M: Medium> GroupCommit<M> {
         self.submit(batch, move |result| {
             answer.send(result).ok(); // The receiver below waits for this result.
         });
+
         answered.recv().unwrap_or(Err(LogError::Closed))
     }
 
@@ -215,6 +223,7 @@ impl<M: Medium> Writer<M> {
             let mut next = Some(first);
             let mut prune = None;
             let file = self.log.end().file;
+
             while let Some(job) = next {
                 match job {
                     Job::Batch(batch, done) => {
@@ -229,23 +238,30 @@ impl<M: Medium> Writer<M> {
                         break;
                     }
                 }
-                let full = bytes >= self.options.group_bytes_max
+
+                let is_full = bytes >= self.options.group_bytes_max
                     || group.len() >= self.options.waiting_max.max(1);
-                next = if full { None } else { jobs.try_recv().ok() };
+                next = if is_full { None } else { jobs.try_recv().ok() };
             }
+
+            // One sync covers the whole group.
             self.finish(group);
+
             let active = &self.log.active;
             self.log.pool.keep_ahead_of(active.end, active.capacity);
+
             let pruned = prune.is_some();
             if let Some((before, done)) = prune {
                 done(self.log.prune(before));
             }
+
             if pruned || self.log.end().file != file {
                 // If the preallocation thread already has a wake-up pending, a second one is not
                 // needed.
                 self.wake_up.try_send(()).ok();
             }
         }
+
         // Closing the log waits for the preallocation thread, so that thread must stop pausing.
         self.log.pool.hurry();
     }
@@ -261,6 +277,7 @@ impl<M: Medium> Writer<M> {
         if group.is_empty() {
             return;
         }
+
         let synced = self.log.sync();
         for (appended, done) in group {
             // A sync error takes precedence over an append error, because after a failed sync none

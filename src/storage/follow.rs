@@ -41,12 +41,15 @@ impl Follower {
     /// Fails if the directory or the size of a file cannot be read.
     pub fn progress(&self) -> Result<(u64, u64), LogError> {
         let at = self.at.unwrap_or(Position { file: 0, offset: 0 });
-        let (mut done, mut total) = (0, 0);
+        let mut done = 0;
+        let mut total = 0;
+
         for number in self.numbers()? {
             let name = log_name(number);
             let Ok(file) = self.medium.open(&name) else {
                 continue;
             };
+
             let bytes = file.size().map_err(failed(&name, "get the size"))?;
             total += bytes;
             done += match number.cmp(&at.file) {
@@ -55,6 +58,7 @@ impl Follower {
                 std::cmp::Ordering::Greater => 0,
             };
         }
+
         Ok((done, total))
     }
 
@@ -72,6 +76,7 @@ impl Follower {
             let Some(first) = numbers.first() else {
                 return Ok(());
             };
+
             let start = |file| Position {
                 file,
                 offset: FILE_HEADER_BYTES,
@@ -80,6 +85,7 @@ impl Follower {
                 Some(at) if at.file >= *first => at,
                 Some(_) | None => start(*first),
             };
+
             let next = numbers.iter().copied().find(|number| *number > at.file);
             // A file is complete before its successor is created, and the successor's header
             // records where it ends.
@@ -90,20 +96,25 @@ impl Follower {
                 }
                 Some(_) => return Err(LogError::Missing { file: at.file + 1 }),
             };
+
             let (at, is_over) = self.file(at, visit)?;
             self.at = Some(at);
-            match (end, next) {
-                _ if !is_over => return Ok(()),
-                (Some(end), Some(next)) if at.offset >= end => self.at = Some(start(next)),
-                (Some(_), _) => {
-                    return Err(LogError::Damaged {
-                        file: at.file,
-                        offset: at.offset,
-                        what: "records are missing at the end of this file",
-                    });
-                }
-                (None, _) => return Ok(()),
+            if !is_over {
+                return Ok(());
             }
+
+            // The last file may still grow, so the cursor stays in it.
+            let Some(end) = end else {
+                return Ok(());
+            };
+            if at.offset < end {
+                return Err(LogError::Damaged {
+                    file: at.file,
+                    offset: at.offset,
+                    what: "records are missing at the end of this file",
+                });
+            }
+            self.at = Some(start(at.file + 1));
         }
     }
 
@@ -116,27 +127,35 @@ impl Follower {
     ) -> Result<(Position, bool), LogError> {
         let name = log_name(at.file);
         let header = read_header(&self.medium, at.file, Some(self.store))?;
-        let (file, there) = open_with_size(&self.medium, &name)?;
-        let size = u64::from(header.capacity);
+        let (file, actual_size) = open_with_size(&self.medium, &name)?;
+        let capacity = u64::from(header.capacity);
         let salt = Salt::new(self.store, at.file);
-        let head = u64::from(FRAME_HEADER_BYTES);
-        let (mut from, mut data) = (0, Vec::new());
+        let header_bytes = u64::from(FRAME_HEADER_BYTES);
+
+        let mut buffer_start = 0;
+        let mut buffer = Vec::new();
+
         // Reads a range of the file through the buffer.
-        let mut bytes = |start: u64, length: u64| -> Result<Option<Vec<u8>>, LogError> {
-            if start + length > size {
+        let mut read = |start: u64, length: u64| -> Result<Option<Vec<u8>>, LogError> {
+            if start + length > capacity {
                 return Ok(None);
             }
-            if start < from || start + length > from + data.len() as u64 {
-                let most = READ_BYTES.max(length).min(size - start);
-                (from, data) = (start, vec![0; most as usize]);
-                read_padded(&file, there, start, &mut data).map_err(failed(&name, "read"))?;
+
+            if start < buffer_start || start + length > buffer_start + buffer.len() as u64 {
+                let buffer_bytes = READ_BYTES.max(length).min(capacity - start);
+                buffer_start = start;
+                buffer = vec![0; buffer_bytes as usize];
+                read_padded(&file, actual_size, start, &mut buffer)
+                    .map_err(failed(&name, "read"))?;
             }
-            let first = (start - from) as usize;
-            Ok(Some(data[first..first + length as usize].to_vec()))
+
+            let first = (start - buffer_start) as usize;
+            Ok(Some(buffer[first..first + length as usize].to_vec()))
         };
+
         loop {
             let start = u64::from(at.offset);
-            let Some(found) = bytes(start, head)? else {
+            let Some(found) = read(start, header_bytes)? else {
                 return Ok((at, true));
             };
             let Some(header) =
@@ -144,12 +163,14 @@ impl Follower {
             else {
                 return Ok((at, true));
             };
-            let Some(payload) = bytes(start + head, header.length.into())? else {
+
+            let Some(payload) = read(start + header_bytes, header.length.into())? else {
                 return Ok((at, true));
             };
             if !header.covers(salt, at.offset, &payload) {
                 return Ok((at, true));
             }
+
             let record = Record {
                 position: at,
                 kind: header.kind,

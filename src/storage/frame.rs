@@ -55,6 +55,7 @@ impl FileHeader {
         bytes[16..32].copy_from_slice(&self.store.0);
         bytes[32..40].copy_from_slice(&self.file.to_le_bytes());
         bytes[40..44].copy_from_slice(&self.previous_end.to_le_bytes());
+
         let crc = crc32c::crc32c(&bytes[..60]);
         bytes[60..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -66,6 +67,7 @@ impl FileHeader {
         if bytes[..8] != MAGIC || crc32c::crc32c(&bytes[..60]) != crc {
             return None;
         }
+
         let mut store = [0; 16];
         store.copy_from_slice(&bytes[16..32]);
         Some(Self {
@@ -134,9 +136,11 @@ impl FrameHeader {
             is_mark: length & MARK_BIT != 0,
             crc: u32_at(bytes, 12),
         };
+
         let expected = check(salt, offset, &header.fields()).to_le_bytes();
-        let shape = !header.is_mark || (header.length == 0 && header.durable == offset);
-        (bytes[9..12] == expected[..3] && shape && header.durable <= offset).then_some(header)
+        let is_well_formed = !header.is_mark || (header.length == 0 && header.durable == offset);
+        let is_valid = bytes[9..12] == expected[..3] && is_well_formed && header.durable <= offset;
+        is_valid.then_some(header)
     }
 
     /// Returns whether `payload` matches the checksum in this header.
@@ -188,6 +192,7 @@ pub(super) fn encode(
         durable <= offset,
         "a frame must not be written below the synced offset"
     );
+
     let mut header = FrameHeader {
         length,
         durable,
@@ -196,6 +201,7 @@ pub(super) fn encode(
         crc: 0,
     };
     header.crc = checksum(salt, offset, &header.fields(), payload);
+
     let start = out.len() as u64;
     out.extend_from_slice(&header.encode(salt, offset));
     out.extend_from_slice(payload);
@@ -256,6 +262,7 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
             Item::Unreadable(FrameDamage::TrailingBytes)
         };
     }
+
     let (head, body) = rest.split_at(FRAME_HEADER_BYTES as usize);
     if is_zero(head) {
         return Item::Nothing;
@@ -263,6 +270,7 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
     let Some(header) = FrameHeader::decode(salt, offset, head) else {
         return Item::Unreadable(FrameDamage::Header);
     };
+
     let padded = (header.frame_bytes() - u64::from(FRAME_HEADER_BYTES)) as usize;
     if padded > body.len() {
         return Item::Unreadable(FrameDamage::Length);
@@ -274,6 +282,7 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
     if !is_zero(padding) {
         return Item::Unreadable(FrameDamage::Padding);
     }
+
     if header.is_mark {
         Item::Mark
     } else {
@@ -323,6 +332,7 @@ pub(super) fn scan(
         is_marked: false,
         flaw: None,
     };
+
     let (rest, what) = loop {
         match item(salt, data, scan.end) {
             Item::Record(header, payload) => {
@@ -339,6 +349,7 @@ pub(super) fn scan(
             Item::Unreadable(what) => break (scan.end, what),
         }
     };
+
     if let Some(at) = data[rest as usize..].iter().position(|byte| *byte != 0) {
         let unreadable = what != FrameDamage::TrailingBytes;
         let offset = if unreadable {
@@ -354,14 +365,17 @@ pub(super) fn scan(
             resume,
         });
     }
+
     scan
 }
 
 /// Searches for valid frames after the offset `from`. Returns whether any of them shows that the
 /// file had been synced beyond `from`, and the offset of the first record found.
 fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
-    let (mut was_durable, mut resume) = (false, None);
+    let mut was_durable = false;
+    let mut resume = None;
     let mut offset = from + ALIGN;
+
     while offset + FRAME_HEADER_BYTES <= data.len() as u32 && !was_durable {
         offset = match item(salt, data, offset) {
             Item::Record(header, _) => {
@@ -376,6 +390,7 @@ fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
             Item::Nothing | Item::Unreadable(_) => offset + ALIGN,
         };
     }
+
     (was_durable, resume)
 }
 

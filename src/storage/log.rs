@@ -5,10 +5,12 @@
 //! opens an existing log and `commit` batches syncs.
 //!
 //! Invariants:
-//! - A record that was appended before a successful `sync` survives a power loss.
+//! - A record that was appended before a successful `sync` survives a power loss. Tested by
+//!   `power_loss_at_every_write_loses_nothing_synced_and_invents_nothing`.
 //! - Every file except the last is complete and durable, and the next file's header records where
-//!   its records end.
+//!   its records end. Enforced by `rotate`.
 //! - After a failed write or sync the log is poisoned, and accepts nothing until it is reopened.
+//!   Tested by `a_failed_sync_stops_the_log_for_good`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -90,9 +92,9 @@ impl Options {
 
     /// Returns the normal size of file `number`. A large record can make the file larger.
     pub(super) fn bytes_of(&self, number: u64) -> u32 {
-        let doubled = number.saturating_sub(1).min(u64::from(u32::MAX)) as u32;
-        let most = FILE_BYTES_MAX.ilog2() - FIRST_FILE_BYTES.ilog2();
-        (FIRST_FILE_BYTES << doubled.min(most)).min(self.file_bytes)
+        let doublings = number.saturating_sub(1).min(u64::from(u32::MAX)) as u32;
+        let doublings_max = FILE_BYTES_MAX.ilog2() - FIRST_FILE_BYTES.ilog2();
+        (FIRST_FILE_BYTES << doublings.min(doublings_max)).min(self.file_bytes)
     }
 
     /// Returns the size of file `number` if it must fit a frame of size `frame_bytes`.
@@ -171,7 +173,6 @@ impl<M: Medium> Log<M> {
     /// poisons it.
     pub fn append(&mut self, kind: u8, payload: &[u8]) -> Result<Position, LogError> {
         self.check_alive()?;
-        let bytes = frame::frame_bytes(payload.len());
         if payload.len() > self.record_bytes_max() {
             let bytes_max = self.record_bytes_max();
             return Err(LogError::TooLarge {
@@ -179,9 +180,12 @@ impl<M: Medium> Log<M> {
                 bytes_max,
             });
         }
+
+        let bytes = frame::frame_bytes(payload.len());
         if u64::from(self.active.end) + bytes > u64::from(self.active.capacity) {
             self.rotate(bytes)?;
         }
+
         let active = &mut self.active;
         let offset = active.end;
         frame::encode(
@@ -197,9 +201,11 @@ impl<M: Medium> Log<M> {
             active.end <= active.capacity,
             "a frame must not extend past the end of its log file"
         );
+
         if self.buffer.len() >= BUFFER_BYTES_MAX {
             self.write()?;
         }
+
         Ok(Position {
             file: self.active.number,
             offset,
@@ -217,8 +223,11 @@ impl<M: Medium> Log<M> {
         if self.active.durable == self.active.end {
             return Ok(());
         }
+
         self.write()?;
         self.sync_active()?;
+
+        // The mark lets recovery tell damage to the last records from a torn write.
         let end = self.active.end;
         if end + FRAME_HEADER_BYTES <= self.active.capacity {
             let mark = frame::encode_mark(self.active.salt, end);
@@ -241,6 +250,7 @@ impl<M: Medium> Log<M> {
         if before <= first {
             return Ok(0);
         }
+
         self.reader.forget(before);
         let pruned = self.recycle(first..before);
         self.poisoning(pruned)?;
@@ -319,9 +329,11 @@ impl<M: Medium> Log<M> {
         if self.buffer.is_empty() {
             return Ok(());
         }
+
         let start = u64::from(self.active.end) - self.buffer.len() as u64;
         let written = self.active.file.write_at(start, &self.buffer);
         self.fatal(written, "write")?;
+
         self.counts.count(0, self.buffer.len());
         self.buffer.clear();
         self.reader.written(self.active.end);
@@ -329,6 +341,11 @@ impl<M: Medium> Log<M> {
     }
 
     fn sync_active(&mut self) -> Result<(), LogError> {
+        assert!(
+            self.buffer.is_empty(),
+            "buffered records must be written before a sync"
+        );
+
         let synced = self.active.file.sync();
         self.fatal(synced, "sync")?;
         self.counts.count(1, 0);
@@ -344,6 +361,7 @@ impl<M: Medium> Log<M> {
         // and the last one may still be unsynced. Without this sync, a crash could tear that frame
         // after we have moved to a new file, and recovery would report damage.
         self.sync_active()?;
+
         let number = self.active.number + 1;
         let started = start(
             &*self.medium,
@@ -357,6 +375,7 @@ impl<M: Medium> Log<M> {
             Err(full @ LogError::Full { .. }) => return Err(full),
             other => self.poisoning(other)?,
         };
+
         // Starting the new file synced its header and the directory.
         self.counts.count(2, 0);
         self.active = active;
@@ -370,6 +389,7 @@ impl<M: Medium> Log<M> {
             let (_, bytes) = open_with_size(&*self.medium, &name)?;
             self.pool.recycle(&name, bytes)?;
         }
+
         self.medium
             .sync_names()
             .map_err(failed("directory", "sync"))
@@ -395,6 +415,7 @@ pub(super) fn start<M: Medium>(
         file: number,
         previous_end,
     };
+
     let spare = pool.take(capacity)?;
     let name = log_name(number);
     let make = || {
@@ -405,6 +426,7 @@ pub(super) fn start<M: Medium>(
         medium.sync_names()?;
         Ok(file)
     };
+
     let file = make().map_err(|source: std::io::Error| {
         pool.give_back(spare.clone());
         if is_full(&source) {
@@ -415,6 +437,7 @@ pub(super) fn start<M: Medium>(
         }
         failed(&name, "start")(source)
     })?;
+
     pool.expect(number + 1);
     Ok(Active {
         file: Arc::new(file),

@@ -32,13 +32,14 @@ pub(super) fn read_padded<F: MediumFile>(
     offset: u64,
     bytes: &mut [u8],
 ) -> io::Result<()> {
-    let there = size.saturating_sub(offset).min(bytes.len() as u64) as usize;
-    let (there, behind) = bytes.split_at_mut(there);
-    behind.fill(0);
-    match there {
-        [] => Ok(()),
-        there => file.read_at(offset, there),
+    let present_bytes = size.saturating_sub(offset).min(bytes.len() as u64) as usize;
+    let (present, omitted) = bytes.split_at_mut(present_bytes);
+    omitted.fill(0);
+
+    if present.is_empty() {
+        return Ok(());
     }
+    file.read_at(offset, present)
 }
 
 /// A directory without subdirectories.
@@ -71,10 +72,14 @@ impl Directory {
     pub fn create(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
             fs::create_dir_all(path)?;
-            if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
+            if let Some(parent) = path
+                .parent()
+                .filter(|parent| !parent.as_os_str().is_empty())
+            {
                 sync_dir(parent)?;
             }
         }
+
         Ok(Self {
             path: path.into(),
             writable: true,

@@ -81,6 +81,7 @@ impl<M: Medium> LogReader<M> {
     pub fn read(&self, position: Position) -> Result<(u8, Vec<u8>), LogError> {
         let file = self.file(position)?;
         let read = self.read_in(&*file, position);
+
         // If the file was pruned during the read, it may have been recycled and overwritten.
         if read.is_err() && position.file < self.first_file() {
             return Err(LogError::Pruned { position });
@@ -105,11 +106,13 @@ impl<M: Medium> LogReader<M> {
             offset: position.offset,
             what,
         };
+
         let size = file.size().map_err(failed(&name, "get the size"))?;
         let start = u64::from(position.offset);
         if start >= size {
             return Err(LogError::NotWritten { position });
         }
+
         let mut head = [0; FRAME_HEADER_BYTES as usize];
         read_padded(file, size, start, &mut head).map_err(failed(&name, "read"))?;
         let salt = Salt::new(self.shared.store, position.file);
@@ -117,12 +120,14 @@ impl<M: Medium> LogReader<M> {
             .filter(|header| !header.is_mark)
             .filter(|header| start + header.frame_bytes() <= u64::from(FILE_BYTES_MAX))
             .ok_or_else(|| damaged("invalid record header"))?;
+
         let mut payload = vec![0; header.length as usize];
         let body = start + u64::from(FRAME_HEADER_BYTES);
         read_padded(file, size, body, &mut payload).map_err(failed(&name, "read"))?;
         if !header.covers(salt, position.offset, &payload) {
             return Err(damaged("found a record that does not match its checksum"));
         }
+
         Ok((header.kind, payload))
     }
 
@@ -132,12 +137,14 @@ impl<M: Medium> LogReader<M> {
         if let Some(file) = self.open_file(position)? {
             return Ok(file);
         }
+
         let name = log_name(position.file);
         let opened = self.shared.medium.open(&name);
         let mut state = self.state();
         if position.file < state.first {
             return Err(LogError::Pruned { position }); // It was pruned while we opened it.
         }
+
         let file = Arc::new(opened.map_err(failed(&name, "open"))?);
         if state.open.len() >= OPEN_FILES_MAX {
             state.open.pop_first();
@@ -155,6 +162,7 @@ impl<M: Medium> LogReader<M> {
         if position >= state.end || position.offset < FILE_HEADER_BYTES {
             return Err(LogError::NotWritten { position });
         }
+
         Ok(state.open.get(&position.file).map(Arc::clone))
     }
 
@@ -168,6 +176,7 @@ impl<M: Medium> LogReader<M> {
             number == state.end.file + 1,
             "log files must be numbered without gaps"
         );
+
         state.end.file = number;
         state.end.offset = FILE_HEADER_BYTES;
         state.open.insert(number, file);

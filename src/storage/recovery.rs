@@ -2,11 +2,15 @@
 //!
 //! Invariants:
 //! - Every synced record in the replayed files is delivered, in order, and no record is invented.
+//!   Tested by `power_loss_at_every_write_loses_nothing_synced_and_invents_nothing`.
 //! - A torn tail is zeroed before anything is appended. It can occur only in the last file, beyond
-//!   the offset that is known to have been synced.
-//! - Any other unreadable record is an error that names its file and offset.
+//!   the offset that is known to have been synced. Tested by
+//!   `an_unfinished_record_never_comes_back_behind_a_later_one`.
+//! - Any other unreadable record is an error that names its file and offset. Tested by
+//!   `each_of_a_thousand_flipped_bits_is_found_by_file_and_offset`.
 //! - A file may be shorter than its preallocated size, for example if a backup tool omitted its
-//!   trailing zeros. It must still contain all of its records.
+//!   trailing zeros. It must still contain all of its records. Tested by
+//!   `a_log_file_that_lost_records_with_its_end_is_refused_by_name`.
 //!
 //! The caller can skip old files, so that startup time does not grow with the size of the log. Only
 //! the headers of skipped files are checked, which detects missing and foreign files. Damage to
@@ -47,7 +51,11 @@ impl Reading<'_> {
 
     /// Returns [`LogError::Ended`] if the caller has cancelled.
     fn check_cancelled(self) -> Result<(), LogError> {
-        (self.go_on)().then_some(()).ok_or(LogError::Ended)
+        if (self.go_on)() {
+            Ok(())
+        } else {
+            Err(LogError::Ended)
+        }
     }
 }
 
@@ -117,6 +125,7 @@ impl<M: Medium> Log<M> {
         let (store, options) = settings;
         let options = options.clamped();
         let names = medium.names().map_err(failed("directory", "list"))?;
+
         let mut records = 0;
         let mut count = |record: Record<'_>| {
             records += 1;
@@ -125,6 +134,7 @@ impl<M: Medium> Log<M> {
         let files = read_headers(&*medium, &names, Some(store), reading)?;
         let last = scan_files(&*medium, &files, reading, &mut count)?;
         reading.check_cancelled()?;
+
         let next = files.last().map_or(1, |header| header.file + 1);
         let pool = Pool::open(Arc::clone(&medium), options, &names, next)?;
         let (active, torn) = match last {
@@ -133,6 +143,7 @@ impl<M: Medium> Log<M> {
         };
         // A killed process may have left directory entries that are not yet durable.
         medium.sync_names().map_err(failed("directory", "sync"))?;
+
         let end = Position {
             file: active.number,
             offset: active.end,
@@ -140,6 +151,7 @@ impl<M: Medium> Log<M> {
         let first_file = files.first().map_or(active.number, |header| header.file);
         let open = [(end.file, Arc::clone(&active.file))].into();
         let reader = LogReader::new(Arc::clone(&medium), store, first_file, end, open);
+
         let recovered = Recovered {
             is_new: files.is_empty(),
             records,
@@ -181,8 +193,10 @@ pub(super) fn read_headers<M: Medium>(
                 file: before.file + 1,
             });
         }
+
         headers.push(read_header(medium, file, store)?);
     }
+
     Ok(headers)
 }
 
@@ -195,6 +209,7 @@ pub(super) fn read_header<M: Medium>(
 ) -> Result<FileHeader, LogError> {
     let name = log_name(file);
     let damaged = |offset, what| LogError::Damaged { file, offset, what };
+
     let (open, size) = open_with_size(medium, &name)?;
     let mut bytes = [0; FILE_HEADER_BYTES as usize];
     if size < bytes.len() as u64 {
@@ -204,7 +219,10 @@ pub(super) fn read_header<M: Medium>(
     let header = FileHeader::decode(&bytes)
         .filter(|header| header.file == file)
         .ok_or_else(|| damaged(0, "invalid file header"))?;
-    if let Some(expected) = store.filter(|store| *store != header.store) {
+
+    if let Some(expected) = store
+        && expected != header.store
+    {
         return Err(LogError::Foreign {
             file,
             found: header.store,
@@ -212,13 +230,17 @@ pub(super) fn read_header<M: Medium>(
         });
     }
     if header.version > frame::FORMAT_VERSION {
-        let (found, known) = (header.version, frame::FORMAT_VERSION);
-        return Err(LogError::Newer { file, found, known });
+        return Err(LogError::Newer {
+            file,
+            found: header.version,
+            known: frame::FORMAT_VERSION,
+        });
     }
     if size > u64::from(header.capacity) {
         let what = "the file is longer than its header says";
         return Err(damaged(header.capacity, what));
     }
+
     Ok(header)
 }
 
@@ -266,19 +288,22 @@ fn scan_files<M: Medium>(
     reading: Reading<'_>,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Option<(FileHeader, Scan)>, LogError> {
-    let mut last = None;
     // Always scan the last file, because appending continues there.
     let below = headers.partition_point(|header| header.file < reading.file);
     let below = below.min(headers.len().saturating_sub(1));
+
+    let mut last = None;
     for (index, header) in headers.iter().enumerate().skip(below) {
         reading.check_cancelled()?;
         let file = header.file;
         let data = read_whole(medium, header)?;
         let salt = Salt::new(header.store, file);
-        let (mut asked, mut goes_on) = (0, true);
-        let mut give = |offset: u32, kind, payload: &[u8]| {
-            if offset - asked >= CANCEL_CHECK_BYTES {
-                asked = offset;
+
+        let mut checked_at = 0;
+        let mut goes_on = true;
+        let mut on_record = |offset: u32, kind, payload: &[u8]| {
+            if offset - checked_at >= CANCEL_CHECK_BYTES {
+                checked_at = offset;
                 goes_on = goes_on && (reading.go_on)();
             }
             if !goes_on {
@@ -290,22 +315,28 @@ fn scan_files<M: Medium>(
                 payload,
             });
         };
-        let scan = frame::scan(salt, &data, FILE_HEADER_BYTES, &mut give);
+        let scan = frame::scan(salt, &data, FILE_HEADER_BYTES, &mut on_record);
         if !goes_on {
             return Err(LogError::Ended);
         }
+
         if let Some((offset, what)) = lost_records(&scan, known_end(headers, index)) {
             return Err(LogError::Damaged { file, offset, what });
         }
         if known_end(headers, index).is_none() {
             let (_, size) = open_with_size(medium, &log_name(file))?;
             if is_truncated(size, header, &scan) {
-                let (offset, what) = (size as u32, TRUNCATED);
-                return Err(LogError::Damaged { file, offset, what });
+                return Err(LogError::Damaged {
+                    file,
+                    offset: size as u32,
+                    what: TRUNCATED,
+                });
             }
         }
+
         last = Some((*header, scan));
     }
+
     Ok(last)
 }
 
@@ -319,6 +350,7 @@ fn reopen<M: Medium>(
     let (file, size) = open_with_size(medium, &name)?;
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
+
     if size < u64::from(header.capacity) {
         // Restore the preallocation, so that appends do not grow the file.
         let missing = &data[size as usize..];
@@ -329,12 +361,14 @@ fn reopen<M: Medium>(
         // lost no records.
         file.sync().map_err(failed(&name, "sync"))?;
     }
+
     // Rewrite the records that are not known to have been synced, so that the sync below really
     // writes them. If a sync failed in the previous process, the kernel may have marked their pages
     // as clean although they never reached the disk.
     let unproven = scan.proven as usize..scan.end as usize;
     file.write_at(u64::from(scan.proven), &data[unproven])
         .map_err(failed(&name, "write"))?;
+
     let rest = &mut data[scan.end as usize..];
     let torn = scan.flaw.map(|_| Position {
         file: header.file,
@@ -349,12 +383,14 @@ fn reopen<M: Medium>(
             .map_err(failed(&name, "wipe"))?;
     }
     file.sync().map_err(failed(&name, "sync"))?;
+
     let salt = Salt::new(header.store, header.file);
     if scan.end + FRAME_HEADER_BYTES <= header.capacity {
         let mark = frame::encode_mark(salt, scan.end);
         file.write_at(u64::from(scan.end), &mark)
             .map_err(failed(&name, "write a mark"))?;
     }
+
     let active = Active {
         file: Arc::new(file),
         number: header.file,

@@ -40,6 +40,7 @@ pub fn write_sealed(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), SealedEr
     let mut sealed = bytes.to_vec();
     sealed.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
     sealed.extend_from_slice(MAGIC);
+
     let written = fs::create_dir_all(dir).and_then(|()| replace_file(&dir.join(name), &sealed));
     let path = dir.join(name);
     written.map_err(|source| SealedError::Io { path, source })
@@ -57,14 +58,15 @@ pub fn read_sealed(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, SealedErro
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(SealedError::Io { path, source }),
     };
-    let body = bytes.len().checked_sub(TAIL_BYTES);
-    let is_whole = body.is_some_and(|body| {
-        let (body, tail) = bytes.split_at(body);
-        tail[..4] == crc32c::crc32c(body).to_le_bytes() && tail[4..] == MAGIC[..]
-    });
-    let Some(body) = body.filter(|_| is_whole) else {
+
+    let Some(body_bytes) = bytes.len().checked_sub(TAIL_BYTES) else {
         return Err(SealedError::Damaged { path });
     };
-    bytes.truncate(body);
+    let (body, tail) = bytes.split_at(body_bytes);
+    if tail[..4] != crc32c::crc32c(body).to_le_bytes() || tail[4..] != MAGIC[..] {
+        return Err(SealedError::Damaged { path });
+    }
+
+    bytes.truncate(body_bytes);
     Ok(Some(bytes))
 }

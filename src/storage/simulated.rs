@@ -97,6 +97,7 @@ impl SimulatedDisk {
     /// writes. Drop the log first, because open files are not invalidated.
     pub fn crash(&self, crash: Crash, chance: &mut impl Rng) {
         let mut disk = self.disk();
+
         let changes = std::mem::take(&mut disk.name_changes);
         let kept = match crash {
             Crash::Lose => 0,
@@ -109,11 +110,15 @@ impl SimulatedDisk {
         }
         disk.durable_names = names.clone();
         disk.names = names;
+
         for inode in &mut disk.inodes {
             inode.crash(crash, chance);
         }
+
         disk.faults = Faults::default();
-        (disk.acts, disk.syncs, disk.power_lost) = (0, 0, false);
+        disk.acts = 0;
+        disk.syncs = 0;
+        disk.power_lost = false;
     }
 
     /// Returns an independent disk that contains only the data that has been synced.
@@ -125,6 +130,7 @@ impl SimulatedDisk {
             pending: Vec::new(),
             unreadable: inode.unreadable.clone(),
         };
+
         let copy = Disk {
             inodes: disk.inodes.iter().map(settled).collect(),
             names: disk.durable_names.clone(),
@@ -140,7 +146,8 @@ impl SimulatedDisk {
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
-        (disk.acts, disk.syncs) = (0, 0);
+        disk.acts = 0;
+        disk.syncs = 0;
     }
 
     /// Returns the number of modifying operations since the last crash or
@@ -160,6 +167,7 @@ impl SimulatedDisk {
         let Some(inode) = disk.names.get(name).copied() else {
             return;
         };
+
         let Inode {
             written, durable, ..
         } = &mut disk.inodes[inode];
@@ -207,15 +215,15 @@ impl SimulatedDisk {
 impl Disk {
     /// Counts a modifying operation, or fails it if the power has been cut.
     fn count_operation(&mut self) -> io::Result<()> {
-        if self.power_lost
-            || self
-                .faults
-                .power_after
-                .is_some_and(|after| self.acts >= after)
-        {
+        let is_due = self
+            .faults
+            .power_after
+            .is_some_and(|after| self.acts >= after);
+        if self.power_lost || is_due {
             self.power_lost = true;
             return Err(io::Error::other("the power is gone"));
         }
+
         self.acts += 1;
         Ok(())
     }
@@ -270,6 +278,7 @@ impl Inode {
                 for (offset, bytes) in &pending[..whole] {
                     put(&mut self.durable, *offset, bytes);
                 }
+
                 let (offset, bytes) = &pending[whole];
                 let cut = chance.random_range(0..=bytes.len());
                 put(&mut self.durable, *offset, &bytes[..cut]);
@@ -280,6 +289,7 @@ impl Inode {
                 }
             }
         }
+
         self.written.clone_from(&self.durable);
     }
 }
@@ -323,6 +333,7 @@ impl Medium for SimulatedDisk {
         if disk.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+
         let inode = disk.inodes.len();
         disk.inodes.push(Inode::default());
         disk.change(NameChange::Create(name.into(), inode));
@@ -355,6 +366,7 @@ impl Medium for SimulatedDisk {
         disk.count_operation()?;
         disk.name_changes.clear();
         disk.durable_names = disk.names.clone();
+
         // Free the contents of deleted files, so that long simulations do not run out of memory.
         let named: BTreeSet<usize> = disk.names.values().copied().collect();
         for (index, inode) in disk.inodes.iter_mut().enumerate() {
@@ -370,11 +382,14 @@ impl MediumFile for SimulatedFile {
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let disk = self.disk.disk();
         let inode = &disk.inodes[self.inode];
-        let (start, end) = (offset as usize, offset as usize + bytes.len());
+
+        let start = offset as usize;
+        let end = start + bytes.len();
         let sectors = start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
         if inode.unreadable.range(sectors).next().is_some() {
             return Err(io::Error::other("the disk cannot read a sector"));
         }
+
         let held = inode.written.get(start..end);
         bytes.copy_from_slice(held.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
@@ -383,20 +398,21 @@ impl MediumFile for SimulatedFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut disk = self.disk.disk();
         disk.count_operation()?;
+
         let end = offset + bytes.len() as u64;
         let grown = end.saturating_sub(disk.inodes[self.inode].written.len() as u64);
         if grown > 0
-            && disk
-                .faults
-                .bytes_max
-                .is_some_and(|max| disk.bytes() + grown > max)
+            && let Some(bytes_max) = disk.faults.bytes_max
+            && disk.bytes() + grown > bytes_max
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         #[cfg(test)]
         if super::frame::is_zero(bytes) {
             disk.zeroed_bytes += bytes.len() as u64;
         }
+
         let inode = &mut disk.inodes[self.inode];
         put(&mut inode.written, offset, bytes);
         inode.pending.push((offset, bytes.to_vec()));
@@ -406,16 +422,16 @@ impl MediumFile for SimulatedFile {
     fn sync(&self) -> io::Result<()> {
         let mut disk = self.disk.disk();
         disk.count_operation()?;
-        if disk
-            .faults
-            .sync_after
-            .is_some_and(|after| disk.syncs >= after)
+
+        if let Some(after) = disk.faults.sync_after
+            && disk.syncs >= after
         {
             // Like Linux, keep the pages readable but mark them clean, so that no later sync writes
             // them.
             disk.inodes[self.inode].pending.clear();
             return Err(io::Error::other("the disk failed to sync"));
         }
+
         disk.syncs += 1;
         let inode = &mut disk.inodes[self.inode];
         for (offset, bytes) in std::mem::take(&mut inode.pending) {

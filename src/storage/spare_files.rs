@@ -87,11 +87,13 @@ impl<M: Medium> Pool<M> {
             bytes,
             ..Names::default()
         };
+
         for name in names {
             let Some(number) = spare_number(name) else {
                 continue;
             };
             found.next = found.next.max(number + 1);
+
             if !name.ends_with(".ready") {
                 found.stale.push(name.clone());
             } else if is_blank(&*medium, name, bytes)? {
@@ -104,6 +106,7 @@ impl<M: Medium> Pool<M> {
                 found.stale.push(stale);
             }
         }
+
         let names = Mutex::new(found);
         Ok(Self {
             shared: Arc::new(Shared {
@@ -147,6 +150,7 @@ impl<M: Medium> Pool<M> {
             names.preparing += 1;
             (names.stale.pop(), names.bytes)
         };
+
         let made = self.make(stale, bytes, fill);
         let mut names = self.names();
         names.preparing -= 1;
@@ -165,6 +169,7 @@ impl<M: Medium> Pool<M> {
             }
             names.stale.pop()
         };
+
         self.make(stale, bytes, Fill::AtOnce)
     }
 
@@ -190,11 +195,17 @@ impl<M: Medium> Pool<M> {
             let mut names = self.names();
             let count = names.ready.len() + names.stale.len() + names.preparing;
             let fits = bytes == u64::from(names.bytes);
-            (fits && count < self.shared.options.spares_max).then(|| names.fresh())
+            if fits && count < self.shared.options.spares_max {
+                Some(names.fresh())
+            } else {
+                None
+            }
         };
+
         let Some(spare) = spare else {
             return medium.remove(file).map_err(failed(file, "remove"));
         };
+
         medium
             .rename(file, &spare)
             .map_err(failed(file, "rename"))?;
@@ -207,6 +218,7 @@ impl<M: Medium> Pool<M> {
             Some(name) => self.no_longer_than(bytes, name)?,
             None => None,
         };
+
         let recycled = stale.is_some();
         let name = stale.unwrap_or_else(|| self.names().fresh());
         let made = self.zero(&name, recycled, bytes, fill);
@@ -218,6 +230,7 @@ impl<M: Medium> Pool<M> {
                 // the pool finds it as a stale spare after a restart.
                 self.shared.medium.remove(&name).ok();
             }
+
             if is_full(&source) {
                 return LogError::Full { file: name, bytes };
             }
@@ -235,6 +248,7 @@ impl<M: Medium> Pool<M> {
             medium.remove(&name).map_err(failed(&name, "remove"))?;
             return Ok(None);
         }
+
         let Some(stem) = name.strip_suffix(".ready") else {
             return Ok(Some(name));
         };
@@ -255,12 +269,14 @@ impl<M: Medium> Pool<M> {
         } else {
             medium.create(name)?
         };
+
         let bytes = u64::from(bytes);
         let mut offset = 0;
         while offset < bytes {
             let count = (bytes - offset).min(ZEROS.len() as u64);
             file.write_at(offset, &ZEROS[..count as usize])?;
             offset += count;
+
             let due_bytes = bytes * self.shared.due_parts.load(Ordering::Relaxed) / PARTS;
             let is_ahead = (due_bytes..bytes).contains(&offset);
             if fill == Fill::Paced && is_ahead && offset.is_multiple_of(STEP_BYTES) {
@@ -268,11 +284,13 @@ impl<M: Medium> Pool<M> {
                 thread::sleep(STEP_PAUSE);
             }
         }
+
         file.sync()?;
-        let ready = match name.strip_suffix(".stale") {
-            Some(stem) => format!("{stem}.ready"),
-            None => return Ok(name.to_owned()),
+
+        let Some(stem) = name.strip_suffix(".stale") else {
+            return Ok(name.to_owned());
         };
+        let ready = format!("{stem}.ready");
         medium.rename(name, &ready)?;
         Ok(ready)
     }
@@ -325,6 +343,7 @@ fn is_blank<M: Medium>(medium: &M, name: &str, bytes: u32) -> Result<bool, LogEr
     if file.size().map_err(failed(name, "get the size"))? != u64::from(bytes) {
         return Ok(false);
     }
+
     let mut head = [0; FILE_HEADER_BYTES as usize];
     file.read_at(0, &mut head).map_err(failed(name, "read"))?;
     Ok(is_zero(&head))

@@ -108,6 +108,7 @@ impl Store {
     pub fn open(dir: &Path, fresh: StoreId) -> Result<Self, StoreError> {
         fs::create_dir_all(dir).map_err(failed(dir))?;
         let lock = lock(dir)?;
+
         match Self::read_id(dir) {
             Ok(id) => Ok(Self {
                 dir: dir.into(),
@@ -154,7 +155,8 @@ impl Store {
     /// Durably sets the requirement of `dir`, which the caller must have locked.
     #[doc(hidden)]
     pub fn require(dir: &Path, requirement: Requirement) -> Result<(), StoreError> {
-        let (path, id) = (dir.join(STORE_FILE), Self::read_id(dir)?);
+        let path = dir.join(STORE_FILE);
+        let id = Self::read_id(dir)?;
         replace_file(&path, id_text(id, Some(requirement)).as_bytes()).map_err(failed(&path))
     }
 
@@ -162,11 +164,12 @@ impl Store {
         let path = dir.join(STORE_FILE);
         let text = match fs::read(&path) {
             Ok(text) => text,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(StoreError::Missing { path });
             }
             Err(source) => return Err(StoreError::Io { path, source }),
         };
+
         match parse_id(&text) {
             Some(found) => Ok(found),
             None => Err(unreadable(path, &text)),
@@ -215,6 +218,7 @@ fn lock(dir: &Path) -> Result<File, StoreError> {
         .truncate(false)
         .open(&path)
         .map_err(failed(&path))?;
+
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.into() }),
@@ -229,6 +233,7 @@ fn id_text(id: StoreId, requirement: Option<Requirement>) -> String {
             format!("{REQUIRING_HEAD}{format} revision {revision}\n{id}\n")
         }
     };
+
     let crc = crc32c::crc32c(head.as_bytes());
     format!("{head}{crc:08x}\n")
 }
@@ -237,11 +242,15 @@ fn parse_id(text: &[u8]) -> Option<(StoreId, Option<Requirement>)> {
     let mut lines = std::str::from_utf8(text).ok()?.lines();
     let requirement = lines.next()?.strip_prefix(REQUIRING_HEAD).and_then(|rest| {
         let (format, revision) = rest.split_once(" revision ")?;
-        let (format, revision) = (format.parse().ok()?, revision.parse().ok()?);
-        Some(Requirement { format, revision })
+        Some(Requirement {
+            format: format.parse().ok()?,
+            revision: revision.parse().ok()?,
+        })
     });
+
     let mut id = StoreId([0; 16]);
     hex::decode_to_slice(lines.next()?, &mut id.0).ok()?;
+
     // Comparing the whole text detects any flipped bit, even one that only changes the case of a
     // hex digit.
     (id_text(id, requirement).as_bytes() == text).then_some((id, requirement))
@@ -250,13 +259,14 @@ fn parse_id(text: &[u8]) -> Option<(StoreId, Option<Requirement>)> {
 /// Returns the error for an ID file that could not be parsed. If the file's checksum is valid, the
 /// error reports an unsupported format. Otherwise it reports damage.
 fn unreadable(path: PathBuf, text: &[u8]) -> StoreError {
-    let whole = std::str::from_utf8(text).ok().and_then(|text| {
+    let first_line = std::str::from_utf8(text).ok().and_then(|text| {
         let (head, crc) = text.trim_end().rsplit_once('\n')?;
         let head = format!("{head}\n");
-        let fits = format!("{:08x}", crc32c::crc32c(head.as_bytes())) == crc;
-        fits.then(|| head.lines().next().unwrap_or_default().to_owned())
+        let is_intact = format!("{:08x}", crc32c::crc32c(head.as_bytes())) == crc;
+        is_intact.then(|| head.lines().next().unwrap_or_default().to_owned())
     });
-    match whole {
+
+    match first_line {
         Some(found) if found != STORE_HEAD => StoreError::OtherFormat { path, found },
         Some(_) | None => StoreError::Damaged { path },
     }

@@ -89,12 +89,14 @@ pub(super) fn verify_on<M: Medium>(
     let mut names = medium.names().map_err(failed("directory", "list"))?;
     names.sort_unstable();
     let numbers = log_numbers(&names);
+
     let mut check = Check {
         store,
         visit,
         report: Report::default(),
         damage: BTreeMap::new(),
     };
+
     for (index, file) in numbers.iter().enumerate() {
         let before = check.report.problems.len();
         let next = numbers.get(index + 1).copied();
@@ -104,11 +106,13 @@ pub(super) fn verify_on<M: Medium>(
         }
         check.discard_if_gone(medium, &log_name(*file), before);
     }
+
     for name in names.iter().filter(|name| name.ends_with(".ready")) {
         let before = check.report.problems.len();
         check.spare(medium, name);
         check.discard_if_gone(medium, name, before);
     }
+
     Ok(DetailedReport {
         report: check.report,
         damage: check.damage,
@@ -144,10 +148,14 @@ impl Check<'_> {
     fn log_file<M: Medium>(&mut self, medium: &M, file: u64, next: Option<u64>) {
         self.report.files += 1;
         let is_last = next.is_none();
-        let known_end = next
-            .filter(|next| *next == file + 1)
-            .and_then(|next| read_header(medium, next, Some(self.store)).ok())
-            .map(|header| header.previous_end);
+        let known_end = match next {
+            Some(next) if next == file + 1 => {
+                let header = read_header(medium, next, Some(self.store)).ok();
+                header.map(|header| header.previous_end)
+            }
+            _ => None,
+        };
+
         let name = log_name(file);
         let header = read_header(medium, file, Some(self.store));
         if let Err(error) = &header {
@@ -158,33 +166,32 @@ impl Check<'_> {
             };
             self.problem(name.clone(), offset, error.to_string(), false);
         }
+
         let Some(mut data) = self.read(medium, &name) else {
             return;
         };
         if data.len() < FILE_HEADER_BYTES as usize {
             return;
         }
-        let there = data.len() as u64;
+        let actual_size = data.len() as u64;
         if let Ok(header) = &header {
             // Restore any trailing zeros that a copy omitted.
             data.resize((header.capacity as usize).max(data.len()), 0);
         }
-        let mut start = FILE_HEADER_BYTES;
-        loop {
-            let scan = self.scan_from(file, &data, start, is_last);
-            // If a flaw was reported, do not also report the records after it as missing.
-            let end = scan.flaw.map_or(scan.end, |_| u32::MAX);
-            let Some(at) = scan.flaw.and_then(|flaw| flaw.resume) else {
-                if is_last && header.is_ok_and(|header| is_truncated(there, &header, &scan)) {
-                    self.problem(name.clone(), there, TRUNCATED.into(), false);
-                }
-                if known_end.is_some_and(|known| known > end) {
-                    let what = "records are missing at the end of this file";
-                    self.problem(name, u64::from(end), what.into(), false);
-                }
-                return;
-            };
-            start = at;
+
+        let mut scan = self.scan_from(file, &data, FILE_HEADER_BYTES, is_last);
+        while let Some(resume) = scan.flaw.and_then(|flaw| flaw.resume) {
+            scan = self.scan_from(file, &data, resume, is_last);
+        }
+
+        if is_last && header.is_ok_and(|header| is_truncated(actual_size, &header, &scan)) {
+            self.problem(name.clone(), actual_size, TRUNCATED.into(), false);
+        }
+
+        // If a flaw was reported, do not also report the records after it as missing.
+        if scan.flaw.is_none() && known_end.is_some_and(|known| known > scan.end) {
+            let what = "records are missing at the end of this file";
+            self.problem(name, u64::from(scan.end), what.into(), false);
         }
     }
 
@@ -200,9 +207,11 @@ impl Check<'_> {
                 payload,
             });
         });
+
         if let Some(flaw) = scan.flaw {
             let is_tail = is_last && !flaw.was_durable;
-            let (offset, what) = (flaw.offset, flaw.what.text().into());
+            let offset = flaw.offset;
+            let what = flaw.what.text().into();
             self.damage.insert(Position { file, offset }, flaw.what);
             self.problem(log_name(file), offset.into(), what, is_tail);
         }
@@ -213,21 +222,24 @@ impl Check<'_> {
         let Some(data) = self.read(medium, name) else {
             return;
         };
+
         let mut head = [0; FILE_HEADER_BYTES as usize];
         let body = data.get(head.len()..).unwrap_or_default();
         if let Some(bytes) = data.get(..head.len()) {
             head.copy_from_slice(bytes);
         }
+
         // A crash between writing the header and renaming the file leaves a valid header in a
         // spare.
-        let whole = FileHeader::decode(&head).is_some_and(|header| header.store == self.store);
-        let flaw = if is_zero(&head) || whole {
+        let has_header = FileHeader::decode(&head).is_some_and(|header| header.store == self.store);
+        let flaw = if is_zero(&head) || has_header {
             body.iter()
                 .position(|byte| *byte != 0)
                 .map(|at| at + head.len())
         } else {
             head.iter().position(|byte| *byte != 0)
         };
+
         if let Some(offset) = flaw {
             let what = "a spare file contains non-zero bytes, but it should be zero-filled";
             let is_tail = offset < head.len();
@@ -257,10 +269,11 @@ fn is_gone(error: &io::Error) -> bool {
 fn read_backwards<M: Medium>(medium: &M, name: &str) -> io::Result<Vec<u8>> {
     let file = medium.open(name)?;
     let mut data = vec![0; file.size()?.min(u64::from(super::FILE_BYTES_MAX)) as usize];
+
     let mut offset = data.len() as u64;
-    for stretch in data.rchunks_mut(READ_BYTES) {
-        offset -= stretch.len() as u64;
-        file.read_at(offset, stretch)?;
+    for chunk in data.rchunks_mut(READ_BYTES) {
+        offset -= chunk.len() as u64;
+        file.read_at(offset, chunk)?;
     }
     Ok(data)
 }

@@ -22,20 +22,25 @@ pub(super) enum Location {
 
 /// Parses an address. The error is a message for the user.
 pub(super) fn parse_address(address: &str) -> Result<Location, String> {
-    let begun = address.split_once(':');
-    let begun = begun.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
-    let Some((scheme, rest)) =
-        begun.filter(|(scheme, rest)| SCHEMES.contains(&scheme.as_str()) || rest.starts_with("//"))
-    else {
+    let Some((scheme, rest)) = address.split_once(':') else {
         return Ok(Location::Folder(address.into()));
     };
-    let known = "use a directory, file:///…, s3://…, gs://… or az://…";
-    if !SCHEMES.contains(&scheme.as_str()) {
-        return Err(known.into());
+    let scheme = scheme.to_ascii_lowercase();
+    let is_supported = SCHEMES.contains(&scheme.as_str());
+
+    // The name of a directory may contain a colon.
+    if !is_supported && !rest.starts_with("//") {
+        return Ok(Location::Folder(address.into()));
+    }
+
+    let advice = "use a directory, file:///…, s3://…, gs://… or az://…";
+    if !is_supported {
+        return Err(advice.into());
     }
     if scheme == "file" && rest.starts_with('/') {
-        return folder(rest).map(Location::Folder).ok_or(known.into());
+        return folder(rest).map(Location::Folder).ok_or(advice.into());
     }
+
     let Some(rest) = rest.strip_prefix("//") else {
         let what = format!("'//' is missing after '{scheme}:'; for a directory use './{address}'");
         return Err(what);
@@ -44,6 +49,7 @@ pub(super) fn parse_address(address: &str) -> Result<Location, String> {
         let what = "credentials are read from the environment, never from the address";
         return Err(what.into());
     }
+
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if bucket.is_empty() {
         return Err(format!("the bucket is missing: {scheme}://BUCKET/PREFIX"));
@@ -56,14 +62,17 @@ pub(super) fn parse_address(address: &str) -> Result<Location, String> {
 fn folder(rest: &str) -> Option<PathBuf> {
     // Escape these characters, so that the URL parser treats them as part of the path. They may
     // occur in directory names, and a `file:` address has no query or fragment.
-    let signs = [('?', "%3F"), ('#', "%23"), ('\\', "%5C")];
-    let plain = signs.iter().fold(rest.to_owned(), |rest, (sign, code)| {
-        rest.replace(*sign, code)
-    });
-    let decoded = Url::parse(&format!("file:{plain}"))
+    let escapes = [('?', "%3F"), ('#', "%23"), ('\\', "%5C")];
+    let escaped = escapes
+        .iter()
+        .fold(rest.to_owned(), |rest, (character, code)| {
+            rest.replace(*character, code)
+        });
+    let decoded = Url::parse(&format!("file:{escaped}"))
         .ok()?
         .to_file_path()
         .ok()?;
+
     // Earlier versions did not percent-decode addresses, so they may have created a directory with
     // the undecoded name. Keep using that directory if it exists and the decoded path does not.
     let literal = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));

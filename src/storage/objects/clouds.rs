@@ -17,7 +17,7 @@ use object_store::{ClientConfigKey, Error, ObjectStore, RetryConfig};
 use super::credentials::ExplainedProvider;
 use super::environment::Environment;
 use super::profile::Profile;
-use super::refusal::Refusal;
+use super::refusal::StoreRefusal;
 use super::signing::Signing;
 use super::transport::{Peer, Transport};
 
@@ -57,7 +57,7 @@ fn retry() -> RetryConfig {
     }
 }
 
-fn config_error(refusal: Refusal) -> Error {
+fn config_error(refusal: StoreRefusal) -> Error {
     Error::Generic {
         store: "settings",
         source: refusal.into(),
@@ -67,13 +67,14 @@ fn config_error(refusal: Refusal) -> Error {
 fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
     let permission = "AWS_ALLOW_HTTP";
     let profile = Profile::read(environment);
-    let are_ignored = profile.ignores_endpoints(environment);
+    let ignores_endpoints = profile.ignores_endpoints(environment);
+
     let mut builder = AmazonS3Builder::new().with_url(address).with_retry(retry());
     if let Some(endpoint) = environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
         builder = builder.with_metadata_endpoint(endpoint.trim_end_matches('/'));
     }
     for (key, name, value) in environment.known("AWS_") {
-        if !(are_ignored && name.starts_with("AWS_ENDPOINT_URL")) {
+        if !(ignores_endpoints && name.starts_with("AWS_ENDPOINT_URL")) {
             builder = builder.with_config(key, value);
         }
     }
@@ -81,18 +82,21 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
         builder = builder.with_config(key, value);
     }
     builder = with_credentials(builder, &profile, environment).map_err(config_error)?;
+
     let region = builder.get_config_value(&S3::Region);
     let region = region.unwrap_or_else(|| REGION.into());
     // `object_store` does not know the endpoints of the AWS China partition.
     if region.starts_with("cn-") && !is_any_set(&builder, &[S3::Endpoint, S3::S3Endpoint]) {
         builder = builder.with_endpoint(format!("https://s3.{region}.amazonaws.com.cn"));
     }
-    let asked = Transport::new(permission, Peer::Credentials);
-    let asked = builder.clone().with_http_connector(asked).build()?;
+
+    let transport = Transport::new(permission, Peer::Credentials);
+    let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials: AwsCredentialProvider = Arc::new(ExplainedProvider {
-        inner: Arc::clone(asked.credentials()),
+        inner: Arc::clone(credentials_client.credentials()),
         places: places(&profile),
     });
+
     let peer = if is_on(&builder, S3::S3Express) {
         // S3 Express signs requests with session credentials and does not support `Content-MD5`.
         Peer::Store
@@ -109,7 +113,7 @@ fn with_credentials(
     mut builder: AmazonS3Builder,
     profile: &Profile,
     environment: &Environment,
-) -> Result<AmazonS3Builder, Refusal> {
+) -> Result<AmazonS3Builder, StoreRefusal> {
     let keys = [S3::AccessKeyId, S3::SecretAccessKey];
     let has_any = |builder: &AmazonS3Builder| {
         is_on(builder, S3::SkipSignature)
@@ -119,6 +123,7 @@ fn with_credentials(
     if has_any(&builder) {
         return Ok(builder);
     }
+
     // If no profile was requested, an unusable default profile must not prevent the use of the
     // instance role.
     let is_named = environment.get("AWS_PROFILE").is_some();
@@ -129,19 +134,20 @@ fn with_credentials(
     for (key, value) in found {
         builder = builder.with_config(key, value);
     }
+
     let containers = [
         S3::ContainerCredentialsRelativeUri,
         S3::ContainerCredentialsFullUri,
     ];
-    let is_alone = !has_any(&builder) && !is_any_set(&builder, &containers);
-    if is_alone && environment.is_on("AWS_EC2_METADATA_DISABLED") {
-        Err(Refusal::no_credentials(
+    let needs_instance_role = !has_any(&builder) && !is_any_set(&builder, &containers);
+    if needs_instance_role && environment.is_on("AWS_EC2_METADATA_DISABLED") {
+        return Err(StoreRefusal::no_credentials(
             "AWS_EC2_METADATA_DISABLED is set",
             &places(profile),
-        ))
-    } else {
-        Ok(builder)
+        ));
     }
+
+    Ok(builder)
 }
 
 fn is_any_set(builder: &AmazonS3Builder, keys: &[S3]) -> bool {
@@ -172,6 +178,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     for (key, value) in connection.map(parse_connection_string).unwrap_or_default() {
         builder = builder.with_config(key, value);
     }
+
     // The names that the Azure CLI and App Service use.
     for (key, name) in [
         (Azure::AccountName, "AZURE_STORAGE_ACCOUNT"),
@@ -182,24 +189,28 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
             builder = builder.with_config(key, value);
         }
     }
+
     for (key, _, value) in environment.known("AZURE_") {
         builder = builder.with_config(key, value);
     }
+
     let is_emulated = builder.get_config_value(&Azure::UseEmulator).as_deref() == Some("true");
     let is_named = builder.get_config_value(&Azure::AccountName).is_some();
     if !is_emulated && !is_named && !address.contains('@') {
         let next = "set AZURE_STORAGE_ACCOUNT_NAME, or AZURE_STORAGE_CONNECTION_STRING";
-        return Err(config_error(Refusal::permanent(
+        return Err(config_error(StoreRefusal::permanent(
             "no storage account is set for Azure",
             next,
         )));
     }
-    let asked = Transport::new(permission, Peer::Credentials);
-    let asked = builder.clone().with_http_connector(asked).build()?;
+
+    let transport = Transport::new(permission, Peer::Credentials);
+    let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials = ExplainedProvider {
-        inner: Arc::clone(asked.credentials()),
+        inner: Arc::clone(credentials_client.credentials()),
         places: AZURE_SOURCES.into(),
     };
+
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);
     Ok(Arc::new(builder.with_http_connector(transport).build()?))
@@ -211,28 +222,33 @@ fn parse_connection_string(connection: &str) -> Vec<(Azure, String)> {
         .split(';')
         .filter_map(|part| part.split_once('='));
     let parts: BTreeMap<&str, &str> = parts.collect();
-    let suffix = parts.get("EndpointSuffix");
-    let suffixed = parts.get("AccountName").zip(suffix);
-    let suffixed = suffixed.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
+
+    let endpoint = if let Some(endpoint) = parts.get("BlobEndpoint") {
+        Some(endpoint.trim_end_matches('/').to_owned())
+    } else if let Some(account) = parts.get("AccountName")
+        && let Some(suffix) = parts.get("EndpointSuffix")
+    {
+        Some(format!("https://{account}.blob.{suffix}"))
+    } else {
+        None
+    };
+
     let part = |name| parts.get(name).map(|value| (*value).to_owned());
-    let endpoint = parts
-        .get("BlobEndpoint")
-        .map(|endpoint| endpoint.trim_end_matches('/'));
-    let endpoint = endpoint.map(str::to_owned).or(suffixed);
     let settings = [
         (Azure::AccountName, part("AccountName")),
         (Azure::AccessKey, part("AccountKey")),
         (Azure::SasKey, part("SharedAccessSignature")),
         (Azure::Endpoint, endpoint),
     ];
-    let settings = settings.into_iter();
     settings
+        .into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
         .collect()
 }
 
 fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
     let permission = "GOOGLE_ALLOW_HTTP";
+
     // Override the default of `object_store`, which allows plain HTTP for this store and so could
     // expose the bearer token.
     let plain = GoogleConfigKey::Client(ClientConfigKey::AllowHttp);
@@ -246,12 +262,14 @@ fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStor
     for (key, _, value) in environment.known("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
-    let asked = Transport::new(permission, Peer::Credentials);
-    let asked = builder.clone().with_http_connector(asked).build()?;
+
+    let transport = Transport::new(permission, Peer::Credentials);
+    let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials = ExplainedProvider {
-        inner: Arc::clone(asked.credentials()),
+        inner: Arc::clone(credentials_client.credentials()),
         places: GOOGLE_SOURCES.into(),
     };
+
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);
     Ok(Arc::new(builder.with_http_connector(transport).build()?))

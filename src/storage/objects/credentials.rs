@@ -11,7 +11,7 @@ use object_store::{CredentialProvider, Error, Result};
 use tokio::time::timeout;
 
 use super::error_text;
-use super::refusal::{Refusal, Retry};
+use super::refusal::{Retry, StoreRefusal};
 
 /// The time limit for obtaining credentials, including retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,14 +38,15 @@ impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for ExplainedProvider<
                 Ok(Err(error)) => error_text(&error),
                 Err(_) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
             };
+
+            // Retry later, because the service may still be starting after a boot.
+            let refusal = StoreRefusal {
+                retry: Retry::Later,
+                ..StoreRefusal::no_credentials(&what, &self.places)
+            };
             Err(Error::Generic {
                 store: "credentials",
-                // Retry later, because the service may still be starting after a boot.
-                source: Refusal {
-                    retry: Retry::Later,
-                    ..Refusal::no_credentials(&what, &self.places)
-                }
-                .into(),
+                source: refusal.into(),
             })
         })
     }

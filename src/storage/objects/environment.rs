@@ -14,7 +14,8 @@ impl Environment {
     pub(super) fn read() -> Self {
         let variables = std::env::vars_os();
         let text = variables.filter_map(|(name, value)| {
-            let (name, value) = (name.into_string().ok()?, value.into_string().ok()?);
+            let name = name.into_string().ok()?;
+            let value = value.into_string().ok()?;
             Some((name, value))
         });
         text.collect()
@@ -30,15 +31,16 @@ impl Environment {
         ["1", "true", "yes", "on"].contains(&value.to_ascii_lowercase().as_str())
     }
 
-    /// Returns the key, name and value of each variable that starts with the prefix `begin` and
-    /// that `object_store` recognizes. Trailing slashes are removed from URLs, because the crate
-    /// adds its own.
-    pub(super) fn known<K: FromStr>(&self, begin: &str) -> impl Iterator<Item = (K, &str, &str)> {
-        let begun = self
+    /// Returns the key, name and value of each variable that starts with `prefix` and that
+    /// `object_store` recognizes. Trailing slashes are removed from URLs, because the crate adds
+    /// its own.
+    pub(super) fn known<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &str, &str)> {
+        let matching = self
             .0
             .iter()
-            .filter(move |(name, _)| name.starts_with(begin));
-        begun.filter_map(|(name, value)| {
+            .filter(move |(name, _)| name.starts_with(prefix));
+
+        matching.filter_map(|(name, value)| {
             let key = name.to_ascii_lowercase().parse().ok()?;
             let is_address = value.contains("://");
             let value = if is_address {

@@ -8,11 +8,14 @@
 //!
 //! Invariants:
 //! - An object is written atomically, and is durable in a local directory when the write returns.
-//! - If several writers create the same name at once, exactly one write takes effect.
-//! - An object is replaced only if it has not changed since the caller inspected it.
+//!   The `object_store` crate provides both if its syncing is enabled. Enforced by `folder`.
+//! - If several writers create the same name at once, exactly one write takes effect. Tested by
+//!   `of_many_that_create_one_object_one_does`.
+//! - An object is replaced only if it has not changed since the caller inspected it. Tested by
+//!   `what_another_one_wrote_since_it_was_looked_at_is_not_replaced`.
 //! - If the response to a write is lost, the object is read back to learn whether the write
-//!   succeeded.
-//! - Error messages contain no credentials.
+//!   succeeded. Tested by `who_wrote_an_object_whose_answer_got_lost_is_settled_by_reading_it`.
+//! - Error messages contain no credentials. Tested by `what_an_error_quotes_is_no_secret`.
 
 mod address;
 mod clouds;
@@ -44,7 +47,7 @@ use tokio::time::{sleep, timeout};
 
 use self::address::{Location, parse_address};
 use self::environment::Environment;
-use self::refusal::{Refusal, Retry};
+use self::refusal::{Retry, StoreRefusal};
 use self::transport::Unanswered;
 
 /// The time limit for one operation, including retries, so that a stalled transfer is abandoned.
@@ -170,19 +173,21 @@ impl Objects {
         access: Access,
         environment: &Environment,
     ) -> Result<Self, ObjectsError> {
-        let wrong = |what: String| ObjectsError::Address {
+        let invalid = |what: String| ObjectsError::Address {
             address: without_secrets(address),
             what,
         };
-        let (scheme, prefix) = match parse_address(address).map_err(wrong)? {
+        let (scheme, prefix) = match parse_address(address).map_err(invalid)? {
             Location::Folder(path) => return Self::folder(&path, access),
             Location::Cloud(scheme, prefix) => (scheme, prefix),
         };
+
         let store = clouds::open(&scheme, address, environment);
         let store = store.map_err(|error| {
             let next = "check the address, and the settings in docs/operate/archive.md";
-            let refusal = Refusal::of(&error);
-            let refusal = refusal.unwrap_or_else(|| Refusal::permanent(error_text(&error), next));
+            let refusal = StoreRefusal::of(&error);
+            let refusal =
+                refusal.unwrap_or_else(|| StoreRefusal::permanent(error_text(&error), next));
             ObjectsError::Refused {
                 act: "reach",
                 name: without_secrets(address),
@@ -190,6 +195,7 @@ impl Objects {
                 next: refusal.next,
             }
         })?;
+
         Self::of(store, prefix)
     }
 
@@ -198,6 +204,7 @@ impl Objects {
             path: path.into(),
             source,
         };
+
         if access == Access::Write && !path.try_exists().map_err(failed)? {
             std::fs::create_dir_all(path).map_err(failed)?;
         }
@@ -206,6 +213,7 @@ impl Objects {
             let what = "not a directory";
             return Err(failed(std::io::Error::other(what)));
         }
+
         let store = LocalFileSystem::new_with_prefix(path);
         let store = store.map_err(|error| failed(std::io::Error::other(error)))?;
         let opened = Self::of(Arc::new(store.with_fsync(true)), Key::default())?;
@@ -225,6 +233,7 @@ impl Objects {
             name: "a runtime".into(),
             what: source.to_string(),
         })?;
+
         Ok(Self {
             store,
             prefix,
@@ -239,8 +248,8 @@ impl Objects {
     #[cfg(any(test, feature = "testing"))]
     pub fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
-        let door = |_| Self::of(Arc::clone(&store), Key::default()).expect("a runtime");
-        (0..doors).map(door).collect()
+        let handle = |_| Self::of(Arc::clone(&store), Key::default()).expect("a runtime");
+        (0..doors).map(handle).collect()
     }
 
     /// Installs a hook that is called before each operation.
@@ -266,6 +275,7 @@ impl Objects {
         is_wanted: impl Fn(&str) -> bool + Sync,
     ) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
+
         // A listing takes one request for every thousand objects, each with its own time limit.
         let found = self.act_within(Duration::MAX, "list", folder, async {
             let listed = self.store.list(Some(&prefix));
@@ -279,6 +289,7 @@ impl Objects {
             Err(ObjectsError::Missing { .. }) => Vec::new(),
             other => other?,
         };
+
         found.sort_unstable();
         Ok(found)
     }
@@ -287,14 +298,12 @@ impl Objects {
     #[doc(hidden)]
     pub fn list_level(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
-        let found = match self.act(
-            "list",
-            folder,
-            self.store.list_with_delimiter(Some(&prefix)),
-        ) {
+        let listing = self.store.list_with_delimiter(Some(&prefix));
+        let found = match self.act("list", folder, listing) {
             Err(ObjectsError::Missing { .. }) => Vec::new(),
             other => other?.objects,
         };
+
         let mut found: Vec<Listed> = found.iter().map(|meta| self.listed(meta)).collect();
         found.sort_unstable();
         Ok(found)
@@ -318,11 +327,12 @@ impl Objects {
         let key = self.key(name)?;
         let got = self.act("read", name, async {
             let found = self.store.get(&key).await?;
-            match found.meta.size {
-                size if size > most => Ok(Err(size)),
-                _ => found.bytes().await.map(Ok),
+            if found.meta.size > most {
+                return Ok(Err(found.meta.size));
             }
+            found.bytes().await.map(Ok)
         })?;
+
         let too_long = |got| ObjectsError::TooLong {
             name: name.into(),
             got,
@@ -330,10 +340,9 @@ impl Objects {
         };
         let bytes = got.map_err(too_long)?;
         if bytes.len() as u64 > most {
-            Err(too_long(bytes.len() as u64))
-        } else {
-            Ok(bytes)
+            return Err(too_long(bytes.len() as u64));
         }
+        Ok(bytes)
     }
 
     /// Reads up to `bytes` bytes from the start of the object `name`.
@@ -384,10 +393,12 @@ impl Objects {
         let key = self.key(name)?;
         let path = self.folder.as_ref().map(|folder| folder.join(name));
         let open = |path| File::options().write(true).open(path).ok();
+
         // Delete the file's name first, and then overwrite its contents through a handle that was
         // opened earlier. In the opposite order, a reader could find an object full of zeros.
         let file = path.as_ref().and_then(open);
         self.remove(name)?;
+
         // Check that the object is really gone, because a server that does not support deletion may
         // respond with "not found".
         if self.act("look at", name, self.version(&key))?.is_some() {
@@ -397,6 +408,7 @@ impl Objects {
                 what: "the object still exists after the deletion".into(),
             });
         }
+
         let Some((mut file, path)) = file.zip(path) else {
             return Ok(());
         };
@@ -435,6 +447,7 @@ impl Objects {
                 return Ok(true);
             }
         }
+
         Err(ObjectsError::Failed {
             act: "write",
             name: name.into(),
@@ -466,6 +479,7 @@ impl Objects {
                     PutMode::Overwrite
                 }
             };
+
             let put = self.put(&key, bytes, mode).await;
             drop(lock); // The lock must be held until the write completes.
             put
@@ -478,6 +492,7 @@ impl Objects {
         let unanswered = Unanswered::default();
         let mut options = PutOptions::from(mode);
         options.extensions.insert(unanswered.clone());
+
         let put = self.store.put_opts(key, bytes.clone().into(), options);
         let failed = match put.await {
             Ok(_) => return Ok(true),
@@ -485,6 +500,7 @@ impl Objects {
             Err(Error::NotFound { .. }) if !is_new => None,
             Err(error) => Some(error),
         };
+
         // Either our write succeeded and its response was lost, or another writer stored identical
         // bytes.
         if unanswered.is_set() && self.holds(key, bytes).await {
@@ -493,15 +509,16 @@ impl Objects {
         let Some(error) = failed else {
             return Ok(false);
         };
+
         // Treat "forbidden" as "already exists" if the object does exist. Cloud stores check
         // permissions first, so they respond with "forbidden" if our credentials may create objects
         // but not overwrite them.
-        let is_refused = is_new && Refusal::of(&error).is_some();
+        let is_refused = is_new && StoreRefusal::of(&error).is_some();
         if is_refused && matches!(self.version(key).await, Ok(Some(_))) {
-            Ok(false)
-        } else {
-            Err(error)
+            return Ok(false);
         }
+
+        Err(error)
     }
 
     /// Returns whether the object contains exactly `bytes`.
@@ -555,29 +572,37 @@ impl Objects {
         doing: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, ObjectsError> {
         #[cfg(any(test, feature = "testing"))]
-        self.before.iter().for_each(|before| before(act, name));
+        if let Some(before) = &self.before {
+            before(act, name);
+        }
+
         let failed = |what: String| ObjectsError::Failed {
             act,
             name: name.into(),
             what,
         };
-        match self.runtime.block_on(async { timeout(limit, doing).await }) {
-            Ok(Ok(done)) => Ok(done),
-            Ok(Err(Error::NotFound { .. })) => Err(ObjectsError::Missing { name: name.into() }),
-            Ok(Err(error)) => Err(match Refusal::of(&error) {
-                None => failed(error_text(&error)),
-                Some(Refusal {
-                    retry, what, next, ..
-                }) if retry != Retry::Never => failed(format!("{what}; {next}")),
-                Some(Refusal { what, next, .. }) => ObjectsError::Refused {
-                    act,
-                    name: name.into(),
-                    what,
-                    next,
-                },
-            }),
-            Err(_) => Err(failed(format!("timeout after {} s", limit.as_secs()))),
+
+        let error = match self.runtime.block_on(async { timeout(limit, doing).await }) {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(Error::NotFound { .. })) => {
+                return Err(ObjectsError::Missing { name: name.into() });
+            }
+            Ok(Err(error)) => error,
+            Err(_) => return Err(failed(format!("timeout after {} s", limit.as_secs()))),
+        };
+
+        let Some(refusal) = StoreRefusal::of(&error) else {
+            return Err(failed(error_text(&error)));
+        };
+        if refusal.retry != Retry::Never {
+            return Err(failed(format!("{}; {}", refusal.what, refusal.next)));
         }
+        Err(ObjectsError::Refused {
+            act,
+            name: name.into(),
+            what: refusal.what,
+            next: refusal.next,
+        })
     }
 }
 
@@ -590,6 +615,7 @@ async fn locked(folder: &Path, key: &Key) -> Result<File, Error> {
         .truncate(false)
         .write(true)
         .open(&path);
+
     let locked = match opened {
         Ok(file) => timeout(LOCK_TIMEOUT, lock(file)).await.unwrap_or_else(|_| {
             let what = format!("another archiver holds the lock {}", path.display());
@@ -597,6 +623,7 @@ async fn locked(folder: &Path, key: &Key) -> Result<File, Error> {
         }),
         Err(error) => Err(error),
     };
+
     locked.map_err(|error| Error::Generic {
         store: "folder",
         source: error.into(),
@@ -625,13 +652,16 @@ fn error_text(error: &dyn std::error::Error) -> String {
         }
         cause = error.source();
     }
+
     // A parse error quotes the unexpected value, which may be a secret from a malformed credentials
     // file.
-    if let (Some(from), Some(to)) = (text.find("string \""), text.rfind("\", expected"))
+    if let Some(from) = text.find("string \"")
+        && let Some(to) = text.rfind("\", expected")
         && from < to
     {
         text.replace_range(from + "string ".len()..=to, "…");
     }
+
     let words = text.split_whitespace().map(|word| {
         if word.contains("://") {
             without_secrets(word)

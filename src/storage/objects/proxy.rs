@@ -40,18 +40,23 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let (proxy, mut sockets) = (self.proxies.intercept(&to), self.sockets.clone());
+        let proxy = self.proxies.intercept(&to);
+        let mut sockets = self.sockets.clone();
+
         Box::pin(async move {
-            let Some(proxy) = proxy.filter(|_| to.scheme_str() == Some("https")) else {
-                return Ok(sockets.call(to).await?);
+            let proxy = match proxy {
+                Some(proxy) if to.scheme_str() == Some("https") => proxy,
+                _ => return Ok(sockets.call(to).await?),
             };
             if proxy.uri().scheme_str() != Some("http") {
                 return Err("HTTPS_PROXY must be an http:// address".into());
             }
+
             let mut tunnel = Tunnel::new(proxy.uri().clone(), sockets);
             if let Some(authorization) = proxy.basic_auth() {
                 tunnel = tunnel.with_auth(authorization.clone());
             }
+
             tunnel.call(to).await.map_err(|error| {
                 format!(
                     "the proxy {} in HTTPS_PROXY: {}",

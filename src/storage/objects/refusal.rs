@@ -25,7 +25,7 @@ pub(super) enum Retry {
 /// A rejected request or an unusable configuration, with advice.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{what}")]
-pub(super) struct Refusal {
+pub(super) struct StoreRefusal {
     /// When a retry may succeed.
     pub(super) retry: Retry,
     /// The error message.
@@ -123,7 +123,7 @@ const KNOWN: [(&[&str], Retry, &str); 11] = [
     ),
 ];
 
-impl Refusal {
+impl StoreRefusal {
     /// Creates a refusal that retrying will not resolve.
     pub(super) fn permanent(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
@@ -147,10 +147,11 @@ impl Refusal {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let code = header("x-ms-error-code").or_else(|| element(&body, "Code"));
         let code = code.unwrap_or_default();
-        let mut known = KNOWN.iter();
-        let known =
-            known.find(|(codes, ..)| codes.iter().any(|known| known.eq_ignore_ascii_case(code)));
+        let known = KNOWN
+            .iter()
+            .find(|(codes, ..)| codes.iter().any(|known| known.eq_ignore_ascii_case(code)));
         let region = header("x-amz-bucket-region").or_else(|| element(&body, "Region"));
+
         let (retry, next) = match (known, status) {
             (Some((_, retry, next)), _) => (*retry, *next),
             (None, StatusCode::CONFLICT) if code.is_empty() || code == "BlobAlreadyExists" => {
@@ -170,14 +171,20 @@ impl Refusal {
             },
             (None, _) => return None,
         };
-        let is_wrong_region = known.map_or(status.is_redirection(), |(codes, ..)| {
-            *codes == WRONG_REGION_CODES
-        });
-        let region = region.filter(|_| is_wrong_region).map(str::to_owned);
+
+        let is_wrong_region = match known {
+            Some((codes, ..)) => *codes == WRONG_REGION_CODES,
+            None => status.is_redirection(),
+        };
+        let region = match region {
+            Some(region) if is_wrong_region => Some(region.to_owned()),
+            _ => None,
+        };
         let next = match &region {
             Some(region) => format!("set AWS_REGION={region}"),
             None => next.to_owned(),
         };
+
         let parts = [
             Some(code).filter(|code| !code.is_empty()),
             element(&body, "Message").and_then(|message| message.lines().next()),
@@ -189,6 +196,7 @@ impl Refusal {
         } else {
             parts.join(": ")
         };
+
         Some(Self {
             retry,
             what,
@@ -206,17 +214,18 @@ impl Refusal {
             let next = "this name does not belong in an archive; remove or move the object";
             return Some(Self::permanent(source.to_string(), next));
         }
+
         let denied = [
             io::ErrorKind::PermissionDenied,
             io::ErrorKind::ReadOnlyFilesystem,
         ];
-        let denied = cause::<io::Error>(error).filter(|error| denied.contains(&error.kind()));
-        denied.map(|_| {
-            Self::permanent(
-                super::error_text(error),
-                "check the directory's owner and mode",
-            )
-        })
+        if !denied.contains(&cause::<io::Error>(error)?.kind()) {
+            return None;
+        }
+        Some(Self::permanent(
+            super::error_text(error),
+            "check the directory's owner and mode",
+        ))
     }
 }
 
@@ -235,6 +244,7 @@ pub(super) fn cause<'a, E: StdError + 'static>(
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
+
         // `io::Error::source` skips the wrapped error itself, so use `get_ref`.
         let wrapped = error
             .downcast_ref::<io::Error>()

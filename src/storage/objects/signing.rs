@@ -38,11 +38,12 @@ impl Signing {
 
     /// Records the region that the store reported, and returns whether it is valid and new.
     pub(super) fn set_region(&self, region: &str) -> bool {
-        let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '-';
+        let is_name = |character: char| character.is_ascii_alphanumeric() || character == '-';
         let mut told = self
             .told
             .lock()
             .expect("the region lock should not be poisoned");
+
         let known = told.as_ref().unwrap_or(&self.region);
         let is_new = known != region && region.chars().all(is_name);
         if is_new {
@@ -55,6 +56,7 @@ impl Signing {
     /// S3-compatible stores accept that header, and buckets with Object Lock require it.
     pub(super) async fn prepare(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
         let unknown = |error| HttpError::new(HttpErrorKind::Unknown, error);
+
         let told = self
             .told
             .lock()
@@ -63,6 +65,7 @@ impl Signing {
         if let Some(told) = &told {
             *request.uri_mut() = with_region(request.uri(), &self.region, told);
         }
+
         let is_write = request.method() == Method::PUT;
         if is_write {
             let body = request.body().clone().collect().await?.to_bytes();
@@ -71,10 +74,12 @@ impl Signing {
                 HeaderValue::from_str(&checksum).expect("base64 text must be a valid header value");
             request.headers_mut().insert("content-md5", checksum);
         }
-        let is_as_signed = !is_write && told.is_none();
-        if is_as_signed || !request.headers().contains_key(AUTHORIZATION) {
+
+        let is_unchanged = !is_write && told.is_none();
+        if is_unchanged || !request.headers().contains_key(AUTHORIZATION) {
             return Ok(request);
         }
+
         let credential = self.credentials.get_credential().await.map_err(unknown)?;
         let signed = request.headers().get("x-amz-content-sha256");
         // A value that is not hex, such as `UNSIGNED-PAYLOAD`, means that the body is not signed.

@@ -2,7 +2,7 @@
 //! certificates.
 //!
 //! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
-//! HTTP unless it is allowed, and turns error responses into a [`Refusal`] with advice. If the
+//! HTTP unless it is allowed, and turns error responses into a [`StoreRefusal`] with advice. If the
 //! response to a conditional write is lost, this layer asks `object_store` to retry. If the first
 //! attempt did succeed, the retry will report a conflict. This layer therefore also flags the
 //! request, so that the caller can read the object back and learn the real outcome.
@@ -32,7 +32,7 @@ use rustls::CertificateError;
 use tokio::time::{sleep, timeout};
 
 use super::proxy::Connector;
-use super::refusal::{Refusal, Retry, cause};
+use super::refusal::{Retry, StoreRefusal, cause};
 use super::signing::Signing;
 
 /// The time limit for opening a connection.
@@ -107,10 +107,12 @@ impl Transport {
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let config = client_config(Trust::system(), None);
+
         let mut sockets = Sockets::new();
         sockets.enforce_http(false);
         sockets.set_connect_timeout(Some(CONNECT_TIMEOUT));
         sockets.set_nodelay(true);
+
         let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
         let builder = HttpsConnectorBuilder::new().with_tls_config(config);
         let is_plain_allowed = allowed.as_deref() == Some("true");
@@ -122,6 +124,7 @@ impl HttpConnector for Transport {
         let connector = builder
             .enable_http1()
             .wrap_connector(Connector::new(sockets));
+
         Ok(HttpClient::new(Service {
             client: Client::builder(TokioExecutor::new()).build(connector),
             is_plain_allowed,
@@ -150,27 +153,28 @@ impl Service {
         let Peer::S3(signing) = &self.peer else {
             return self.send(request).await;
         };
+
         let answer = self.send(signing.prepare(request.clone()).await?).await;
-        let refusal = answer
-            .as_ref()
-            .err()
-            .and_then(|error| cause::<Refusal>(error));
-        match refusal.and_then(|refusal| refusal.region.as_deref()) {
-            Some(region) if signing.set_region(region) => {
-                self.send(signing.prepare(request).await?).await
-            }
-            Some(_) | None => answer,
+        if let Err(error) = &answer
+            && let Some(refusal) = cause::<StoreRefusal>(error)
+            && let Some(region) = &refusal.region
+            && signing.set_region(region)
+        {
+            return self.send(signing.prepare(request).await?).await;
         }
+
+        answer
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.is_plain_allowed && request.uri().scheme_str() == Some("http") {
             let what = "connections without TLS are not allowed by default";
-            return Err(refused(Refusal::permanent(
+            return Err(refused(StoreRefusal::permanent(
                 what,
                 format!("set {}=true, or give an https:// endpoint", self.permission),
             )));
         }
+
         let unanswered = request.extensions().get::<Unanswered>().cloned();
         let limit = match request.body().content_length() {
             0 => self.answer_timeout,
@@ -180,11 +184,14 @@ impl Service {
             Ok(answered) => answered.map_err(|error| self.classify_error(error)),
             Err(late) => Err(HttpError::new(HttpErrorKind::Timeout, late)),
         };
+
         let lost = [HttpErrorKind::Interrupted, HttpErrorKind::Timeout];
         let (head, body) = match (answered, unanswered) {
             (Ok(answer), unanswered) => {
-                if answer.status().is_server_error() {
-                    unanswered.inspect(Unanswered::set);
+                if answer.status().is_server_error()
+                    && let Some(unanswered) = unanswered
+                {
+                    unanswered.set();
                 }
                 answer.into_parts()
             }
@@ -196,16 +203,19 @@ impl Service {
             }
             (Err(error), _) => return Err(error),
         };
+
         let body = with_idle_timeout(body, self.answer_timeout);
         let translates_errors = !matches!(self.peer, Peer::Credentials);
         if head.status.is_success() || !translates_errors {
             return Ok(HttpResponse::from_parts(head, body));
         }
+
         let text = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
         let text = text.map(|text| text.to_bytes()).unwrap_or_default();
-        if let Some(refusal) = Refusal::read(head.status, &head.headers, &text) {
+        if let Some(refusal) = StoreRefusal::read(head.status, &head.headers, &text) {
             return Err(refused(refusal));
         }
+
         let busy = [
             StatusCode::SERVICE_UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS,
@@ -216,6 +226,7 @@ impl Service {
             let pause = wanted.map_or(BUSY_PAUSE, Duration::from_secs);
             sleep(pause.min(BUSY_PAUSE_MAX)).await;
         }
+
         Ok(HttpResponse::from_parts(head, text.into()))
     }
 
@@ -229,6 +240,7 @@ impl Service {
             };
             return HttpError::new(kind, error);
         };
+
         // An immediate retry would not fix a TLS error.
         let next = if matches!(tls, rustls::Error::InvalidCertificate(_)) {
             format!(
@@ -241,7 +253,9 @@ impl Service {
                 self.permission
             )
         };
-        let refusal = Refusal::permanent(format!("TLS: {}", obstacles::describe(tls)), next);
+        let mut refusal =
+            StoreRefusal::permanent(format!("TLS: {}", obstacles::describe(tls)), next);
+
         // The clock may not have been set yet after a boot.
         let is_early = matches!(
             tls,
@@ -249,14 +263,11 @@ impl Service {
                 CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. }
             )
         );
-        refused(if is_early {
-            Refusal {
-                retry: Retry::Later,
-                ..refusal
-            }
-        } else {
-            refusal
-        })
+        if is_early {
+            refusal.retry = Retry::Later;
+        }
+
+        refused(refusal)
     }
 }
 
@@ -273,7 +284,7 @@ fn with_idle_timeout(body: Incoming, limit: Duration) -> HttpResponseBody {
     HttpResponseBody::new(StreamBody::new(frames))
 }
 
-fn refused(refusal: Refusal) -> HttpError {
+fn refused(refusal: StoreRefusal) -> HttpError {
     let kind = match refusal.retry {
         Retry::Now => HttpErrorKind::Request,
         Retry::Later | Retry::Never => HttpErrorKind::Unknown,

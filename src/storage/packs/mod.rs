@@ -7,11 +7,12 @@
 //!
 //! Invariants:
 //! - A pack is append-only, and only the process that created it writes to it. Bytes after its last
-//!   complete record are an unfinished write.
-//! - A segment that was stored before a successful `sync` survives a power loss.
-//! - A segment that fails its checksum is never returned.
+//!   complete record are an unfinished write. Enforced by `open_pack`.
+//! - A segment that was stored before a successful `sync` survives a power loss. Tested by
+//!   `what_was_synced_is_there_after_any_power_loss`.
+//! - A segment that fails its checksum is never returned. Tested by `every_flipped_bit_is_found`.
 //! - Before a pack is created, all packs except the previous one are durable. Only the two newest
-//!   packs can therefore contain torn writes.
+//!   packs can therefore contain torn writes. Asserted in `open_pack`.
 
 mod record;
 
@@ -99,12 +100,11 @@ impl<F> State<F> {
     /// Fails if an earlier sync failed.
     fn check_not_failed(&self) -> Result<(), PackError> {
         if self.is_broken {
-            Err(failed("packs", "continue")(io::Error::other(
+            return Err(failed("packs", "continue")(io::Error::other(
                 "an earlier sync failed, so it is unknown which data is on disk",
-            )))
-        } else {
-            Ok(())
+            )));
         }
+        Ok(())
     }
 }
 
@@ -163,6 +163,7 @@ impl<M: Medium> Packs<M> {
             state.segments.remove(&digest);
         }
         sync_inherited(&medium, &state)?;
+
         let state = Mutex::new(state);
         Ok(Self { medium, state })
     }
@@ -195,6 +196,7 @@ impl<M: Medium> Packs<M> {
             };
             (*place, Arc::clone(&state.packs[&place.pack].file))
         };
+
         read(&*file, &place, digest).map(Some)
     }
 
@@ -209,6 +211,7 @@ impl<M: Medium> Packs<M> {
         if state.segments.contains_key(digest) {
             return Ok(false);
         }
+
         self.write(&mut state, digest, segment)?;
         Ok(true)
     }
@@ -246,12 +249,16 @@ impl<M: Medium> Packs<M> {
             });
             packs.collect()
         };
+
         for (number, _, file) in &dirty {
             let synced = file.sync();
             synced.map_err(failed(&pack_name(*number), "sync"))?;
         }
         let synced = self.medium.sync_names();
         synced.map_err(failed("directory", "sync"))?;
+
+        // A pack that has grown in the meantime stays dirty, because the sync may have missed the
+        // new records.
         let mut state = self.state();
         for (number, end, _) in dirty {
             if state.packs.get(&number).is_some_and(|pack| pack.end == end) {
@@ -287,16 +294,20 @@ impl<M: Medium> Packs<M> {
     pub fn retain(&self, live: &BTreeSet<Digest>) -> Result<u64, PackError> {
         let mut state = self.state();
         let before: u64 = state.packs.values().map(|pack| pack.end).sum();
+
         let mut used: BTreeMap<u64, u64> = BTreeMap::new();
         for (digest, place) in &state.segments {
             if live.contains(digest) {
                 *used.entry(place.pack).or_default() += record_bytes(place.bytes);
             }
         }
+
         let is_whole = live
             .iter()
             .all(|digest| state.segments.contains_key(digest));
-        let sparse: BTreeSet<u64> = { state.packs.iter() }
+        let sparse: BTreeSet<u64> = state
+            .packs
+            .iter()
             .filter(|(number, pack)| {
                 let room = pack.end.saturating_sub(HEAD_BYTES);
                 let used = used.get(number).copied().unwrap_or(0);
@@ -307,7 +318,10 @@ impl<M: Medium> Packs<M> {
         if state.writing.is_some_and(|number| sparse.contains(&number)) {
             state.writing = None;
         }
-        let moving: Vec<(Digest, Location)> = { state.segments.iter() }
+
+        let moving: Vec<(Digest, Location)> = state
+            .segments
+            .iter()
             .filter(|(digest, place)| sparse.contains(&place.pack) && live.contains(digest))
             .map(|(digest, place)| (*digest, *place))
             .collect();
@@ -321,10 +335,13 @@ impl<M: Medium> Packs<M> {
                 Err(_) => drop(state.segments.remove(&digest)),
             }
         }
+
+        // The copies must be durable before the packs with the originals are removed.
         self.sync_all_but(None, &mut state)?;
         state
             .segments
             .retain(|_, place| !sparse.contains(&place.pack));
+
         for number in &sparse {
             let name = pack_name(*number);
             self.medium.remove(&name).map_err(failed(&name, "remove"))?;
@@ -333,6 +350,7 @@ impl<M: Medium> Packs<M> {
         }
         let synced = self.medium.sync_names();
         synced.map_err(failed("directory", "sync"))?;
+
         let after: u64 = state.packs.values().map(|pack| pack.end).sum();
         Ok(before.saturating_sub(after))
     }
@@ -352,6 +370,7 @@ impl<M: Medium> Packs<M> {
                 damaged.insert(digest);
             }
         }
+
         let mut state = self.state();
         state.segments.retain(|digest, _| !damaged.contains(digest));
         Ok(damaged.len())
@@ -378,17 +397,20 @@ impl<M: Medium> Packs<M> {
         let number = self.open_pack(state)?;
         let pack = state.packs.get_mut(&number);
         let pack = pack.expect("the pack file that is being written must be open");
+
         let bytes = u32::try_from(segment.len()).unwrap_or(u32::MAX);
         assert!(
             bytes <= SEGMENT_BYTES_MAX,
             "a segment must not exceed SEGMENT_BYTES_MAX"
         );
+
         let offset = pack.end;
         let mut record = record_head(number, offset, digest, segment).to_vec();
         record.extend_from_slice(segment);
         let written = pack.file.write_at(offset, &record);
         written.map_err(failed(&pack_name(number), "write"))?;
         pack.end += record.len() as u64;
+
         let place = Location {
             pack: number,
             offset,
@@ -405,12 +427,19 @@ impl<M: Medium> Packs<M> {
         if let Some(number) = state.writing.filter(has_room) {
             return Ok(number);
         }
+
         self.sync_all_but(state.writing, state)?;
         let number = state.packs.last_key_value().map_or(1, |(last, _)| last + 1);
+        assert!(
+            state.dirty.iter().all(|dirty| *dirty == number - 1),
+            "only the previous pack may be unsynced when a pack is created"
+        );
+
         let name = pack_name(number);
         let file = self.medium.create(&name).map_err(failed(&name, "create"))?;
         file.write_at(0, &pack_head(number))
             .map_err(failed(&name, "write"))?;
+
         let pack = Pack {
             file: Arc::new(file),
             end: HEAD_BYTES,
@@ -439,8 +468,9 @@ impl<M: Medium> Packs<M> {
         other: Option<u64>,
         state: &mut State<M::File>,
     ) -> Result<(), PackError> {
-        let dirty = { state.dirty.iter() }.filter(|number| Some(**number) != other);
+        let dirty = state.dirty.iter().filter(|number| Some(**number) != other);
         let dirty: Vec<u64> = dirty.copied().collect();
+
         for number in &dirty {
             let synced = state.packs[number].file.sync();
             synced.map_err(failed(&pack_name(*number), "sync"))?;
@@ -449,6 +479,7 @@ impl<M: Medium> Packs<M> {
             let synced = self.medium.sync_names();
             synced.map_err(failed("directory", "sync"))?;
         }
+
         state.dirty.retain(|number| Some(*number) == other);
         Ok(())
     }
@@ -469,6 +500,7 @@ fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File
         dirty: BTreeSet::new(),
         is_broken: false,
     };
+
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| pack_number(name)).collect();
     numbers.sort_unstable();
     for number in numbers {
@@ -483,6 +515,7 @@ fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File
         };
         state.packs.insert(number, pack);
     }
+
     Ok(state)
 }
 
@@ -503,6 +536,7 @@ fn unfinished<F: MediumFile>(
             damaged.insert(*digest);
         }
     }
+
     Ok(damaged)
 }
 
@@ -522,6 +556,7 @@ fn sync_inherited<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), P
         let synced = file.sync();
         synced.map_err(failed(&pack_name(number), "sync"))?;
     }
+
     let synced = medium.sync_names();
     synced.map_err(failed("directory", "sync"))
 }
@@ -554,10 +589,11 @@ fn scan<F: MediumFile>(
 ) -> Result<Option<u64>, PackError> {
     let name = pack_name(number);
     let size = file.size().map_err(failed(&name, "get the size"))?;
-    let mut head = [0; HEAD_BYTES as usize];
     if size < HEAD_BYTES {
         return Ok(Some(HEAD_BYTES.min(size))); // A crash interrupted its creation.
     }
+
+    let mut head = [0; HEAD_BYTES as usize];
     if file.read_at(0, &mut head).is_err() {
         return Ok(None);
     }
@@ -566,16 +602,20 @@ fn scan<F: MediumFile>(
         // missing.
         return Ok(Some(HEAD_BYTES));
     }
+
     let mut offset = HEAD_BYTES;
     while offset + RECORD_HEAD_BYTES as u64 <= size {
         let mut head = [0; RECORD_HEAD_BYTES];
-        let read = file.read_at(offset, &mut head).ok();
-        let Some((digest, bytes)) = read.and_then(|()| parse_head(number, offset, &head)) else {
+        if file.read_at(offset, &mut head).is_err() {
+            break;
+        }
+        let Some((digest, bytes)) = parse_head(number, offset, &head) else {
             break;
         };
         if offset + record_bytes(bytes) > size {
             break;
         }
+
         let place = Location {
             pack: number,
             offset,
@@ -584,6 +624,7 @@ fn scan<F: MediumFile>(
         segments.insert(digest, place);
         offset += record_bytes(bytes);
     }
+
     Ok(Some(offset))
 }
 
@@ -594,13 +635,16 @@ fn read<F: MediumFile>(file: &F, place: &Location, digest: &Digest) -> Result<By
         offset: place.offset,
         what,
     };
+
     let mut bytes = vec![0; RECORD_HEAD_BYTES + place.bytes as usize];
     let read = file.read_at(place.offset, &mut bytes);
     read.map_err(failed(&name, "read"))?;
+
     let (head, segment) = bytes.split_at(RECORD_HEAD_BYTES);
     if *head != record_head(place.pack, place.offset, digest, segment) {
         return Err(damaged("found a segment that does not match its checksum"));
     }
+
     Ok(Bytes::from(bytes).slice(RECORD_HEAD_BYTES..))
 }
 

@@ -37,6 +37,7 @@ pub(super) fn record_head(
     let length = u32::try_from(segment.len()).unwrap_or(u32::MAX);
     head[32..36].copy_from_slice(&length.to_le_bytes());
     head[36..40].copy_from_slice(&crc32c::crc32c(segment).to_le_bytes());
+
     let crc = head_crc(pack, offset, &head);
     head[40..44].copy_from_slice(&crc.to_le_bytes());
     head
@@ -58,6 +59,7 @@ pub(super) fn parse_head(
         let bytes = head.get(at..at + 4)?.try_into().ok()?;
         Some(u32::from_le_bytes(bytes))
     };
+
     let is_good = word(40)? == head_crc(pack, offset, head) && word(44)? == 0;
     let digest = Digest(head[..32].try_into().ok()?);
     let length = word(32)?;

@@ -103,6 +103,7 @@ impl Checked {
         if let Some(damage) = self.damage.get() {
             return Err(damage.clone());
         }
+
         self.call_engine(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
                 // Reset the count of how often the tables were rebuilt. The count exists to detect
@@ -137,6 +138,7 @@ impl Checked {
                 cause: cause.clone(),
             });
         }
+
         let place = self.names.iter().position(|name| name == table);
         let place = place.ok_or_else(|| TableError::NoTable {
             table: table.into(),
@@ -150,6 +152,7 @@ impl Checked {
             Change::Put(key, mut value) => {
                 bounded("key", key.len(), KEY_BYTES_MAX)?;
                 bounded("value", value.len(), VALUE_BYTES_MAX)?;
+
                 let key = prefixed(place, &key);
                 let sum = checksum(&key, &value);
                 value.extend_from_slice(&sum);
@@ -171,6 +174,7 @@ impl Checked {
             value.truncate(body);
             return Ok(value);
         }
+
         Err(TableError::Damaged {
             place: format!("table '{table}', key {}", hex::encode(&key[1..])),
             what: "the value does not match its checksum".into(),
@@ -183,11 +187,13 @@ impl Drop for Checked {
         let Some(engine) = self.engine.take() else {
             return;
         };
-        let is_whole = self.poison.get().is_none() && self.damage.get().is_none();
+
+        let is_intact = self.poison.get().is_none() && self.damage.get().is_none();
         let place = || self.dir.display().to_string();
         // Earlier operations have already reported any disk errors.
         let is_closed = guard::guarded(place, || Ok(engine.close()));
-        if is_whole && matches!(is_closed, Ok(true)) {
+
+        if is_intact && matches!(is_closed, Ok(true)) {
             // Ignore a failure to record the checksums of the closed files (the seal). Without a
             // seal, the next open verifies the checksum of every row instead.
             seal::write(&self.dir).ok();
@@ -214,6 +220,7 @@ impl Tables for Checked {
         if from >= to || limit == 0 {
             return Ok(Vec::new());
         }
+
         let rows = self.call_engine(|engine| engine.scan(&from, &to, direction, limit))?;
         let rows = rows.into_iter().map(|(key, value)| {
             let value = self.strip(table, &key, value)?;
@@ -230,10 +237,10 @@ impl Tables for Checked {
             .collect();
         let edits = edits?;
         if edits.is_empty() {
-            Ok(())
-        } else {
-            self.change(|engine| engine.apply(edits))
+            return Ok(());
         }
+
+        self.change(|engine| engine.apply(edits))
     }
 
     fn flush(&self) -> Result<(), TableError> {
@@ -242,6 +249,7 @@ impl Tables for Checked {
                 cause: cause.clone(),
             });
         }
+
         self.change(|engine| engine.flush()).inspect_err(|error| {
             self.poison.get_or_init(|| error.to_string());
         })
@@ -254,8 +262,8 @@ impl Tables for Checked {
     fn room(&self, removed: u64) -> Result<u64, TableError> {
         let engine = self.engine();
         let free = free_below(&self.dir).map_err(super::failed(engine.id(), "get free space"))?;
-        let again = if engine.reuses_space() { removed } else { 0 };
-        Ok(free.saturating_add(again))
+        let reusable = if engine.reuses_space() { removed } else { 0 };
+        Ok(free.saturating_add(reusable))
     }
 
     fn check(&self) -> Result<u64, TableError> {
@@ -269,6 +277,7 @@ impl Tables for Checked {
                 range.from = [last.as_slice(), &[0]].concat();
             }
         }
+
         Ok(count)
     }
 
@@ -283,14 +292,13 @@ impl Tables for Checked {
 
 fn bounded(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), TableError> {
     if bytes > bytes_max {
-        Err(TableError::TooLarge {
+        return Err(TableError::TooLarge {
             what,
             bytes,
             bytes_max,
-        })
-    } else {
-        Ok(())
+        });
     }
+    Ok(())
 }
 
 fn prefixed(place: u8, key: &[u8]) -> Vec<u8> {
@@ -320,14 +328,16 @@ pub(super) fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         // The engine may delete a file or directory after we have listed it.
-        let Ok(data) = entry.metadata() else { continue };
-        bytes += if data.is_dir() {
+        let Ok(metadata) = entry.metadata() else {
+            continue;
+        };
+        bytes += if metadata.is_dir() {
             match bytes_below(&entry.path()) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
                 below => below?,
             }
         } else {
-            data.len()
+            metadata.len()
         };
     }
     Ok(bytes)

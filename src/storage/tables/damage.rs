@@ -52,6 +52,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     let now = now.unwrap_or_default().as_secs();
     let mut remade = remade(dir, now);
     remade.push(now);
+
     if noted(dir)?.is_none() {
         // Mark the tables as damaged before deleting them. After a power loss, an engine might
         // otherwise open the partly deleted files. Continue even if the mark cannot be written,
@@ -62,6 +63,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
         )
         .ok();
     }
+
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
@@ -70,8 +72,10 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
             fs::remove_file(entry.path())?;
         }
     }
+
     let lines: String = remade.iter().map(|at| format!("{at}\n")).collect();
     replace_file(&dir.join(REMADE_FILE), lines.as_bytes())?;
+
     // Remove the mark last, after the write above has synced the deletions.
     remove(&dir.join(DAMAGED_FILE))?;
     sync_dir(dir)?;

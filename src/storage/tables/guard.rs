@@ -29,6 +29,7 @@ pub(super) fn guarded<T>(
     let was_inside = IS_INSIDE.replace(true);
     let ended = panic::catch_unwind(AssertUnwindSafe(act));
     IS_INSIDE.set(was_inside);
+
     ended.unwrap_or_else(|panic| {
         Err(TableError::Damaged {
             place: place(),
@@ -40,12 +41,12 @@ pub(super) fn guarded<T>(
 /// Installs a panic hook that logs engine panics at debug level instead of printing them.
 pub(super) fn install_panic_hook() {
     HUSHED.call_once(|| {
-        let tell = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
             if is_of_engine() {
                 tracing::debug!(%panic, "the storage engine panicked")
             } else {
-                tell(panic)
+                previous_hook(panic)
             }
         }));
     });

@@ -38,6 +38,7 @@ pub(super) fn check(
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), version),
         Err(error) => return Err(failed(engine, "read the marker")(error)),
     };
+
     let mut names = known.clone();
     for name in tables.iter().filter(|name| !known.contains(name)) {
         assert!(
@@ -47,13 +48,13 @@ pub(super) fn check(
         names.push(name.clone());
     }
     if names.len() > TABLES_MAX {
-        let (bytes, bytes_max) = (names.len(), TABLES_MAX);
         return Err(TableError::TooLarge {
             what: "number of tables",
-            bytes,
-            bytes_max,
+            bytes: names.len(),
+            bytes_max: TABLES_MAX,
         });
     }
+
     if names != known || known.is_empty() || made_by < version {
         let marker = Marker {
             engine: engine.into(),
@@ -63,6 +64,7 @@ pub(super) fn check(
         replace_file(&dir.join(MARKER_FILE), marker.text().as_bytes())
             .map_err(failed(engine, "write the marker"))?;
     }
+
     Ok(names)
 }
 
@@ -73,7 +75,10 @@ pub(super) fn check_engine(
     version: u32,
 ) -> Result<(), TableError> {
     let text = fs::read(dir.join(MARKER_FILE)).unwrap_or_default();
-    Marker::parse(&text).map_or(Ok(()), |it| it.admit(dir, engine, version).map(drop))
+    if let Some(marker) = Marker::parse(&text) {
+        marker.admit(dir, engine, version)?;
+    }
+    Ok(())
 }
 
 /// Returns the name of the engine that created `dir`, or `None` if there is no marker.
@@ -84,6 +89,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<String>, TableError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("marker", "read")(error)),
     };
+
     match Marker::parse(&text) {
         Some(marker) => Ok(Some(marker.engine)),
         None => Err(TableError::Damaged {
@@ -106,6 +112,7 @@ impl Marker {
         for name in &self.names {
             text.push_str(&format!("table {name}\n"));
         }
+
         let sum = crc32c::crc32c(text.as_bytes());
         text.push_str(&format!("sum {sum:08x}\n"));
         text
@@ -124,6 +131,7 @@ impl Marker {
         let names = lines
             .map_while(|line| line.strip_prefix("table "))
             .map(str::to_owned);
+
         let marker = Self {
             engine,
             version,
@@ -148,14 +156,14 @@ impl Marker {
             });
         }
         if self.version > version {
-            let (engine, found, known) = (self.engine, self.version, version);
             return Err(TableError::Newer {
                 dir,
-                engine,
-                found,
-                known,
+                engine: self.engine,
+                found: self.version,
+                known: version,
             });
         }
+
         Ok((self.names, self.version))
     }
 }

@@ -4,9 +4,11 @@
 //! an in-memory map, and `checked` gives all of them the same behaviour.
 //!
 //! Invariants:
-//! - A batch is atomic across all tables, even in a crash.
-//! - A batch that was committed before a successful `flush` is durable.
-//! - Every value is stored with a checksum over its table, key and contents.
+//! - A batch is atomic across all tables, even in a crash. Tested by
+//!   `each_lasting_engine_survives_a_kill_with_whole_batches_and_all_that_was_flushed`.
+//! - A batch that was committed before a successful `flush` is durable. Tested by
+//!   `redb_keeps_every_flushed_batch_when_power_is_lost_at_any_write`.
+//! - Every value is stored with a checksum over its table, key and contents. Enforced by `Checked`.
 
 mod checked;
 mod damage;
@@ -139,6 +141,7 @@ impl Range {
             to[last] += 1;
             to
         });
+
         Self {
             from: prefix.to_vec(),
             to,
@@ -311,17 +314,20 @@ pub fn open_tables(
     let (id, version) = required(engine)?;
     let names = marker::check(dir, id, version, &options.tables)?;
     guard::install_panic_hook();
-    let is_proved = can_skip_verification(dir, id)?;
+
+    let skips_verification = can_skip_verification(dir, id)?;
     seal::unseal(dir).map_err(failed(id, "remove the seal"))?;
+
     // An engine may panic on a corrupt file. Report that as damage, so that the tables are rebuilt.
     let place = || dir.display().to_string();
     let store = guard::guarded(place, || {
         let mut store = open_engine(dir, id, options.cache_bytes)?;
-        if !is_proved {
+        if !skips_verification {
             store.verify_integrity()?;
         }
         Ok(store)
     })?;
+
     Ok(Box::new(Checked::new(dir, store, names)))
 }
 
@@ -361,12 +367,14 @@ fn can_skip_verification(dir: &Path, id: &'static str) -> Result<bool, TableErro
         place: dir.display().to_string(),
         what,
     };
+
     if let Some(what) = damage::noted(dir).map_err(failed(id, "look for damage"))? {
         return Err(damaged(what));
     }
     if bytes_below(dir).map_err(failed(id, "get the size"))? > VERIFIED_BYTES_MAX {
         return Ok(true);
     }
+
     match seal::changed(dir).map_err(failed(id, "compare the seal"))? {
         None => Ok(false),
         Some(None) => Ok(true),

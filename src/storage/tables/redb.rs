@@ -40,6 +40,7 @@ fn not_opened(path: &Path, error: DatabaseError) -> TableError {
             DatabaseError::Storage(StorageError::Corrupted(_)) | DatabaseError::RepairAborted
         )
     };
+
     if !is_damage {
         return failed(ENGINE, "open")(error);
     }
@@ -66,6 +67,7 @@ fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableE
                     | Error::TypeDefinitionChanged { .. }
             )
         };
+
         if is_damage {
             TableError::Damaged {
                 place: FILE.into(),
@@ -85,6 +87,7 @@ impl Redb {
             .set_cache_size(cache_bytes as usize)
             .create(&path)
             .map_err(|error| not_opened(&path, error))?;
+
         let engine = Self::with_table(database)?;
         sync_dir(dir).map_err(failed(ENGINE, "sync the directory"))?;
         Ok(engine)
@@ -114,20 +117,22 @@ impl Redb {
         // Save the allocator state, so that recovery after a crash does not have to walk all rows
         // to find the free pages.
         write.set_quick_repair(matches!(durability, Durability::Immediate));
+
         {
             let mut table = write.open_table(ROWS).map_err(broken("open a table"))?;
             for edit in edits {
-                match edit {
+                let written = match edit {
                     Edit::Put(key, value) => table.insert(&*key, &*value).map(drop),
                     Edit::Delete(key) => table.remove(&*key).map(drop),
                     Edit::DeleteRange(from, to) if from < to => {
                         table.retain_in(&*from..&*to, |_, _| false)
                     }
                     Edit::DeleteRange(..) => Ok(()),
-                }
-                .map_err(broken("write"))?;
+                };
+                written.map_err(broken("write"))?;
             }
         }
+
         write.commit().map_err(broken("commit"))
     }
 }
@@ -150,6 +155,7 @@ impl Engine for Redb {
         let read = self.database.begin_read().map_err(broken("begin"))?;
         let table = read.open_table(ROWS).map_err(broken("open a table"))?;
         let mut range = table.range(from..to).map_err(broken("read"))?;
+
         let mut rows = Vec::new();
         while rows.len() < limit {
             let next = match direction {
@@ -178,7 +184,7 @@ impl Engine for Redb {
     fn verify_integrity(&mut self) -> Result<(), TableError> {
         // Ignore whether redb had to repair its own metadata. Such a repair does not imply that any
         // row is damaged.
-        let proved = self.database.check_integrity().map(drop);
-        proved.map_err(broken("compare its checksums"))
+        let checked = self.database.check_integrity().map(drop);
+        checked.map_err(broken("compare its checksums"))
     }
 }

@@ -60,12 +60,14 @@ pub(super) fn write(dir: &Path) -> io::Result<bool> {
     if bytes_below(dir)? > SEALED_BYTES_MAX {
         return Ok(false);
     }
+
     // Pages that no commit refers to may not have been synced, and the checksums cover them too.
     match File::open(dir.join(PAGE_FILE)) {
         Ok(pages) => pages.sync_data()?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let mut files = BTreeMap::new();
     sum_folder(dir, "", &mut files)?;
     replace_file(&dir.join(SEAL_FILE), text(&files).as_bytes())?;
@@ -83,8 +85,10 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
         let what = "the seal (the list of file checksums) does not match its checksum";
         return Ok(Some(vec![(SEAL_FILE.into(), 0, what.into())]));
     };
+
     let mut found = BTreeMap::new();
     sum_folder(dir, "", &mut found)?;
+
     let mut differences = Vec::new();
     for (name, sums) in &sealed {
         match found.remove(name) {
@@ -95,6 +99,7 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
     for name in found.into_keys() {
         differences.push((name, 0, UNSEALED.into()));
     }
+
     Ok(Some(differences))
 }
 
@@ -111,8 +116,9 @@ pub(super) fn changed(dir: &Path) -> io::Result<Option<Option<Difference>>> {
     if differences.iter().any(|(name, ..)| name == SEAL_FILE) {
         return Ok(None);
     }
-    let is_engines = |name: &str| ![MARKER_FILE, REMADE_FILE].contains(&name);
-    let counts = |(name, _, what): &Difference| is_engines(name) && what != UNSEALED;
+
+    let is_engine_file = |name: &str| ![MARKER_FILE, REMADE_FILE].contains(&name);
+    let counts = |(name, _, what): &Difference| is_engine_file(name) && what != UNSEALED;
     Ok(Some(differences.into_iter().find(counts)))
 }
 
@@ -120,6 +126,7 @@ fn difference(name: &str, sealed: &Sums, now: &Sums) -> Option<Difference> {
     let both = sealed.sums.iter().zip(&now.sums);
     let at = both.take_while(|(sealed, now)| sealed == now).count();
     let offset = at as u64 * CHUNK_BYTES as u64;
+
     if sealed.bytes != now.bytes {
         let what = format!(
             "the file is {} bytes long, but had {} when the tables were closed",
@@ -127,6 +134,7 @@ fn difference(name: &str, sealed: &Sums, now: &Sums) -> Option<Difference> {
         );
         return Some((name.into(), offset.min(now.bytes), what));
     }
+
     let what = format!("the {CHUNK_BYTES} bytes at this offset differ from their checksum");
     (at < sealed.sums.len()).then_some((name.into(), offset, what))
 }
@@ -146,18 +154,19 @@ fn sum_folder(dir: &Path, below: &str, files: &mut BTreeMap<String, Sums>) -> io
 
 fn sum_file(path: &Path) -> io::Result<Sums> {
     let mut file = File::open(path)?;
-    let mut stretch = Vec::with_capacity(CHUNK_BYTES);
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     let mut sums = Sums::default();
     loop {
-        stretch.clear();
-        (&mut file)
+        chunk.clear();
+        Read::by_ref(&mut file)
             .take(CHUNK_BYTES as u64)
-            .read_to_end(&mut stretch)?;
-        if stretch.is_empty() {
+            .read_to_end(&mut chunk)?;
+        if chunk.is_empty() {
             return Ok(sums);
         }
-        sums.bytes += stretch.len() as u64;
-        sums.sums.push(crc32c::crc32c(&stretch));
+
+        sums.bytes += chunk.len() as u64;
+        sums.sums.push(crc32c::crc32c(&chunk));
     }
 }
 
@@ -167,6 +176,7 @@ fn text(files: &BTreeMap<String, Sums>) -> String {
         let sums: String = sums.iter().map(|sum| format!("{sum:08x}")).collect();
         text.push_str(&format!("{bytes} {sums} {name}\n"));
     }
+
     let sum = crc32c::crc32c(text.as_bytes());
     text.push_str(&format!("{sum:08x}\n"));
     text
@@ -175,13 +185,16 @@ fn text(files: &BTreeMap<String, Sums>) -> String {
 fn parse(bytes: &[u8]) -> Option<BTreeMap<String, Sums>> {
     let sealed = std::str::from_utf8(bytes).ok()?;
     let (_, lines) = sealed.split_once('\n')?;
+
     let mut files = BTreeMap::new();
     for line in lines.lines() {
-        let mut words = line.splitn(3, ' ');
-        let (Some(bytes), Some(sums), Some(name)) = (words.next(), words.next(), words.next())
-        else {
+        let Some((bytes, rest)) = line.split_once(' ') else {
             break; // The last line is the checksum of the others.
         };
+        let Some((sums, name)) = rest.split_once(' ') else {
+            break;
+        };
+
         let (sums, _) = sums.as_bytes().as_chunks::<8>();
         let sums = sums
             .iter()
@@ -192,6 +205,7 @@ fn parse(bytes: &[u8]) -> Option<BTreeMap<String, Sums>> {
         };
         files.insert(name.to_owned(), sums);
     }
+
     // Comparing the whole text detects any flipped bit in it.
     (text(&files) == sealed).then_some(files)
 }

@@ -32,10 +32,12 @@ impl fmt::Debug for TemporaryTable {
 impl TemporaryTable {
     /// Creates an empty table on the file system of the private directory `dir`.
     pub fn new(dir: &Path) -> io::Result<Self> {
-        let (path, mut options) = (dir.join("table.tmp"), File::options());
+        let path = dir.join("table.tmp");
+        let mut options = File::options();
         let options = options.read(true).write(true).create_new(true);
         let file = options.mode(0o600).open(&path)?;
         fs::remove_file(path)?;
+
         let database = Database::builder()
             .set_cache_size(CACHE_BYTES)
             .create_file(file);
@@ -48,14 +50,18 @@ impl TemporaryTable {
 
     /// Opens the rows for a series of reads and changes.
     pub fn rows(&mut self) -> io::Result<TemporaryRows<'_>> {
-        if let Some(write) = self.write.take_if(|_| self.changes >= CHANGES_MAX) {
+        if self.changes >= CHANGES_MAX
+            && let Some(write) = self.write.take()
+        {
             write.commit().map_err(io::Error::other)?;
             self.changes = 0;
         }
+
         let write = match self.write.take() {
             Some(write) => write,
             None => self.database.begin_write().map_err(io::Error::other)?,
         };
+
         let table = self.write.insert(write).open_table(ROWS);
         Ok(TemporaryRows {
             table: table.map_err(io::Error::other)?,

@@ -37,6 +37,7 @@ pub fn verify_tables(dir: &Path, scratch: &Path) -> Result<TablesReport, TableEr
     if !dir.is_dir() {
         return Ok(report);
     }
+
     let marked = match marker::read(dir) {
         Ok(marked) => marked,
         Err(TableError::Damaged { what, .. }) => {
@@ -49,13 +50,13 @@ pub fn verify_tables(dir: &Path, scratch: &Path) -> Result<TablesReport, TableEr
         return Ok(report);
     };
     report.engine = Some(engine.clone());
+
     match seal::compare(dir).map_err(failed("seal", "compare"))? {
         Some(differences) => {
             report.is_sealed = true;
-            let problems = differences.into_iter();
-            report
-                .problems
-                .extend(problems.map(|(file, at, what)| problem(&file, at, what)));
+            for (file, offset, what) in differences {
+                report.problems.push(problem(&file, offset, what));
+            }
         }
         None => {
             copy(dir, scratch).map_err(failed("copy", "copy the tables"))?;
@@ -65,6 +66,7 @@ pub fn verify_tables(dir: &Path, scratch: &Path) -> Result<TablesReport, TableEr
             fs::remove_dir_all(scratch).map_err(failed("copy", "remove the copy"))?;
         }
     }
+
     Ok(report)
 }
 
@@ -84,6 +86,7 @@ fn check_copy(dir: &Path, engine: &str) -> Option<String> {
         cache_bytes: CACHE_BYTES,
     };
     let check = || open_tables(dir, engine, &options)?.check();
+
     // An engine may panic on a corrupt file. Report that as damage.
     match panic::catch_unwind(AssertUnwindSafe(check)) {
         Ok(Ok(_rows)) => None,

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use object_store::aws::AmazonS3ConfigKey as Key;
 
 use super::environment::Environment;
-use super::refusal::Refusal;
+use super::refusal::StoreRefusal;
 
 /// Settings for the `object_store` crate.
 type Settings = Vec<(Key, String)>;
@@ -52,6 +52,7 @@ impl Profile {
     pub(super) fn read(environment: &Environment) -> Self {
         let named = environment.get("AWS_PROFILE");
         let name = named.unwrap_or("default").to_owned();
+
         let file = |variable, path, names| {
             let path = environment.path(environment.get(variable).unwrap_or(path));
             let (text, error) = match std::fs::read_to_string(&path) {
@@ -66,10 +67,12 @@ impl Profile {
                 names,
             }
         };
+
         let mut names = vec![format!("profile {name}")];
         if name == "default" {
             names.insert(0, name.clone());
         }
+
         Self {
             files: [
                 file(
@@ -93,38 +96,44 @@ impl Profile {
 
     /// Returns the profile's region and endpoint, unless the environment sets them.
     pub(super) fn region_and_endpoint(&self, environment: &Environment) -> Settings {
-        let region = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-        let endpoint = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
-        let is_open = |names: &[&str]| names.iter().all(|name| environment.get(name).is_none());
-        let services = self.get("services").map(|name| format!("services {name}"));
-        let services = services.and_then(|name| self.files[1].sections.get(&name));
-        let of_s3 = services.and_then(|services| services.get("s3.endpoint_url"));
-        let of_all = || self.get("endpoint_url");
-        let settings = [
-            (Key::Region, self.get("region"), is_open(&region)),
-            (
-                Key::Endpoint,
-                of_s3.map(String::as_str).or_else(of_all),
-                is_open(&endpoint) && !self.ignores_endpoints(environment),
-            ),
-        ];
-        let open = settings.into_iter().filter(|(.., is_open)| *is_open);
-        open.filter_map(|(key, value, _)| Some((key, value?.to_owned())))
-            .collect()
+        let is_unset = |names: &[&str]| names.iter().all(|name| environment.get(name).is_none());
+        let mut settings = Settings::new();
+
+        if is_unset(&["AWS_REGION", "AWS_DEFAULT_REGION"])
+            && let Some(region) = self.get("region")
+        {
+            settings.push((Key::Region, region.to_owned()));
+        }
+
+        if is_unset(&["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"])
+            && !self.ignores_endpoints(environment)
+            && let Some(endpoint) = self.s3_endpoint().or_else(|| self.get("endpoint_url"))
+        {
+            settings.push((Key::Endpoint, endpoint.to_owned()));
+        }
+
+        settings
+    }
+
+    /// Returns the endpoint for S3 in the `services` section to which the profile refers.
+    fn s3_endpoint(&self) -> Option<&str> {
+        let name = format!("services {}", self.get("services")?);
+        let services = self.files[1].sections.get(&name)?;
+        services.get("s3.endpoint_url").map(String::as_str)
     }
 
     /// Returns the profile's credentials, which may be empty. Fails if a requested profile does not
     /// exist or its kind of credentials is unsupported.
-    pub(super) fn credentials(&self) -> Result<Settings, Refusal> {
+    pub(super) fn credentials(&self) -> Result<Settings, StoreRefusal> {
         if self.is_named && self.files.iter().all(|file| !file.has_profile()) {
             let what = format!("there is no profile {}", self.places());
             let next = "check AWS_PROFILE, AWS_SHARED_CREDENTIALS_FILE and AWS_CONFIG_FILE";
-            return Err(Refusal::permanent(what, next));
+            return Err(StoreRefusal::permanent(what, next));
         }
         if let Some(kind) = self.unsupported_setting() {
             return Err(self.refused(kind));
         }
-        let [credentials, config] = &self.files;
+
         if self.get("web_identity_token_file").is_some() {
             return Ok(self.taken(&[
                 ("web_identity_token_file", Key::WebIdentityTokenFile),
@@ -132,21 +141,21 @@ impl Profile {
                 ("role_session_name", Key::RoleSessionName),
             ]));
         }
-        let holder = [credentials, config]
-            .into_iter()
-            .find(|file| file.get("aws_access_key_id").is_some());
+
+        let has_keys = |file: &&File| file.get("aws_access_key_id").is_some();
+        let Some(holder) = self.files.iter().find(has_keys) else {
+            return Ok(Settings::new());
+        };
+
         let keys = [
             ("aws_access_key_id", Key::AccessKeyId),
             ("aws_secret_access_key", Key::SecretAccessKey),
             ("aws_session_token", Key::Token),
         ];
-        let held = |holder: &File| {
-            let values = keys
-                .iter()
-                .map(|(name, key)| Some((*key, holder.get(name)?.to_owned())));
-            values.flatten().collect()
-        };
-        Ok(holder.map(held).unwrap_or_default())
+        let values = keys
+            .iter()
+            .filter_map(|(name, key)| Some((*key, holder.get(name)?.to_owned())));
+        Ok(values.collect())
     }
 
     /// Returns the setting that selects an unsupported kind of credentials, if there is one.
@@ -154,9 +163,10 @@ impl Profile {
         if self.get("web_identity_token_file").is_some() {
             return None;
         }
+
         let has_keys = self.files[0].get("aws_access_key_id").is_some();
-        let behind = AFTER_KEYS.iter().filter(|_| !has_keys);
-        let mut kinds = BEFORE_KEYS.iter().chain(behind);
+        let after_keys: &[&str] = if has_keys { &[] } else { &AFTER_KEYS };
+        let mut kinds = BEFORE_KEYS.iter().chain(after_keys);
         kinds.find(|name| self.get(name).is_some()).copied()
     }
 
@@ -193,7 +203,7 @@ impl Profile {
         format!("'{}' in {credentials} or {config}", self.name)
     }
 
-    fn refused(&self, kind: &str) -> Refusal {
+    fn refused(&self, kind: &str) -> StoreRefusal {
         let what = format!(
             "the profile {} gets its credentials through '{kind}', which is not supported",
             self.places()
@@ -202,7 +212,7 @@ impl Profile {
             "put keys into the environment: {}; or name another profile in AWS_PROFILE",
             self.export()
         );
-        Refusal::permanent(what, next)
+        StoreRefusal::permanent(what, next)
     }
 
     fn taken(&self, settings: &[(&str, Key)]) -> Settings {
@@ -244,12 +254,15 @@ impl File {
 /// for top-level ones.
 fn sections(text: &str) -> BTreeMap<String, Section> {
     let mut sections = BTreeMap::<String, Section>::new();
-    let (mut section, mut above) = (None, String::new());
+    let mut section = None;
+    let mut parent = String::new();
+
     for line in text.lines() {
         let plain = line.trim();
         if plain.is_empty() || plain.starts_with(['#', ';']) {
             continue;
         }
+
         if let Some(name) = plain.strip_prefix('[') {
             let name = name
                 .split(']')
@@ -258,19 +271,22 @@ fn sections(text: &str) -> BTreeMap<String, Section> {
                 .replace(['"', '\''], "");
             let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
             section = Some(sections.entry(name).or_default());
-            above.clear();
+            parent.clear();
             continue;
         }
+
         let (Some(section), Some((name, value))) = (&mut section, plain.split_once('=')) else {
             continue;
         };
+
         let value = value.split(" #").next().unwrap_or(value);
         let value = value.split(" ;").next().unwrap_or(value).trim();
+
         let mut name = name.trim().to_ascii_lowercase();
-        if line.starts_with([' ', '\t']) && !above.is_empty() {
-            name = format!("{above}.{name}")
+        if line.starts_with([' ', '\t']) && !parent.is_empty() {
+            name = format!("{parent}.{name}");
         } else {
-            above.clone_from(&name)
+            parent.clone_from(&name);
         }
         section.insert(name, value.to_owned());
     }

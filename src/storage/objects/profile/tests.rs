@@ -53,7 +53,7 @@ aws_secret_access_key = word
 ";
 
 /// What the files say to this environment.
-fn read(variables: &[(&str, &str)]) -> (Settings, Result<Settings, Refusal>) {
+fn read(variables: &[(&str, &str)]) -> (Settings, Result<Settings, StoreRefusal>) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

@@ -31,6 +31,7 @@ impl FreeSpace {
             self.end += blocks;
             return self.end - blocks;
         };
+
         self.remove(first, length);
         if length > blocks {
             self.insert(first + blocks, length - blocks);
@@ -42,6 +43,7 @@ impl FreeSpace {
     pub(super) fn release(&mut self, mut first: u64, blocks: u64) {
         // A damaged database can claim any address, and its handle is dropped like any other.
         let mut end = first.saturating_add(blocks);
+
         if let Some((&before, &length)) = self.by_first.range(..first).next_back()
             && before + length == first
         {
@@ -52,6 +54,7 @@ impl FreeSpace {
             self.remove(end, length);
             end += length;
         }
+
         if end == self.end {
             self.end = first;
         } else {

@@ -8,9 +8,13 @@
 //! Invariants:
 //! - The bytes of a page never change while its handle exists. A caller is therefore safe from
 //!   crashes if it syncs before it stores an address, and keeps each handle until the tables
-//!   durably stop referring to it.
+//!   durably stop referring to it. Tested by
+//!   `claimed_pages_survive_restarts_and_the_file_stays_near_their_size`.
 //! - Writes and syncs take turns, so a sync covers every write that has returned on any thread.
-//! - Space that the file had when it was opened is not reused before [`PageFile::reclaim`].
+//!   Enforced by `Unsynced`.
+//! - Space that the file had when it was opened is not reused before [`PageFile::reclaim`], unless
+//!   a page in it is claimed and its handle is dropped. Tested by
+//!   `old_space_is_not_reused_before_it_is_reclaimed`.
 
 mod free_space;
 #[cfg(any(test, feature = "testing"))]
@@ -125,9 +129,11 @@ impl PageFile {
     /// Creates a page file on the file system that contains `dir`. It has no name, so it disappears
     /// with the process.
     pub fn temporary(dir: &Path) -> io::Result<Self> {
-        let (path, mut options) = (dir.join(TEMPORARY_PAGE_FILE), File::options());
+        let path = dir.join(TEMPORARY_PAGE_FILE);
+        let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(true);
         let file = options.mode(0o600).open(&path)?;
+
         fs::remove_file(path)?;
         Self::new(file, None)
     }
@@ -155,6 +161,7 @@ impl PageFile {
             bytes: (number >> 64) as u32,
             checksum: (number >> 96) as u32,
         };
+
         lock(&self.0.claimed).push(address);
         self.slot(address)
     }
@@ -176,13 +183,14 @@ impl PageFile {
         claimed.sort_unstable();
         let size = self.0.file.metadata().map(|found| found.len());
         let size = size.map_err(failed(PAGE_FILE, "get the size"))?;
-        let (mut end, mut gaps) = (0, Vec::new());
+
+        let mut end = 0;
+        let mut gaps = Vec::new();
         for address in &claimed {
             let offset = address.block.saturating_mul(BLOCK_BYTES);
             if offset.saturating_add(address.bytes.into()) > size {
-                return Err(self
-                    .0
-                    .damaged(address, "the file ends before this page does"));
+                let what = "the file ends before this page does";
+                return Err(self.0.damaged(address, what));
             }
             if address.block < end {
                 return Err(self.0.damaged(address, "two pages overlap"));
@@ -190,16 +198,22 @@ impl PageFile {
             if verifies {
                 self.0.read(address)?;
             }
-            gaps.extend((address.block > end).then(|| (end, address.block - end)));
+
+            if address.block > end {
+                gaps.push((end, address.block - end));
+            }
             end = address.block + address.blocks();
         }
+
         if self.0.rejects_writes.load(Ordering::Acquire) {
             return Ok(());
         }
+
         if size > end * BLOCK_BYTES {
             let shortened = self.0.file.set_len(end * BLOCK_BYTES);
             shortened.map_err(failed(PAGE_FILE, "shorten the file"))?;
         }
+
         let mut free = FreeSpace::after(end);
         for (first, blocks) in gaps {
             free.release(first, blocks);
@@ -222,17 +236,23 @@ impl PageFile {
                 checksum: crc32c::crc32c(page),
             });
         }
+
         let mut unsynced = lock(&self.0.unsynced);
         // Check the flag under the lock, so that nothing is written after `reject_writes` returns.
         if self.0.rejects_writes.load(Ordering::Acquire) {
             return Err(io::Error::other("the local database has been closed"));
         }
+
         let mut free = lock(&self.0.free);
         for address in &mut addresses {
             address.block = free.take(address.blocks());
         }
         drop(free);
-        let slots: Vec<_> = addresses.iter().map(|it| self.slot(*it)).collect();
+        let slots: Vec<_> = addresses
+            .iter()
+            .map(|address| self.slot(*address))
+            .collect();
+
         let mut parts = Vec::new();
         let mut first = 0;
         for (index, (address, page)) in addresses.iter().zip(pages).enumerate() {
@@ -240,8 +260,10 @@ impl PageFile {
                 self.0.sync(&mut unsynced).map_err(io::Error::other)?;
             }
             unsynced.add(address);
+
             let padding = (address.blocks() * BLOCK_BYTES) as usize - page.len();
             parts.extend([IoSlice::new(page), IoSlice::new(&ZEROS[..padding])]);
+
             let joins = |next: &Address| {
                 address.block + address.blocks() == next.block && unsynced.has_room_for(next)
             };
@@ -253,6 +275,7 @@ impl PageFile {
                 first = index + 1;
             }
         }
+
         Ok(slots)
     }
 
@@ -302,18 +325,31 @@ impl Shared {
             self.note_failure();
             self.poison.get_or_init(|| failed(PAGE_FILE, "sync")(error));
         }
+
         #[cfg(any(test, feature = "testing"))]
         unsynced.history.synced();
-        self.poison.get().cloned().map_or(Ok(()), Err)
+
+        match self.poison.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     fn read(&self, address: &Address) -> Result<Bytes, TableError> {
         let mut bytes = vec![0; address.bytes as usize];
         let offset = address.block.saturating_mul(BLOCK_BYTES);
-        let mut read = || self.file.read_exact_at(&mut bytes, offset);
-        if let Err(error) = (1..READ_ATTEMPTS).fold(read(), |done, _| done.or_else(|_| read())) {
+
+        let mut read = self.file.read_exact_at(&mut bytes, offset);
+        for _ in 1..READ_ATTEMPTS {
+            if read.is_ok() {
+                break;
+            }
+            read = self.file.read_exact_at(&mut bytes, offset);
+        }
+        if let Err(error) = read {
             return Err(self.damaged(address, &format!("the page cannot be read: {error}")));
         }
+
         if crc32c::crc32c(&bytes) != address.checksum {
             return Err(self.damaged(address, "the page does not match its checksum"));
         }
@@ -327,6 +363,7 @@ impl Shared {
             place: format!("the file '{PAGE_FILE}', byte {offset},"),
             what: what.into(),
         };
+
         self.damage.get_or_init(|| {
             if let Some(dir) = &self.dir {
                 // If this fails, the next read of the page finds the damage again.
@@ -340,7 +377,8 @@ impl Shared {
     /// See [`damage::clear_history`].
     fn note_failure(&self) {
         if let Some(dir) = &self.dir {
-            damage::clear_history(dir).ok(); // the disk is already rejecting writes
+            // Ignore an error, because the disk is already rejecting writes.
+            damage::clear_history(dir).ok();
         }
     }
 }

@@ -33,8 +33,13 @@ impl PageFile {
     /// Rejects further writes, and erases each unsynced block for which `is_lost` returns true.
     pub fn lose_power(&self, mut is_lost: impl FnMut() -> bool) -> io::Result<()> {
         self.reject_writes();
+
         let unsynced = lock(&self.0.unsynced);
-        let mut lost = unsynced.history.unsynced.iter().filter(|_| is_lost());
-        lost.try_for_each(|block| self.0.file.write_all_at(&ZEROS, block * BLOCK_BYTES))
+        for block in &unsynced.history.unsynced {
+            if is_lost() {
+                self.0.file.write_all_at(&ZEROS, block * BLOCK_BYTES)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -163,3 +163,18 @@ fn no_more_than_the_limit_is_written_between_two_syncs_even_by_several_threads()
     });
     assert_eq!(pages.unsynced_bytes_max(), 64 << 10);
 }
+
+#[test]
+fn old_space_is_not_reused_before_it_is_reclaimed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    let address = write(&pages, &[1; 100]).address();
+    pages.sync().expect("synced");
+    drop(pages);
+
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    let new = write(&pages, &[2; 100]);
+
+    assert_eq!(new.read().expect("read"), [2; 100][..]);
+    assert_eq!(pages.claim(address).read().expect("read"), [1; 100][..]);
+}

@@ -42,6 +42,7 @@ pub(super) fn draft(database: &Db, edits: Vec<Edit>) -> Result<Raw, TableError> 
         raw: Raw::new(),
         touched: BTreeMap::new(),
     };
+
     for edit in edits {
         match edit {
             Edit::Put(key, value) => draft.put(key, &value)?,
@@ -53,6 +54,7 @@ pub(super) fn draft(database: &Db, edits: Vec<Edit>) -> Result<Raw, TableError> 
             Edit::DeleteRange(..) => {}
         }
     }
+
     Ok(draft.raw)
 }
 
@@ -61,6 +63,7 @@ pub(super) fn whole(database: &Db, key: &[u8], row: &[u8]) -> Result<Vec<u8>, Ta
     let Some(count) = pieces(row) else {
         return Ok(row.to_vec());
     };
+
     let mut value = Vec::new();
     for number in 0..count {
         let piece = database.get(piece_key(key, number));
@@ -105,6 +108,7 @@ impl Draft<'_> {
             value.len() > COUNT_BYTES,
             "a stored value must include its checksum"
         );
+
         let before = self.pieces_of(&key)?;
         let count = if value.len() > PIECE_BYTES {
             let pieces = value.chunks(PIECE_BYTES);
@@ -121,6 +125,7 @@ impl Draft<'_> {
             self.raw.insert(key[..].into(), Some(value.into()));
             0
         };
+
         self.remove_pieces(&key, count..before);
         self.touched.insert(key, Some(count));
         Ok(())
@@ -146,14 +151,17 @@ impl Draft<'_> {
             let (key, row) = row.map_err(broken("read"))?;
             gone.insert(key.to_vec(), pieces(&row).unwrap_or_default());
         }
+
         for (key, pieces) in self.touched.range(from..to) {
             match pieces {
                 Some(pieces) => gone.insert(key.clone(), *pieces),
                 None => gone.remove(key),
             };
         }
-        gone.into_iter()
-            .for_each(|(key, pieces)| self.remove(key, pieces));
+
+        for (key, pieces) in gone {
+            self.remove(key, pieces);
+        }
         Ok(())
     }
 

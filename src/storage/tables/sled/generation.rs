@@ -74,6 +74,7 @@ impl Generation {
 pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
     let mut others = list(dir).map_err(failed(ENGINE, "list the directories"))?;
     others.sort_unstable_by(|a, b| b.cmp(a));
+
     let mut found = Found {
         newest: Generation::FIRST,
         whole_bytes: 0,
@@ -84,10 +85,12 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
             break;
         }
         if let Some(whole_bytes) = read(&generation.folder(dir))? {
-            (found.newest, found.whole_bytes) = (*generation, whole_bytes);
+            found.newest = *generation;
+            found.whole_bytes = whole_bytes;
             break;
         }
     }
+
     // If no generation is marked as complete, the first generation must still exist, because it is
     // deleted only after a later one has been marked.
     if !others.is_empty() && !others.contains(&found.newest) {
@@ -96,6 +99,7 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
             what: format!("there are copies of '{FOLDER}', but none is complete"),
         });
     }
+
     others.retain(|generation| *generation != found.newest);
     found.others = others;
     Ok(found)
@@ -153,6 +157,7 @@ fn read(folder: &Path) -> Result<Option<u64>, TableError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(ENGINE, "read the mark")(error)),
     };
+
     let damaged = || TableError::Damaged {
         place: path.display().to_string(),
         what: "the marker file does not match its checksum".into(),

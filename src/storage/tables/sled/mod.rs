@@ -10,8 +10,12 @@
 //!   configured size.
 //!
 //! Invariants:
-//! - Flushed data is durable in the current database, and errors of that database are reported.
-//! - A failed renewal affects only disk usage.
+//! - Flushed data is durable in the current database. Tested by
+//!   `every_flush_and_every_sync_of_the_log_is_a_real_one`.
+//! - Errors of the current database are reported, even during a renewal. Enforced by `Failure`.
+//! - A failed renewal affects only disk usage, unless its completion mark can be neither written
+//!   nor removed, which stops all writes. Tested by
+//!   `a_renewal_that_fails_halfway_goes_and_another_one_follows`.
 //!
 //! `docs/internals/decisions.md` has the background.
 
@@ -87,6 +91,7 @@ impl Sled {
         let found = generation::find(dir)?;
         let current = Space::open(dir, found.newest.folder(dir), cache_bytes)?;
         generation::remove(dir, &found.others).map_err(failed(ENGINE, "remove a directory"))?;
+
         Ok(Self {
             dir: dir.into(),
             cache_bytes,
@@ -122,6 +127,7 @@ fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
             ::sled::Error::Corruption { .. } | ::sled::Error::ReportableBug(_) => true,
             ::sled::Error::CollectionNotFound(_) | ::sled::Error::Unsupported(_) => false,
         };
+
         if is_damage {
             TableError::Damaged {
                 place: ENGINE.into(),
@@ -146,6 +152,7 @@ impl Sled {
         if writer.remains.is_some() || length <= writer.length_max {
             return Ok(());
         }
+
         // Never reuse a directory, because sled's threads for an abandoned copy may still write to
         // it.
         writer.latest = writer.latest.next();
@@ -172,10 +179,12 @@ impl Sled {
             Err(failure) => {
                 let remains = renewal.next.remains();
                 drop(renewal);
+
                 // Delete the failed copy promptly, because it may be what filled the disk.
                 remains.wait();
                 writer.remains = Some(remains);
                 self.clear(writer);
+
                 match failure {
                     Failure::Next(error) => self.give_up(writer, current, &error)?,
                     Failure::Current(error) => return Err(error),
@@ -201,15 +210,19 @@ impl Sled {
                 let error = failed(ENGINE, "remove the compaction mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());
             }
+
             writer.remains = Some(next.remains());
             drop(next);
             return self.give_up(writer, current, &error);
         }
+
         writer.length_max = length_max(whole_bytes, self.floor_bytes);
         writer.remains = Some(current.remains());
+
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let old = mem::replace(&mut *current, Arc::new(next));
         drop(current);
+
         tracing::debug!(from = %old.folder().display(), whole_bytes, "compacted the tables");
         Ok(())
     }
@@ -255,6 +268,7 @@ impl Engine for Sled {
     ) -> Result<Vec<Row>, TableError> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         let rows = current.database.range(from..to);
+
         let owned = |row: ::sled::Result<(::sled::IVec, ::sled::IVec)>| {
             let (key, row) = row.map_err(broken("read"))?;
             Ok((key.to_vec(), draft::whole(&current.database, &key, &row)?))
@@ -270,6 +284,7 @@ impl Engine for Sled {
         if let Some(error) = self.stopped.get() {
             return Err(error.clone());
         }
+
         let current = self.current();
         let raw = draft::draft(&current.database, edits)?;
         let mut batch = ::sled::Batch::default();
@@ -279,12 +294,14 @@ impl Engine for Sled {
                 None => batch.remove(key),
             }
         }
+
         // Take the compaction in progress out of `writer` first. If an error occurs below, the
         // compaction is then dropped, which is necessary because its copy has missed this batch.
         let renewal = writer.renewal.take();
-        let unread = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        unread.write(batch)?;
-        drop(unread);
+        let exclusive = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        exclusive.write(batch)?;
+        drop(exclusive);
+
         self.clear(&mut writer);
         match renewal {
             Some(renewal) => self.renew(&mut writer, renewal, &current, &raw),
@@ -309,8 +326,8 @@ impl Engine for Sled {
     fn verify_integrity(&mut self) -> Result<(), TableError> {
         // sled verifies the checksum of every page that it reads.
         let mut rows = self.current().database.iter();
-        let proved = rows.try_for_each(|row| row.map(drop));
-        proved.map_err(broken("read"))
+        let checked = rows.try_for_each(|row| row.map(drop));
+        checked.map_err(broken("read"))
     }
 
     fn close(self: Box<Self>) -> bool {
@@ -324,15 +341,18 @@ impl Engine for Sled {
         } = *self;
         let current = current.into_inner().unwrap_or_else(PoisonError::into_inner);
         let writer = writer.into_inner().unwrap_or_else(PoisonError::into_inner);
+
         let unfinished = writer.renewal.map(|renewal| renewal.next.remains());
         let old = current.remains();
         drop(current);
+
         let unused = [writer.remains, unfinished].into_iter().flatten();
         // A database that cannot be deleted now is deleted when the tables are next opened.
         let mut is_tidy = true;
         for remains in unused {
             is_tidy &= remains.wait() && remains.remove(&dir).is_ok();
         }
+
         is_tidy && flushed && stopped.get().is_none() && old.wait()
     }
 }

@@ -4,9 +4,11 @@
 //! cursor are also applied to the copy. Some more rows are then copied, which advances the cursor.
 //!
 //! Invariants:
-//! - Both databases have the same rows below the cursor, and the copy has no others.
+//! - Both databases have the same rows below the cursor, and the copy has no others. Tested by
+//!   `rows_are_those_of_a_model_over_many_renewals_and_restarts`.
 //! - The work for each batch is bounded, but at least twice what the batch itself wrote, so the
-//!   copy finishes however fast the data grows.
+//!   copy finishes however fast the data grows. Tested by
+//!   `a_renewal_overtakes_long_keys_that_are_added_above_it`.
 
 use std::fs;
 use std::io;
@@ -68,6 +70,7 @@ impl Renewal {
         length: u64,
     ) -> Result<Self, TableError> {
         room(dir, ROOM_LEFT_BYTES.saturating_add(length))?;
+
         let folder = generation.folder(dir);
         // Fail if the directory exists, because its contents would mix with the copy.
         fs::create_dir(&folder).map_err(failed(ENGINE, "create the directory"))?;
@@ -75,6 +78,7 @@ impl Renewal {
             // If this fails, the directory is deleted when the tables are next opened.
             fs::remove_dir_all(folder).ok();
         })?;
+
         Ok(Self {
             next,
             cursor: Vec::new(),
@@ -87,6 +91,7 @@ impl Renewal {
     /// the new file once the copy is complete and durable.
     pub(super) fn advance(&mut self, current: &Db, raw: &Raw) -> Result<Option<u64>, Failure> {
         self.repeat(raw).map_err(Failure::Next)?;
+
         let written = raw.iter().map(|(key, row)| {
             let row = row.as_ref().map_or(0, |row| row.len());
             (key.len() + row) as u64
@@ -94,17 +99,19 @@ impl Renewal {
         let bytes: u64 = written.sum();
         let rows_max = ROWS_MIN.max(raw.len() * PACE);
         let bytes_max = BYTES_MIN.max(bytes * PACE as u64);
-        let is_whole = self.copy(current, rows_max, bytes_max)?;
-        if !is_whole && self.unsynced_bytes < UNSYNCED_BYTES_MAX {
+        let is_complete = self.copy(current, rows_max, bytes_max)?;
+        if !is_complete && self.unsynced_bytes < UNSYNCED_BYTES_MAX {
             return Ok(None);
         }
+
         self.next.flush().map_err(Failure::Next)?;
         self.unsynced_bytes = 0;
-        if is_whole {
+        if is_complete {
             // The copy is complete, so free disk space no longer needs to be checked. Switching to
             // the copy frees the old file.
             return self.next.length().map(Some).map_err(Failure::Next);
         }
+
         room(self.next.folder(), self.room_left_bytes).map_err(Failure::Next)?;
         Ok(None)
     }
@@ -115,6 +122,7 @@ impl Renewal {
         if below.peek().is_none() {
             return Ok(());
         }
+
         let mut batch = Batch::default();
         for (key, row) in below {
             match row {
@@ -125,6 +133,7 @@ impl Renewal {
                 None => batch.remove(key),
             }
         }
+
         self.next.write(batch)
     }
 
@@ -139,17 +148,20 @@ impl Renewal {
             let (key, row) = row.map_err(broken("read")).map_err(Failure::Current)?;
             let bytes = (key.len() + row.len()) as u64;
             self.cursor = [&key[..], &[0]].concat();
+
             // Copy the bytes, because a value that was read may keep its whole page in memory.
             let written = self.next.database.insert(&key[..], &row[..]);
             written
                 .map_err(failed(ENGINE, "write"))
                 .map_err(Failure::Next)?;
+
             self.unsynced_bytes += bytes;
             copied_bytes += bytes;
             if copied_bytes >= bytes_max {
                 break;
             }
         }
+
         Ok(false)
     }
 }
@@ -157,12 +169,11 @@ impl Renewal {
 /// Fails unless at least `bytes` are known to be free on the file system of `dir`.
 pub(super) fn room(dir: &Path, bytes: u64) -> Result<(), TableError> {
     let free = free_below(dir).map_err(failed(ENGINE, "get free space"))?;
-    if free >= bytes {
-        Ok(())
-    } else {
-        Err(failed(ENGINE, "copy the tables")(io::Error::new(
+    if free < bytes {
+        return Err(failed(ENGINE, "copy the tables")(io::Error::new(
             io::ErrorKind::StorageFull,
             format!("{free} bytes of disk space are free, but {bytes} are needed"),
-        )))
+        )));
     }
+    Ok(())
 }

@@ -47,6 +47,7 @@ impl Space {
             .flush_every_ms(None)
             .open()
             .map_err(|error| not_opened(&folder, error))?;
+
         let guard = Guard::open(dir, folder).map_err(failed(ENGINE, "sync"))?;
         Ok(Self { database, guard })
     }
@@ -82,9 +83,9 @@ impl Space {
 
     /// Returns the size of the main file.
     pub(super) fn length(&self) -> Result<u64, TableError> {
-        let data = self.guard.file.metadata();
-        let data = data.map_err(failed(ENGINE, "get the size"))?;
-        Ok(data.len())
+        let metadata = self.guard.file.metadata();
+        let metadata = metadata.map_err(failed(ENGINE, "get the size"))?;
+        Ok(metadata.len())
     }
 
     pub(super) fn folder(&self) -> &Path {
@@ -109,6 +110,7 @@ fn not_opened(folder: &Path, error: ::sled::Error) -> TableError {
     {
         return failed(ENGINE, "open")(source);
     }
+
     TableError::Damaged {
         place: folder.display().to_string(),
         what: error.to_string(),
@@ -131,6 +133,7 @@ impl Guard {
             file,
             blobs: Mutex::default(),
         };
+
         guard.sync()?;
         // sled writes this file once and does not sync it.
         File::open(guard.folder.join(CONFIG))?.sync_all()?;
@@ -152,17 +155,19 @@ impl Guard {
         for entry in fs::read_dir(&folder)? {
             present.insert(entry?.file_name());
         }
-        let mut is_new = false;
+
+        let mut has_new = false;
         for name in present.difference(&blobs) {
             match File::open(folder.join(name)) {
                 Ok(file) => file.sync_all()?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             }
-            is_new = true;
+            has_new = true;
         }
+
         *blobs = present;
-        if is_new { sync_dir(&folder) } else { Ok(()) }
+        if has_new { sync_dir(&folder) } else { Ok(()) }
     }
 }
 
