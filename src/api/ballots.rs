@@ -93,9 +93,10 @@ impl Ballots {
     /// Builds as much as `membership` alone shows: no times, and only current members' names.
     pub fn of(membership: &Membership) -> Self {
         Self::named(membership, |id| {
-            let listed = membership.members.iter().find(|it| it.id == *id);
-            let name = listed.map_or("", |it| &it.name);
-            let is_namesake = |it: &MemberEntry| it.id != *id && it.name.eq_ignore_ascii_case(name);
+            let listed = membership.members.iter().find(|member| member.id == *id);
+            let name = listed.map_or("", |member| &member.name);
+            let is_namesake =
+                |other: &MemberEntry| other.id != *id && other.name.eq_ignore_ascii_case(name);
             NamedMember::label(id, name, !membership.members.iter().any(is_namesake))
         })
     }
@@ -111,13 +112,17 @@ impl Ballots {
             all.sort_by(|a, b| a.name.cmp(&b.name));
             all
         };
+
         let has_vote =
-            |it: &&MemberEntry| matches!(&*it.status, "joining" | "caught_up" | "seated");
+            |member: &&MemberEntry| matches!(&*member.status, "joining" | "caught_up" | "seated");
         let ballot = |ballot: &BallotEntry| {
-            let voters = membership.members.iter().filter(has_vote).map(|it| it.id);
-            let missing = voters.filter(|id| !ballot.approvals.contains(id));
-            let missing: Vec<_> = missing
-                .filter(|id| !ballot.rejections.contains(id))
+            let voters = membership
+                .members
+                .iter()
+                .filter(has_vote)
+                .map(|member| member.id);
+            let missing: Vec<_> = voters
+                .filter(|id| !ballot.approvals.contains(id) && !ballot.rejections.contains(id))
                 .collect();
             OpenBallot {
                 id: ballot.id,
@@ -134,6 +139,7 @@ impl Ballots {
                 waiting_for: sorted(&missing),
             }
         };
+
         let entry = |entry: &HistoryEntry| AuditEntry {
             place: entry.place,
             height: entry.height,
@@ -144,8 +150,10 @@ impl Ballots {
             description: entry.what.clone(),
             ballot: None,
         };
+
         let mut ballots: Vec<OpenBallot> = membership.ballots.iter().map(ballot).collect();
-        ballots.sort_by_key(|it| (it.opened, it.id));
+        ballots.sort_by_key(|ballot| (ballot.opened, ballot.id));
+
         Self {
             height: membership.height,
             votes_needed: membership.votes_needed,
@@ -164,10 +172,9 @@ impl Ballots {
         name: &str,
         is_named: bool,
     ) -> &mut AuditEntry {
-        let (place, verb) = (
-            self.clients.len(),
-            if is_named { "named" } else { "revoked" },
-        );
+        let place = self.clients.len();
+        let verb = if is_named { "named" } else { "revoked" };
+
         self.clients.push(AuditEntry {
             place: place as u64,
             height,
@@ -178,15 +185,17 @@ impl Ballots {
             description: format!("the client {name:?} is {verb}, with the key {key}"),
             ballot: None,
         });
+
         &mut self.clients[place]
     }
 
     /// Returns whether the newest entry about the client `key` is the loss of its name.
     #[doc(hidden)]
     pub fn shows_revoked(&self, key: &PublicKey) -> bool {
-        let (key, mut entries) = (key.to_string(), self.clients.iter());
-        let newest = entries.rfind(|it| it.what.split(' ').nth(1) == Some(&key));
-        newest.is_some_and(|it| it.what.starts_with("client_revoked "))
+        let key = key.to_string();
+        let mut entries = self.clients.iter();
+        let newest = entries.rfind(|entry| entry.what.split(' ').nth(1) == Some(&key));
+        newest.is_some_and(|entry| entry.what.starts_with("client_revoked "))
     }
 }
 
@@ -201,16 +210,19 @@ impl NamedMember {
     /// could pass for a list, an ID or a part of a sentence is quoted.
     #[doc(hidden)]
     pub fn label(id: &MemberId, name: &str, is_own: bool) -> String {
-        let is_simple = |c: char| c.is_alphanumeric() || "-_.#".contains(c);
+        let is_simple = |letter: char| letter.is_alphanumeric() || "-_.#".contains(letter);
         let name = if name.chars().all(is_simple) {
             name.to_owned()
         } else {
             format!("{name:?}")
         };
-        match &*name {
-            "" => id.to_string()[..12].to_owned(),
-            _ if is_own => name,
-            _ => format!("{name} ({})", &id.to_string()[..12]),
+
+        if name.is_empty() {
+            id.to_string()[..12].to_owned()
+        } else if is_own {
+            name
+        } else {
+            format!("{name} ({})", &id.to_string()[..12])
         }
     }
 }

@@ -24,7 +24,8 @@ impl Problem {
 pub fn first_key(query: &Query) -> Option<&Bytes> {
     if let Query::List(range, _) | Query::Diff(range, ..) = query {
         // A start after the prefix selects nothing, and may be outside the caller's scope.
-        Some((&range.prefix).max(&range.from)).filter(|key| key.starts_with(&range.prefix))
+        let start = Ord::max(&range.prefix, &range.from);
+        start.starts_with(&range.prefix).then_some(start)
     } else if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
         query
     {

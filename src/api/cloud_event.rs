@@ -37,6 +37,7 @@ impl<'a> CloudEvent<'a> {
     pub fn new(chain: &Digest, detailed: &'a DetailedEvent, chance: Option<Chance>) -> Self {
         let attribute = |text: &'a Option<String>| text.as_deref().filter(|text| is_line(text));
         let sequence = detailed.event.sequence;
+
         Self {
             specversion: "1.0",
             id: sequence.to_string(),

@@ -67,6 +67,7 @@ impl DetailedBlock {
             signer: name(&transaction),
             transaction,
         };
+
         Self {
             time: time::write(block.header.timestamp_us),
             header: block.header,
@@ -88,7 +89,7 @@ impl From<DetailedBlock> for Block {
             digest: block.digest,
             signers: block.signers,
             transactions_count: block.transactions_count,
-            transactions: transactions.map(|it| it.transaction).collect(),
+            transactions: transactions.map(|detailed| detailed.transaction).collect(),
         }
     }
 }

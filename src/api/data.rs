@@ -68,14 +68,9 @@ impl Encoding {
     /// Valid UTF-8 is kept as it is, unless it contains control characters other than line feeds
     /// and tabs. Everything else is written as hex.
     pub fn write(bytes: &[u8]) -> (String, Encoding) {
+        let is_unprintable = |letter: char| letter.is_control() && letter != '\n' && letter != '\t';
         match std::str::from_utf8(bytes) {
-            Ok(text)
-                if !text
-                    .chars()
-                    .any(|c| c.is_control() && c != '\n' && c != '\t') =>
-            {
-                (text.to_owned(), Encoding::Utf8)
-            }
+            Ok(text) if !text.chars().any(is_unprintable) => (text.to_owned(), Encoding::Utf8),
             Ok(_) | Err(_) => (hex::encode(bytes), Encoding::Hex),
         }
     }

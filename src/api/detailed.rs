@@ -46,6 +46,7 @@ impl DetailedEvent {
             [key] => str::from_utf8(key).ok().filter(|text| is_line(text)),
             [] | [_, _, ..] => None,
         };
+
         Self {
             event,
             time: Some(time::write(timestamp_us)),
@@ -116,6 +117,7 @@ impl EventFilter {
         if !Operation::has_agreement_tag(operation) {
             return false;
         }
+
         match Operation::from_bytes(operation) {
             Ok(Operation::Propose(proposal)) => {
                 let proposer = name.and_then(|name| name.parse().ok());
@@ -144,6 +146,7 @@ impl EventFilter {
             Some(Whose::Key(key)) => key == client,
             Some(Whose::Name(wanted)) => [name, member].contains(&Some(wanted.as_str())),
         };
+
         let is_below = |key: &Bytes| key.starts_with(&self.prefix);
         is_signer && (self.prefix.is_empty() || keys.iter().any(is_below))
     }
@@ -217,8 +220,12 @@ impl Chosen {
             Self::Event(_) => got == due,
             Self::Passed { .. } => got >= due,
         };
+
         // `u64::MAX` is rejected because the next sequence would overflow.
-        (!is_due || got == u64::MAX).then(|| format!("expected event {due}, but received {got}"))
+        if is_due && got != u64::MAX {
+            return None;
+        }
+        Some(format!("expected event {due}, but received {got}"))
     }
 }
 

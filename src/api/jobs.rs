@@ -67,16 +67,21 @@ impl JobReport {
                 write!(id, "%{byte:02X}").expect("writing to a string cannot fail");
             }
         }
+
         if id.len() > ID_BYTES_MAX {
             let hash = sha256(&[id.as_bytes()]).to_string();
             id.replace_range(id.floor_char_boundary(ID_BYTES_MAX - hash.len()).., &hash);
         }
+
         id
     }
 
     /// Returns whether the command is known, and the gauges can become metrics.
     pub fn is_valid(&self) -> bool {
-        let is_name = |name: &String| name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+        let is_name = |name: &String| {
+            name.bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+        };
         COMMANDS.contains(&self.command.as_str())
             && self.gauges.len() <= GAUGES_MAX
             && self.gauges.keys().all(is_name)

@@ -198,6 +198,7 @@ impl From<Refusal> for Problem {
                  it up or resend the same bytes instead of signing a new one.",
             ),
         };
+
         Self::new(status, code, message, help)
     }
 }

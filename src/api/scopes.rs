@@ -89,7 +89,10 @@ impl Scopes {
     /// because it would otherwise put values into blocks from which they can never be erased.
     pub fn sees_space(&self, space: &Space) -> bool {
         self.reads(&space.prefix)
-            || self.prefixes.iter().any(|it| it.starts_with(&space.prefix))
+            || self
+                .prefixes
+                .iter()
+                .any(|prefix| prefix.starts_with(&space.prefix))
             || (self.writes() && space.rules.is_forgettable)
     }
 
@@ -117,7 +120,8 @@ impl Scopes {
         state: &dyn Reader,
         operation: &[u8],
     ) -> bool {
-        let is_visible = |it: KeyAccess| self.reads_all(&state.revealed_by_writes(&it.writes));
+        let is_visible =
+            |access: KeyAccess| self.reads_all(&state.revealed_by_writes(&access.writes));
         self.read || key_access(application, operation).is_some_and(is_visible)
     }
 
@@ -137,7 +141,14 @@ impl Scopes {
             "the scope read, or read:PREFIX for all keys that its rules can read with get or after";
         const REVEALED: &str =
             "the scope read, or read:PREFIX for the keys whose values the space's rules can reveal";
-        let require = |keys: &[Bytes], needed| self.reads_all(keys).then_some(()).ok_or(needed);
+        let require = |keys: &[Bytes], needed| {
+            if self.reads_all(keys) {
+                Ok(())
+            } else {
+                Err(needed)
+            }
+        };
+
         let mut writes = Vec::new();
         for operation in operations {
             let access = key_access(application, operation).ok_or(READS)?;
@@ -145,6 +156,7 @@ impl Scopes {
             require(&access.later_reads, LATER_READS)?;
             writes.extend(access.writes);
         }
+
         require(&state.revealed_by_writes(&writes), REVEALED)
     }
 
@@ -158,6 +170,7 @@ fn key_access(application: &dyn Application, operation: &[u8]) -> Option<KeyAcce
     if !is_own(operation) {
         return application.key_access(operation);
     }
+
     // The ledger's own operations name no keys, except for a vote on an application's operation.
     if let Ok(Act::MoveApplication(moved)) = Act::from_bytes(operation) {
         application.key_access(&moved)
@@ -192,6 +205,7 @@ impl FromStr for Scopes {
                 _ => return Err(ScopeError::Unknown { scope }),
             }
         }
+
         if scopes.prefixes.len() > PREFIXES_MAX {
             return Err(ScopeError::TooManyPrefixes);
         }
@@ -202,8 +216,13 @@ impl FromStr for Scopes {
 impl fmt::Display for Scopes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut items = Vec::new();
-        items.extend(self.monitor.then(|| "monitor".to_owned()));
-        items.extend(self.read.then(|| "read".to_owned()));
+        if self.monitor {
+            items.push("monitor".to_owned());
+        }
+        if self.read {
+            items.push("read".to_owned());
+        }
+
         for prefix in &self.prefixes {
             let mut item = String::from("read:");
             for &byte in prefix {
@@ -215,8 +234,14 @@ impl fmt::Display for Scopes {
             }
             items.push(item);
         }
-        items.extend(self.submit.then(|| "submit".to_owned()));
-        items.extend(self.sign_as.iter().map(|name| format!("sign-as:{name}")));
+
+        if self.submit {
+            items.push("submit".to_owned());
+        }
+        if let Some(name) = &self.sign_as {
+            items.push(format!("sign-as:{name}"));
+        }
+
         f.write_str(&items.join(","))
     }
 }
@@ -248,7 +273,7 @@ fn unescape(text: &str) -> Option<Vec<u8>> {
 }
 
 fn is_key_name(name: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
     (1..=NAME_BYTES_MAX).contains(&name.len())
         && !name.starts_with('.')
         && name.chars().all(is_allowed)

@@ -119,8 +119,8 @@ impl Bootstrap {
     pub fn brief(&self) -> String {
         let stage = self.stage.name();
         match self.measure() {
-            Some((done, of)) => {
-                let percent = u128::from(done.min(of)) * 100 / u128::from(of.max(1));
+            Some((done, total)) => {
+                let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
                 format!("{stage} {percent}%")
             }
             None => stage.into(),

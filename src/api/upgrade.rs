@@ -80,8 +80,11 @@ impl UpgradeStatus {
 impl UpgradeMember {
     /// Creates the entry of one member.
     pub fn new(id: MemberId, name: &str, status: &str) -> Self {
-        let (name, status) = (name.to_owned(), status.to_owned());
-        Self { id, name, status }
+        Self {
+            id,
+            name: name.to_owned(),
+            status: status.to_owned(),
+        }
     }
 }
 

@@ -60,6 +60,7 @@ impl AllowedHosts {
                         member.toml and restart it.";
             return Err(Problem::new(403, "not_allowed", message, help));
         }
+
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         if warned.len() < WARNINGS_MAX && warned.insert(message.clone()) {
             tracing::warn!(
@@ -77,11 +78,14 @@ impl AllowedHosts {
             let host = shown(host);
             return Some(format!("the host '{host}' is not a name of this member"));
         }
+
         if method.is_safe() {
             return None;
         }
+
         let mut origins = headers.get_all(ORIGIN).iter();
-        let origin = shown(origins.find(|it| !self.allows_origin(it, headers.get(HOST)))?);
+        let origin = origins.find(|origin| !self.allows_origin(origin, headers.get(HOST)))?;
+        let origin = shown(origin);
         Some(format!(
             "a page at '{origin}' may not write to this member, because that web origin is not \
              allowed"
@@ -89,24 +93,29 @@ impl AllowedHosts {
     }
 
     fn allows_host(&self, host: &HeaderValue) -> bool {
-        host.to_str().is_ok_and(|authority| {
-            let name = without_port(authority);
-            is_ip_address(name)
-                || !name.contains('.')
-                || self.lists(name)
-                || self.gate.certifies(name.strip_suffix('.').unwrap_or(name))
-        })
+        let Ok(authority) = host.to_str() else {
+            return false;
+        };
+
+        let name = without_port(authority);
+        is_ip_address(name)
+            || !name.contains('.')
+            || self.lists(name)
+            || self.gate.certifies(name.strip_suffix('.').unwrap_or(name))
     }
 
     /// Returns whether a web page from `origin` may send writes. Any IP address is allowed in the
     /// `Host` header. An origin, however, is not trusted merely because it is an IP address, since
     /// anybody can serve a page from one.
     fn allows_origin(&self, origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
-        let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
-        origin.is_some_and(|(_, authority)| {
-            host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
-                || self.lists(without_port(authority))
-        })
+        let Some((_, authority)) = origin.to_str().ok().and_then(|text| text.split_once("://"))
+        else {
+            return false;
+        };
+
+        let is_own =
+            host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()));
+        is_own || self.lists(without_port(authority))
     }
 
     fn lists(&self, name: &str) -> bool {
@@ -118,13 +127,18 @@ impl AllowedHosts {
 
 fn without_port(authority: &str) -> &str {
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
-    let split = authority.rsplit_once(':').filter(|(_, port)| is_port(port));
-    split.map_or(authority, |(name, _)| name)
+    match authority.rsplit_once(':') {
+        Some((name, port)) if is_port(port) => name,
+        _ => authority,
+    }
 }
 
 fn is_ip_address(name: &str) -> bool {
-    let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
-    name.parse::<Ipv4Addr>().is_ok() || bracketed.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+    let bracketed = name
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    name.parse::<Ipv4Addr>().is_ok()
+        || bracketed.is_some_and(|inner| inner.parse::<Ipv6Addr>().is_ok())
 }
 
 fn shown(value: &HeaderValue) -> String {

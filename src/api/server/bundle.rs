@@ -32,17 +32,20 @@ pub(super) fn submit(
     let Ok(permits) = room else {
         return member.host.submit_bundle(bundle, CROWDED_AT_ONCE, wait);
     };
+
     // The transactions stay queued if the request ends early, so their permits must outlive it.
-    let (host, limit) = (Arc::clone(&member.host), member.state.limits.wait_max);
+    let host = Arc::clone(&member.host);
+    let limit = member.state.limits.wait_max;
     let task = tokio::spawn(async move {
         let _permits = permits;
         timeout(limit, host.submit_bundle(bundle, count, wait)).await
     });
+
     Box::pin(async move {
-        let answers = task.await.ok().and_then(Result::ok);
-        answers.unwrap_or_else(|| {
-            let reason = "the submission of a bundle was interrupted".into();
-            Err(Refusal::Failed { reason })
-        })
+        if let Ok(Ok(answers)) = task.await {
+            return answers;
+        }
+        let reason = "the submission of a bundle was interrupted".into();
+        Err(Refusal::Failed { reason })
     })
 }

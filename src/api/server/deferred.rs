@@ -53,7 +53,7 @@ impl DeferredAnswers {
         let others = others.as_object().into_iter().flatten();
         let others = others.filter(|(name, _)| *name != "transactions");
         let others: String = others
-            .map(|(name, it)| format!("\"{name}\":{it},"))
+            .map(|(name, value)| format!("\"{name}\":{value},"))
             .collect();
         let opening = format!("{{{others}\"transactions\":[");
 
@@ -70,6 +70,7 @@ impl DeferredAnswers {
                 Ok::<_, Refusal>(json)
             }
         });
+
         let pieces = stream::iter([Ok(opening.into_bytes())]).chain(transactions);
         let pieces = pieces.chain(stream::iter([Ok(b"]}".to_vec())]));
         let body = Body::from_stream(pieces);

@@ -27,11 +27,14 @@ pub(super) async fn dry_run(
     let body = read_body(&member.state, &pass, request, bytes_max).await?;
     let request: DryRunRequest = json::parse(&body)
         .map_err(|why| Problem::malformed(format!("not a request for a dry run: {why}")))?;
+
     member.catch_up().await?;
     let tried = member.state.read(member.host.dry_run(request)).await?;
+
     let may_read = |key: &bytes::Bytes| pass.limited().is_none_or(|scopes| scopes.reads(key));
     let needed = "the scope read, or read:PREFIX for the keys that the operation names and that \
                   their rules read";
     pass.require_that(tried.keys.iter().all(may_read), needed)?;
+
     Ok(Json(tried))
 }

@@ -123,11 +123,13 @@ impl IntoResponse for Problem {
 pub(super) fn respond<T: Serialize>(problem: &Problem, body: &T) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = (status, Json(body)).into_response();
+
     if let Some(ms) = problem.retry_after_ms {
         // The header is in whole seconds, and zero would make clients retry in a tight loop.
         let seconds = HeaderValue::from(ms.div_ceil(1_000).max(1));
         response.headers_mut().insert(RETRY_AFTER, seconds);
     }
+
     if is_rejection(problem) {
         let rejection = Rejection(problem.message.clone());
         response.extensions_mut().insert(rejection);
@@ -136,5 +138,6 @@ pub(super) fn respond<T: Serialize>(problem: &Problem, body: &T) -> Response {
             response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
         }
     }
+
     response
 }

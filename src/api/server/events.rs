@@ -6,10 +6,13 @@
 //! updates its last event ID without firing an event.
 //!
 //! Invariants:
-//! - Events are delivered or reported as skipped in sequence order, without gaps.
+//! - Events are delivered or reported as skipped in sequence order, without gaps. Tested by
+//!   `a_gap_is_never_passed_on`.
 //! - The server reads the next event from the member only after the client has accepted the
-//!   previous chunk, so a slow client cannot make events pile up in memory.
-//! - When the server ends a stream, it first sends an `error` event that says why.
+//!   previous chunk, so a slow client cannot make events pile up in memory. Tested by
+//!   `a_reader_that_takes_nothing_is_cut_off_and_nothing_piles_up`.
+//! - When the server ends a stream, it first sends an `error` event that says why, unless it closes
+//!   the whole connection. Tested by `a_stream_that_the_host_ends_says_why_and_gives_no_new_id`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -99,17 +102,22 @@ async fn open(
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let from = first_sequence(query, headers)?;
+
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let mut filter = EventFilter::new(prefix, query.signer.clone());
-    if query.party.as_ref().is_some_and(|it| it.member().is_none()) {
+    if let Some(party) = &query.party
+        && party.member().is_none()
+    {
         return Err(Problem::malformed("party must be MEMBER or MEMBER/CLIENT"));
     }
     filter.party.clone_from(&query.party);
     filter.has_hex_operations = matches!(query.format, Format::Hex);
+
     if let Some(scopes) = pass.limited() {
         let needed = "the scope read, because the keys of this application's events are unknown";
         pass.require_that(member.serves_prefix_tokens(), needed)?;
+
         // A filter that nothing readable can match is a mistake, so do not stream nothing for it.
         let is_wider = |readable: &Vec<u8>| readable.starts_with(&filter.prefix);
         if !scopes.prefixes.iter().any(is_wider) {
@@ -117,12 +125,14 @@ async fn open(
         }
         filter.scopes = Some(Arc::clone(scopes));
     }
+
     let slot = member.state.readers.take_for(caller, pass.company());
     let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
     let events = member
         .state
         .read(member.host.chosen_events(from, filter))
         .await?;
+
     let gate = Arc::clone(&member.state.switch.gate);
     let reader = OpenStream {
         withdrawn: Box::pin(async move { gate.withdrawn(&pass).await }),
@@ -145,12 +155,12 @@ async fn open(
 /// any other status. To make such a client retry after a temporary error, the server responds with
 /// status 200 and a short stream that contains the error.
 pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
-    if wants_stream(headers) && problem.passes() {
-        let rejection = is_rejection(&problem).then(|| Rejection(problem.message.clone()));
-        (HEADERS, rejection.map(Extension), retry_stream(&problem)).into_response()
-    } else {
-        problem.into_response()
+    if !wants_stream(headers) || !problem.passes() {
+        return problem.into_response();
     }
+
+    let rejection = is_rejection(&problem).then(|| Rejection(problem.message.clone()));
+    (HEADERS, rejection.map(Extension), retry_stream(&problem)).into_response()
 }
 
 /// Returns whether the `Accept` header names event streams explicitly, as an `EventSource` does.
@@ -182,6 +192,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
     let Some(last) = last.filter(|last| !last.is_empty()) else {
         return Ok(query.from.unwrap_or(0));
     };
+
     let last: Option<u64> = last.to_str().ok().and_then(|text| text.parse().ok());
     let next = last.and_then(|last| last.checked_add(1));
     next.ok_or_else(|| Problem::malformed("Last-Event-ID must be the sequence number of an event"))
@@ -212,6 +223,7 @@ impl OpenStream {
         if self.ended {
             return None;
         }
+
         let text = match self.sent_at {
             None => OPENING.to_owned(),
             Some(sent_at) if sent_at.elapsed() > self.member.state.limits.reader_slow => {
@@ -219,6 +231,7 @@ impl OpenStream {
             }
             Some(_) => self.wait().await,
         };
+
         self.sent_at = Some(Instant::now());
         Some((Bytes::from(text), self))
     }
@@ -237,14 +250,15 @@ impl OpenStream {
             event = self.events.next() => event,
             () = sleep(keep_alive) => return ":\n\n".to_owned(),
         };
+
         let mut text = String::with_capacity(512);
         let chance = self.member.host.chance();
-        let mut event = Some(event);
-        while let Some(found) = event.take() {
-            text += &self.write(found, chance);
-            if !self.ended && text.len() < CHUNK_BYTES {
-                event = self.events.next().now_or_never();
-            }
+        text += &self.write(event, chance);
+        while !self.ended
+            && text.len() < CHUNK_BYTES
+            && let Some(event) = self.events.next().now_or_never()
+        {
+            text += &self.write(event, chance);
         }
         text
     }
@@ -258,6 +272,7 @@ impl OpenStream {
         if let Some(reason) = step.misplaced(self.next) {
             return self.end(Refusal::Failed { reason }.into());
         }
+
         let id = step.last();
         self.next = id + 1;
         match step {

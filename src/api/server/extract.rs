@@ -29,13 +29,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
         // bytes with U+FFFD, and the member would look up a different key than the client asked
         // for.
         let raw = parts.uri.query().unwrap_or_default();
-        if percent_encoding::percent_decode_str(raw)
-            .decode_utf8()
-            .is_err()
-        {
+        let decoded = percent_encoding::percent_decode_str(raw).decode_utf8();
+        if decoded.is_err() {
             let message = "the query is not UTF-8; write a binary key in hex and add encoding=hex";
             return Err(Problem::malformed(message));
         }
+
         let query = Query::try_from_uri(&parts.uri);
         let Query(query) = query.map_err(|why| Problem::malformed(why.body_text()))?;
         Ok(Self(query))
@@ -88,10 +87,14 @@ impl Media {
             .get(CONTENT_TYPE)
             .and_then(|value| value.to_str().ok());
         let name = text.and_then(|text| text.split(';').next()).unwrap_or("");
-        match name.trim() {
-            name if name.eq_ignore_ascii_case("application/octet-stream") => Ok(Self::Octets),
-            name if name.eq_ignore_ascii_case("application/json") => Ok(Self::Json),
-            _ => Err(Problem::media_type()),
+
+        let name = name.trim();
+        if name.eq_ignore_ascii_case("application/octet-stream") {
+            Ok(Self::Octets)
+        } else if name.eq_ignore_ascii_case("application/json") {
+            Ok(Self::Json)
+        } else {
+            Err(Problem::media_type())
         }
     }
 }
@@ -120,6 +123,7 @@ async fn receive(request: Request, bytes_max: usize, limit: Duration) -> Result<
     if declared.is_some_and(|declared| declared > bytes_max) {
         return Err(Problem::too_large(bytes_max));
     }
+
     let deadline = Instant::now() + limit;
     let mut pieces = request.into_body().into_data_stream();
     let mut first = Bytes::new();
@@ -134,6 +138,7 @@ async fn receive(request: Request, bytes_max: usize, limit: Duration) -> Result<
         if first.len() + whole.len() + piece.len() > bytes_max {
             return Err(Problem::too_large(bytes_max));
         }
+
         if first.is_empty() && whole.is_empty() {
             first = piece;
             if declared == Some(first.len()) {
@@ -141,15 +146,16 @@ async fn receive(request: Request, bytes_max: usize, limit: Duration) -> Result<
             }
             continue;
         }
+
         if whole.is_empty() {
             whole.reserve(declared.unwrap_or(first.len() + piece.len()));
             whole.extend_from_slice(&std::mem::take(&mut first));
         }
         whole.extend_from_slice(&piece);
     }
-    Ok(if whole.is_empty() {
-        first
-    } else {
-        whole.freeze()
-    })
+
+    if whole.is_empty() {
+        return Ok(first);
+    }
+    Ok(whole.freeze())
 }

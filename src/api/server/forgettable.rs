@@ -77,22 +77,26 @@ pub(super) async fn put(
         let help = "Send 32 bytes of salt and the value as application/octet-stream.";
         return Err(Problem::media_type().with_help(help));
     }
+
     let body = read_body(&member.state, &pass, request, 32 + VALUE_BYTES_MAX).await;
     let help = "Nothing was stored. Send 32 bytes of salt and a value of at most 128 KiB.";
     let body = body.map_err(|problem| match problem.status {
         413 => problem.with_help(help),
         _ => problem,
     })?;
+
     let key = key(&query.key, query.encoding)?;
     let store = store(&member)?;
     let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
+
     member.catch_up().await?;
     let stored = member
         .state
         .read(store.keep(key, salt, body.slice(32..)))
         .await?;
     let digest = found(stored)?;
+
     if pass.has_credential() {
         let what = format!("stored the forgettable value {digest}");
         member.state.switch.gate.log_write(&pass, &what);
@@ -110,6 +114,7 @@ pub(super) async fn get(
     let store = store(&member)?;
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
+
     // Wait for the member to catch up, so that it does not serve a value that has since been
     // erased.
     member.catch_up().await?;
@@ -128,9 +133,10 @@ fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {
 }
 
 fn store(member: &Member) -> Result<&dyn ForgettableHost, Problem> {
-    let reason = "only the records application has forgettable values".into();
-    let none = || Refusal::Invalid { reason }.into();
-    member.host.forgettable().ok_or_else(none)
+    member.host.forgettable().ok_or_else(|| {
+        let reason = "only the records application has forgettable values".into();
+        Refusal::Invalid { reason }.into()
+    })
 }
 
 fn found<T>(holding: Holding<T>) -> Result<T, Problem> {

@@ -32,10 +32,12 @@ pub(super) async fn open(
     let Some(tls) = gate.tls() else {
         return Some((Box::new(socket), peer));
     };
+
     let mut first = [0];
     if socket.inner().peek(&mut first).await.ok()? == 0 {
         return None;
     }
+
     // An HTTP request starts with the name of a method, and a TLS record never does.
     if first[0].is_ascii_uppercase() {
         let problem = Problem::tls_required();
@@ -44,6 +46,7 @@ pub(super) async fn open(
         respond_once(&mut socket, response).await.ok();
         return None;
     }
+
     match tls.acceptor().accept(socket).await {
         Ok(stream) => {
             let chain = stream.get_ref().1.peer_certificates();
@@ -73,9 +76,11 @@ pub(super) async fn respond_once(
     if count == 0 {
         return Ok(());
     }
+
     let text = response(&dropped[..count]);
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await?;
+
     while stream.read(&mut dropped).await? > 0 {}
     Ok(())
 }

@@ -349,6 +349,7 @@ pub trait Host: Send + Sync + 'static {
                 let reason = "this member does not support event filters".into();
                 return Err(Refusal::Invalid { reason });
             }
+
             let events = self.events(from).await?;
             let events = events.map_ok(|event| Chosen::Event(Box::new(event.into())));
             Ok(Box::pin(events) as ChosenEvents)

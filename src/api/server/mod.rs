@@ -2,9 +2,11 @@
 //! gracefully. `routes` passes each request to its handler.
 //!
 //! Invariants:
-//! - At most [`Limits::connections_max`] connections are served at once.
-//! - After shutdown begins, no connection is accepted. Open requests get [`Limits::drain`] to
-//!   finish, and the remaining connections are then closed.
+//! - At most [`Limits::connections_max`] connections are served at once. Asserted in `take_for`.
+//! - After shutdown begins, no connection is accepted. Tested by
+//!   `closing_lets_an_open_request_finish_and_takes_no_new_one`.
+//! - Open requests then get [`Limits::drain`] to finish, and the remaining connections are closed.
+//!   Tested by `closing_cuts_what_does_not_finish`.
 
 #[doc(hidden)]
 pub mod access;
@@ -146,6 +148,7 @@ async fn run(
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
     let mut open = JoinSet::new();
     tokio::pin!(shutdown);
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -166,6 +169,7 @@ async fn run(
                 continue;
             }
         };
+
         let stream = WriteTimeout::new(stream, limits.write_stall);
         if state.switch.gate.requires_credentials() {
             slots.make_room();
@@ -178,7 +182,8 @@ async fn run(
                 slots: Arc::clone(&slots),
                 slots_max: limits.connections_max,
             };
-            let (router, state) = (router.clone(), Arc::clone(&state));
+            let router = router.clone();
+            let state = Arc::clone(&state);
             open.spawn(connection(
                 stream,
                 address,
@@ -198,12 +203,14 @@ async fn run(
             ));
         }
     }
+
     drop(listener);
     state.closing.send_replace(true);
     let all = async { while open.join_next().await.is_some() {} };
     if timeout(limits.drain, all).await.is_err() {
         open.shutdown().await;
     }
+
     state.switch.gate.flush_log();
 }
 
@@ -223,8 +230,10 @@ async fn connection(
     router: Router,
     state: Arc<AppState>,
 ) {
-    let (idle, caller) = (read_timeout.idle, slot.caller());
+    let idle = read_timeout.idle;
+    let caller = slot.caller();
     let gate = &state.switch.gate;
+
     let opened = tokio::select! {
         biased;
         opened = timeout(read_timeout.header, handshake::open(socket, address, gate)) => opened,
@@ -234,6 +243,7 @@ async fn connection(
     let Ok(Some((stream, peer))) = opened else {
         return debug!("connection ended before its TLS handshake was complete");
     };
+
     let peer = Arc::new(peer);
     let authenticated = slot.authenticated();
     let router = TowerToHyperService::new(router);
@@ -243,6 +253,7 @@ async fn connection(
         request.extensions_mut().insert(authenticated.clone());
         router.call(request)
     });
+
     let serving = http1::Builder::new()
         .timer(read_timeout)
         .header_read_timeout(idle)
@@ -251,6 +262,7 @@ async fn connection(
         .max_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(serving);
+
     let ended = tokio::select! {
         biased;
         () = gate.distrusted(&peer) => {
@@ -283,6 +295,7 @@ async fn turn_away(
         let response = |request: &[u8]| busy_response(&problem, request);
         respond_once(&mut stream, response).await.ok()
     };
+
     if !matches!(timeout(TURN_AWAY, respond).await, Ok(Some(()))) {
         debug!("could not tell a caller that the connection limit was reached");
     }
@@ -292,15 +305,11 @@ async fn turn_away(
 /// bytes that the client sent.
 fn busy_response(problem: &Problem, request: &[u8]) -> String {
     let retry = "retry-after: 1\r\n";
-    if String::from_utf8_lossy(request).contains(events::MEDIA) {
-        // An `EventSource` reconnects only after status 200.
-        raw_response_of(
-            "200 OK",
-            retry,
-            events::MEDIA,
-            &events::retry_stream(problem),
-        )
-    } else {
-        raw_response("503 Service Unavailable", retry, problem)
+    if !String::from_utf8_lossy(request).contains(events::MEDIA) {
+        return raw_response("503 Service Unavailable", retry, problem);
     }
+
+    // An `EventSource` reconnects only after status 200.
+    let body = events::retry_stream(problem);
+    raw_response_of("200 OK", retry, events::MEDIA, &body)
 }

@@ -41,14 +41,13 @@ pub(super) async fn send(
         let body = read_body(&member.state, &pass, request, ORDER_BYTES_MAX).await?;
         let order = serde_json::from_slice(&body);
         let order = order.map_err(|why| Problem::malformed(why.to_string()))?;
+
         member.host.send_user_event(&order)?;
-        member
-            .state
-            .switch
-            .gate
-            .log_write(&pass, "sent a user event");
+        let gate = &member.state.switch.gate;
+        gate.log_write(&pass, "sent a user event");
         Ok(Json(order))
     };
+
     let help = "Nothing was sent. Use `consortium event send NAME TEXT --dir MEMBER_DIR`, which \
                 signs the request with the member's identity key.";
     sent.await.map_err(|problem: Problem| {

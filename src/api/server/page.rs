@@ -53,6 +53,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     let script = INDEX.split_once("<script type=\"module\">");
     let script = script.and_then(|(_, rest)| rest.split_once("</script>"));
     let (script, _) = script.expect("index.html must contain an inline module script");
+
     // Normalise line endings as a browser does before it hashes a script. A Git checkout may have
     // CRLF line endings.
     let digest = sha256(&[script.replace("\r\n", "\n").as_bytes()]);
@@ -71,11 +72,13 @@ pub(super) async fn index() -> Response {
 pub(super) async fn file(Named(name): Named<String>) -> Result<Response, Problem> {
     let found = FILES.iter().find(|(known, _)| *known == name);
     let (_, text) = found.ok_or_else(|| Problem::unknown_path(&format!("/page/{name}")))?;
-    Ok(if name.ends_with(".css") {
-        served("text/css; charset=utf-8", text)
+
+    let media = if name.ends_with(".css") {
+        "text/css; charset=utf-8"
     } else {
-        served("text/javascript; charset=utf-8", text)
-    })
+        "text/javascript; charset=utf-8"
+    };
+    Ok(served(media, text))
 }
 
 pub(super) async fn genesis(member: Member, _: Ask<NoQuery>) -> Result<Response, Problem> {

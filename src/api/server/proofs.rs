@@ -56,12 +56,15 @@ pub(super) async fn keys(
 ) -> Result<Json<WithChance<StateProofs>>, Problem> {
     let keys = query.keys.split(',');
     let keys = keys.map(|key| hex::decode(key).map(Bytes::from));
-    let keys = keys.collect::<Result<Vec<_>, _>>().ok();
-    let keys = keys.filter(|keys| keys.len() <= PROOFS_KEYS_MAX);
-    let keys = keys.ok_or_else(|| {
-        let message = format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
-        Problem::malformed(message)
-    })?;
+    let keys = match keys.collect::<Result<Vec<_>, _>>() {
+        Ok(keys) if keys.len() <= PROOFS_KEYS_MAX => keys,
+        Ok(_) | Err(_) => {
+            let message =
+                format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
+            return Err(Problem::malformed(message));
+        }
+    };
+
     let prove = |keys| {
         if query.views {
             member.host.proofs(keys)
@@ -74,10 +77,14 @@ pub(super) async fn keys(
         let proofs = member.read_key(&first, prove(keys)).await?;
         return Ok(Json(member.with_chance(proofs)));
     }
-    keys.iter().try_for_each(|key| pass.require_key(key))?;
+
+    for key in &keys {
+        pass.require_key(key)?;
+    }
     if !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
+
     let mut proofs = member.read_key(&first, prove(keys.clone())).await?;
     let root = proofs.header.state.unwrap_or_default();
     let is_present = |at: usize, map: &[u8]| {
@@ -87,6 +94,7 @@ pub(super) async fn keys(
     if proofs.keep_while(is_present) == 0 {
         return Err(Problem::proof_withheld(ABSENCE));
     }
+
     Ok(Json(member.with_chance(proofs)))
 }
 
@@ -104,6 +112,7 @@ pub(super) async fn receipts(
         .state
         .read(member.host.event_proof(sequences))
         .await?;
+
     if let Some(scopes) = pass.limited() {
         let bounds = member.host.about().bounds;
         let is_visible = |bytes: &Bytes| {
@@ -113,17 +122,22 @@ pub(super) async fn receipts(
                 bytes: bytes.clone(),
                 signature: Signature([0; 64]),
             };
-            let all = group.transactions(&bounds);
+            let Ok(transactions) = group.transactions(&bounds) else {
+                return false;
+            };
+
             // A receipt contains only the digest of a result.
-            all.is_ok_and(|all| {
-                all.iter()
-                    .all(|it| member.shows(scopes, &it.operation, false))
-            })
+            transactions
+                .iter()
+                .all(|transaction| member.shows(scopes, &transaction.operation, false))
         };
-        if !member.serves_prefix_tokens() || !proof.groups.iter().all(|it| is_visible(&it.0)) {
+
+        if !member.serves_prefix_tokens() || !proof.groups.iter().all(|group| is_visible(&group.0))
+        {
             return Err(Problem::proof_withheld("the proof of these events"));
         }
     }
+
     Ok(Json(member.with_chance(proof)))
 }
 
@@ -146,6 +160,7 @@ fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), P
         Ok(_) => pass.require(Need::Read)?,
         Err(why) => return Err(Problem::malformed(why.to_string())),
     }
+
     // The proof consists of whole pages of the B+ tree, with the neighbouring entries.
     if parameters.certified {
         return Err(Problem::proof_withheld("the proof of this query"));
@@ -166,6 +181,7 @@ pub(super) async fn records(
     if !parameters.certified && parameters.state.is_none() {
         member.catch_up().await?;
     }
+
     let key = key_of(name, &parameters.others);
     let page = member.host.records(RecordsQuery {
         name,
@@ -175,27 +191,28 @@ pub(super) async fn records(
         with_views: parameters.views,
         scopes: pass.limited().cloned(),
     });
+
     let help = "Check the application in GET /v1/genesis and the height in GET /v1/status.";
-    let page = member.read_key(&key, page).await;
-    let page = page.map(|page| Json(member.with_chance(page)));
-    page.map_err(|problem| match problem.status {
-        422 => problem.with_help(help),
-        _ => problem,
-    })
+    match member.read_key(&key, page).await {
+        Ok(page) => Ok(Json(member.with_chance(page))),
+        Err(problem) if problem.status == 422 => Err(problem.with_help(help)),
+        Err(problem) => Err(problem),
+    }
 }
 
 /// Returns the key at which the query `name` starts to read entries, or an empty one.
 fn key_of(name: &str, parameters: &BTreeMap<String, String>) -> Bytes {
     if name == "book" {
-        let prefix = parameters.get("prefix").and_then(|it| hex::decode(it).ok());
+        let prefix = parameters
+            .get("prefix")
+            .and_then(|text| hex::decode(text).ok());
         return prefix.unwrap_or_default().into();
     }
-    let query = Query::from_parameters(name, parameters.clone()).ok();
-    query
-        .as_ref()
-        .and_then(first_key)
-        .cloned()
-        .unwrap_or_default()
+
+    match Query::from_parameters(name, parameters.clone()) {
+        Ok(query) => first_key(&query).cloned().unwrap_or_default(),
+        Err(_) => Bytes::new(),
+    }
 }
 
 /// Expands ascending, inclusive ranges such as `5-9,12`.
@@ -203,7 +220,9 @@ fn parse_sequences(text: &str) -> Option<Vec<u64>> {
     let mut sequences: Vec<u64> = Vec::new();
     for range in text.split(',') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+        let first: u64 = first.parse().ok()?;
+        let last: u64 = last.parse().ok()?;
+
         let room = (RECEIPTS_MAX - sequences.len()) as u64;
         if last.checked_sub(first)? >= room || sequences.last() >= Some(&first) {
             return None;

@@ -51,6 +51,7 @@ impl Timer for ReadTimeout {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn Sleep>> {
         // Bytes that arrived earlier belong to the previous request.
         self.has_input.store(false, Ordering::Relaxed);
+
         let now = Instant::now();
         Box::pin(Wait {
             read_timeout: self.clone(),
@@ -84,10 +85,12 @@ impl Future for Wait {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let wait = &mut *self;
         if !wait.has_begun && wait.read_timeout.has_input.load(Ordering::Relaxed) {
-            (wait.has_begun, wait.since) = (true, Instant::now());
+            wait.has_begun = true;
+            wait.since = Instant::now();
             let end = wait.since + wait.read_timeout.header;
             wait.timer.as_mut().reset(end.into());
         }
+
         loop {
             ready!(wait.timer.as_mut().poll(cx));
             let limit = if wait.has_begun || wait.read_timeout.is_crowded() {
@@ -99,6 +102,7 @@ impl Future for Wait {
             if left.is_zero() {
                 return Poll::Ready(());
             }
+
             // Wake up periodically to check whether the server has run short of free connections.
             let pause = left.min(wait.read_timeout.header);
             let next = tokio::time::Instant::now() + pause;

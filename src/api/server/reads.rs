@@ -38,6 +38,7 @@ impl PageQuery {
             let message = format!("limit must be at most {limit_max}");
             return Err(Problem::malformed(message));
         }
+
         let first = self.first;
         Ok(Page { first, limit })
     }
@@ -100,6 +101,7 @@ pub(super) async fn block(
     if page.limit > 0 {
         pass.require(Need::Read)?;
     }
+
     let block = member.host.detailed_block(Height(height), page);
     member.read_with_chance(block).await
 }
@@ -113,6 +115,7 @@ pub(super) async fn transaction(
     let client: PublicKey = client
         .parse()
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
+
     // Only the proof contains the operation, which decides whether a limited caller may see it.
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
     let with_proof = query.proof || needs_operation;
@@ -124,6 +127,7 @@ pub(super) async fn transaction(
         };
         member.state.read(found)
     };
+
     let was_behind = member.host.behind().is_some();
     let mut found = ask(with_proof).await;
     if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
@@ -133,19 +137,24 @@ pub(super) async fn transaction(
         member.catch_up().await?;
         found = ask(with_proof).await;
     }
+
     // A proof is not found until the transaction is durable. To a caller that asked for no proof,
     // 404 would wrongly mean that the transaction has not executed.
     if needs_operation && !query.proof && matches!(&found, Err(problem) if problem.status == 404) {
         ask(false).await?;
         return Err(Problem::not_certified_yet());
     }
+
     let mut found = found?;
     if with_proof {
         let needed = "the scope read, or read:PREFIX for all keys that were signed together with \
                       this transaction";
         pass.require_that(may_see_group(&member, &pass, found.proof.as_ref()), needed)?;
     }
-    found.proof.take_if(|_| !query.proof);
+
+    if !query.proof {
+        found.proof = None;
+    }
     Ok(Json(member.with_chance(found)))
 }
 
@@ -160,12 +169,13 @@ fn may_see_group(member: &Member, pass: &Pass, proof: Option<&Proof>) -> bool {
     if pass.has_submitted_group(&member.host.about().chain, &proof.group) {
         return true;
     }
-    let transactions = proof.group.transactions(&member.host.about().bounds);
-    transactions.is_ok_and(|all| {
-        all.iter().all(|it| {
-            member.shows(scopes, &it.operation, proof.outcome.code != 0)
-                || pass.has_submitted(proof.group.client, it.sequence)
-        })
+
+    let Ok(transactions) = proof.group.transactions(&member.host.about().bounds) else {
+        return false;
+    };
+    transactions.iter().all(|transaction| {
+        member.shows(scopes, &transaction.operation, proof.outcome.code != 0)
+            || pass.has_submitted(proof.group.client, transaction.sequence)
     })
 }
 
@@ -209,6 +219,7 @@ async fn value(
     if is_limited_proof && !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
+
     if !query.certified {
         member.catch_up().await?;
     }
@@ -221,6 +232,7 @@ async fn value(
     if value.value.is_some() {
         return Ok(Json(member.with_chance(value)).into_response());
     }
+
     if is_limited_proof {
         return Err(Problem::proof_withheld(ABSENCE));
     }
@@ -258,6 +270,7 @@ pub(super) async fn views(
         let message = format!("limit must be between 1 and {PAGE_VIEWS_MAX}");
         return Err(Problem::malformed(message));
     }
+
     let views = member.host.views(ViewId(query.from.unwrap_or(1)), limit);
     member.state.read(views).await.map(Json)
 }

@@ -65,6 +65,7 @@ impl ResponseBudget {
         // exceeds the budget can then still be sent, and it leaves the other half for other
         // callers.
         let bytes = size.min(SHARED_BYTES);
+
         let mut reserved = self.reserved();
         let limit = if reserved.contains_key(&caller) {
             SHARED_BYTES
@@ -74,6 +75,7 @@ impl ResponseBudget {
         if reserved.values().sum::<u64>() + bytes > limit {
             return None;
         }
+
         *reserved.entry(caller).or_default() += bytes;
         Some(Reservation {
             budget: self.clone(),
@@ -88,16 +90,18 @@ impl ResponseBudget {
         caller: Caller,
         response: Response,
     ) -> Result<Response, Problem> {
-        let size = response.body().size_hint().exact();
-        let Some(size) = size.filter(|size| *size > SMALL_BYTES_MAX) else {
-            return Ok(response);
+        let size = match response.body().size_hint().exact() {
+            Some(size) if size > SMALL_BYTES_MAX => size,
+            Some(_) | None => return Ok(response),
         };
         let reservation = self.reserve(caller, size);
         let reservation = reservation.ok_or_else(Problem::too_many_large_responses)?;
+
         let (mut parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await;
         let mut rest = bytes.expect("a body of known size should already be in memory");
         parts.headers.insert(CONTENT_LENGTH, size.into());
+
         let pieces = std::iter::from_fn(move || {
             let _held_by_the_body = &reservation;
             let piece = rest.split_to(rest.len().min(PIECE_BYTES));

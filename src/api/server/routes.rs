@@ -124,17 +124,20 @@ async fn guard(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let (allowed_hosts, gate) = (&state.switch.allowed_hosts, &state.switch.gate);
+    let allowed_hosts = &state.switch.allowed_hosts;
+    let gate = &state.switch.gate;
     if let Err(problem) = allowed_hosts.check(request.method(), request.headers()) {
         let pass = gate.identify(request.headers(), &peer).ok();
         gate.log_rejection(pass.as_ref(), peer.address, "a request", &problem.message);
         return Err(problem);
     }
+
     let is_read = request.method().is_safe();
     let response = next.run(request).await;
     if let Phase::Running(host) = state.switch.phase() {
         host.answered(response.status().as_u16());
     }
+
     if is_read {
         state.budget.charge(caller, response).await
     } else {
@@ -155,10 +158,13 @@ async fn permit(
     if need == Nothing || (need == MonitorForDetails && request.uri().query().is_none()) {
         return next.run(request).await;
     }
-    let (gate, is_read) = (&state.switch.gate, request.method().is_safe());
+
+    let gate = &state.switch.gate;
+    let is_read = request.method().is_safe();
     let identified = gate.identify(request.headers(), &peer);
     authenticated.set(identified.as_ref().is_ok_and(Pass::is_authenticated));
     authenticated.set_company(identified.as_ref().ok().and_then(Pass::company));
+
     let (pass, response) = match identified {
         Err(problem) => (None, problem.into_response()),
         Ok(pass) => {
@@ -173,6 +179,7 @@ async fn permit(
             (Some(pass), response)
         }
     };
+
     if let Some(Rejection(why)) = response.extensions().get() {
         let what = format!("a {} {route}", if is_read { "read of" } else { "write to" });
         gate.log_rejection(pass.as_ref(), peer.address, &what, why);
@@ -192,14 +199,16 @@ async fn uncached(mut response: Response) -> Response {
 /// extensions.
 pub(super) fn router(state: Arc<AppState>) -> Router {
     let permit = |route, need| from_fn_with_state((Arc::clone(&state), route, need), permit);
-    ROUTES
-        .iter()
-        .fold(Router::new(), |router, route| {
-            // A key may contain slashes, so it matches the whole rest of the path.
-            let path = route.path.replace("{key}", "{*key}");
-            let handler = (route.handler)().route_layer(permit(route.path, route.need));
-            router.route(&path, handler)
-        })
+
+    let mut router = Router::new();
+    for route in ROUTES {
+        // A key may contain slashes, so it matches the whole rest of the path.
+        let path = route.path.replace("{key}", "{*key}");
+        let handler = (route.handler)().route_layer(permit(route.path, route.need));
+        router = router.route(&path, handler);
+    }
+
+    router
         .fallback(unknown_path.layer(permit("an unknown path", Credential)))
         .method_not_allowed_fallback(unknown_method.layer(permit("an unknown route", Credential)))
         .layer(from_fn_with_state(Arc::clone(&state), guard))

@@ -22,6 +22,7 @@ pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, String> {
             "the body is too short to contain a public key, a length field and a signature",
         ));
     };
+
     let mut client = [0; 32];
     client.copy_from_slice(&body[..32]);
     let mut length = [0; 8];
@@ -29,6 +30,7 @@ pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, String> {
     if u64::from_le_bytes(length) != operations as u64 {
         return Err(bad("the length field does not match the size of the body"));
     }
+
     let mut signature = [0; 64];
     signature.copy_from_slice(&body[40 + operations..]);
     Ok(SignedGroup {
@@ -40,11 +42,13 @@ pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, String> {
 
 /// Splits a body into the signed groups that follow each other in it. There is at least one.
 pub(super) fn read_groups(body: &Bytes) -> Result<Vec<SignedGroup>, String> {
-    let (mut rest, mut groups) = (body.clone(), Vec::new());
+    let mut rest = body.clone();
+    let mut groups = Vec::new();
     loop {
         // If the length is wrong, `read_group` says so.
         let size = first_group_bytes(&rest).unwrap_or(usize::MAX);
         groups.push(read_group(&rest.split_to(size.min(rest.len())))?);
+
         if rest.is_empty() {
             return Ok(groups);
         }
@@ -69,15 +73,18 @@ pub(super) fn sequences(groups: &[SignedGroup], bounds: &Bounds) -> Result<Vec<u
     if groups.len() == 1 {
         return Ok(sequences);
     }
+
     for group in groups {
         if group.client != groups[0].client {
             return Err(bad("all of its transactions must be signed by one key"));
         }
+
         let transactions = group.transactions(bounds);
         let transactions = transactions.map_err(|why| bad(&why.to_string()))?;
         let [only] = transactions.as_slice() else {
             return Err(bad("each of its transactions must be signed alone"));
         };
+
         if sequences.contains(&only.sequence) {
             return Err(bad("two of its transactions have the same sequence number"));
         }

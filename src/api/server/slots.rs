@@ -76,20 +76,19 @@ impl Authenticated {
     }
 
     pub(super) fn set_company(&self, company: Option<u32>) {
-        *self
-            .0
-            .company
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = company;
+        *self.company() = company;
     }
 
     fn owner(&self, caller: Caller) -> Owner {
-        let company = *self
-            .0
+        let company = *self.company();
+        company.map_or(Owner::Address(caller), Owner::Company)
+    }
+
+    fn company(&self) -> MutexGuard<'_, Option<u32>> {
+        self.0
             .company
             .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        company.map_or(Owner::Address(caller), Owner::Company)
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn get(&self) -> bool {
@@ -143,12 +142,14 @@ impl Slots {
         if state.count() < self.capacity {
             return;
         }
+
         let candidates = state.by_caller.values_mut().filter_map(|slots| {
-            let mut unauthenticated = slots.iter().filter(|(_, it)| !it.authenticated.get());
+            let mut unauthenticated = slots.iter().filter(|(_, entry)| !entry.authenticated.get());
             let oldest = *unauthenticated.next()?.0;
             let others = unauthenticated.count();
             Some((others, oldest, slots))
         });
+
         let chosen = candidates.max_by_key(|(others, oldest, _)| (*others, Reverse(*oldest)));
         if let Some((_, oldest, slots)) = chosen {
             slots.remove(&oldest);
@@ -164,26 +165,36 @@ impl Slots {
     pub(super) fn take_for(self: &Arc<Self>, caller: Caller, company: Option<u32>) -> Option<Slot> {
         let authenticated = Authenticated::default();
         authenticated.set_company(company);
+
         let mut state = self.state();
         if state.count() == self.capacity {
             let shares = state.shares();
             let own = shares.get(&authenticated.owner(caller)).map_or(0, Vec::len);
             let largest = shares.values().max_by_key(|slots| slots.len())?;
+
             // Take a slot from another caller only if that caller holds at least two more slots
             // than this caller. Otherwise the two would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
                 return None;
             }
+
             let (newest, holder) = largest.iter().max()?;
             state.by_caller.get_mut(holder)?.remove(newest);
         }
-        let (id, (sender, revoked)) = (state.next_id, watch::channel(()));
+        assert!(
+            state.count() < self.capacity,
+            "a slot must be free before it is taken"
+        );
+
+        let id = state.next_id;
         state.next_id += 1;
+        let (sender, revoked) = watch::channel(());
         let entry = Entry {
             _revoke_on_drop: sender,
             authenticated: authenticated.clone(),
         };
         state.by_caller.entry(caller).or_default().insert(id, entry);
+
         Some(Slot {
             slots: Arc::clone(self),
             caller,

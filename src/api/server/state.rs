@@ -199,8 +199,11 @@ impl FromRequestParts<Arc<AppState>> for Member {
 impl Member {
     /// Returns the application and its state, if it declares what its operations and proofs reveal.
     pub(super) fn scoped_application(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
-        let both = self.host.application_and_state();
-        both.filter(|(application, _)| application.offers(Service::PrefixTokens))
+        let (application, state) = self.host.application_and_state()?;
+        if !application.offers(Service::PrefixTokens) {
+            return None;
+        }
+        Some((application, state))
     }
 
     pub(super) fn serves_prefix_tokens(&self) -> bool {
@@ -210,11 +213,11 @@ impl Member {
     /// Returns whether a caller with `scopes` may see an `operation` that it has not submitted.
     /// `with_rejection` says whether the response also contains a rejection.
     pub(super) fn shows(&self, scopes: &Scopes, operation: &[u8], with_rejection: bool) -> bool {
-        self.scoped_application()
-            .is_some_and(|(application, state)| {
-                scopes.sees(application, operation)
-                    && (!with_rejection || scopes.sees_rejection(application, &*state, operation))
-            })
+        let Some((application, state)) = self.scoped_application() else {
+            return false;
+        };
+        scopes.sees(application, operation)
+            && (!with_rejection || scopes.sees_rejection(application, &*state, operation))
     }
 
     /// Awaits an answer that starts at `key`. The host calls a read of a closed key malformed, and

@@ -55,22 +55,23 @@ pub(super) async fn status(
     Extension(pass): Extension<Pass>,
     _: Ask<NoQuery>,
 ) -> Result<Response, Problem> {
-    Ok(match state.switch.phase() {
-        Phase::Starting(startup) => Json(startup.starting()).into_response(),
-        Phase::Running(host) => {
-            let mut warnings = Vec::new();
-            if pass.require(Need::Monitor).is_ok() {
-                warnings = [host.warnings(), state.switch.gate.warnings()].concat();
-            }
-            let status = FullStatus {
-                status: state.read(host.status()).await?,
-                clocks: host.clocks(),
-                first_block_time: host.first_block_time_us().map(time::write),
-                warnings,
-            };
-            Json(WithChance::new(status, host.chance())).into_response()
-        }
-    })
+    let host = match state.switch.phase() {
+        Phase::Starting(startup) => return Ok(Json(startup.starting()).into_response()),
+        Phase::Running(host) => host,
+    };
+
+    let warnings = if pass.require(Need::Monitor).is_ok() {
+        [host.warnings(), state.switch.gate.warnings()].concat()
+    } else {
+        Vec::new()
+    };
+    let status = FullStatus {
+        status: state.read(host.status()).await?,
+        clocks: host.clocks(),
+        first_block_time: host.first_block_time_us().map(time::write),
+        warnings,
+    };
+    Ok(Json(WithChance::new(status, host.chance())).into_response())
 }
 
 pub(super) async fn health(member: Member, _: Ask<NoQuery>) -> Result<Json<Health>, Problem> {
@@ -97,15 +98,18 @@ pub(super) async fn ready(
         }],
         Phase::Running(host) => state.read(host.ready()).await?,
     };
+
     let failed: Vec<_> = checks.iter().filter(|check| !check.ok).collect();
     let ready = failed.is_empty();
     if ready && !query.verbose {
         return Ok(OK.into_response());
     }
+
     let names: Vec<_> = failed.iter().map(|check| check.name.as_str()).collect();
     let message = format!("not ready: {}", names.join(", "));
     let help = "Retry later, or check GET /readyz?verbose and the member's log output.";
     let problem = Problem::new(503, "not_ready", message, help).retry_after(1_000);
+
     let readiness = |problem| Readiness {
         ready,
         checks,

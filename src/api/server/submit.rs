@@ -64,14 +64,17 @@ pub(super) async fn submit(
         Media::Octets => pass.require(Need::Submit)?,
         Media::Json => may_sign(&member, &pass, request.headers())?,
     }
+
     let bytes_max = host.about().bounds.group_bytes_max() + GROUP_FRAME_BYTES;
     let body = read_body(state, &pass, request, bytes_max).await?;
+
     match media {
         Media::Octets => {
             let groups = signed_body::read_groups(&body).map_err(Problem::malformed)?;
             let sequences = signed_body::sequences(&groups, &host.about().bounds)
                 .map_err(Problem::malformed)?;
             admit(&member, &pass, &groups)?;
+
             let client = groups[0].client;
             let answer = match <[SignedGroup; 1]>::try_from(groups) {
                 Ok([group]) => host.submit_deferred(group, query.wait),
@@ -85,6 +88,7 @@ pub(super) async fn submit(
                 "not_listed" => host.not_listed(&client),
                 _ => problem,
             })?;
+
             pass.remember(&deferred.answers.transactions);
             if deferred.results.len() > 1 {
                 return Ok(deferred.stream(host.chance()));
@@ -95,6 +99,7 @@ pub(super) async fn submit(
             let operation: Operation = json::parse(&body)
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
+
             let answer = if let Some((name, key)) = pass.signer()? {
                 let group = host.sign_as(name, key, &operation)?;
                 let group = group.ok_or_else(|| Problem::unregistered_signer(name))?;
@@ -105,6 +110,7 @@ pub(super) async fn submit(
                 state.switch.gate.log_write(&pass, what);
                 host.submit_operation(operation, query.wait)
             };
+
             let answers = wait(state, limit, answer).await?;
             pass.remember(&answers.transactions);
             let submitted = one(answers.into())?;
@@ -120,24 +126,32 @@ fn admit(member: &Member, pass: &Pass, groups: &[SignedGroup]) -> Result<(), Pro
     if !pass.has_credential() {
         return Ok(());
     }
-    let (about, mut transactions) = (member.host.about(), Vec::new());
+    let about = member.host.about();
+    let mut transactions = Vec::new();
     for group in groups {
         let more = group.transactions(&about.bounds);
         transactions.extend(more.map_err(|why| Problem::malformed(why.to_string()))?);
     }
+
     if let Some(scopes) = pass.limited() {
-        let operations = transactions.iter().map(|it| &it.operation[..]);
+        let operations = transactions
+            .iter()
+            .map(|transaction| &transaction.operation[..]);
         let checked = match member.scoped_application() {
             Some((application, state)) => scopes.check_submission(application, &*state, operations),
             None => Err("the scope read, because this application's results may reveal any key"),
         };
-        checked.or_else(|needed| pass.require_that(false, needed))?;
+        if let Err(needed) = checked {
+            pass.require_that(false, needed)?;
+        }
+
         for group in groups {
             pass.remember_group(&about.chain, group);
         }
     }
+
     pass.charge(transactions.len())?;
-    let sequences = transactions.iter().map(|it| it.sequence);
+    let sequences = transactions.iter().map(|transaction| transaction.sequence);
     let gate = &member.state.switch.gate;
     gate.log_transactions(pass, groups[0].client, sequences);
     Ok(())
@@ -160,6 +174,7 @@ fn may_sign(member: &Member, pass: &Pass, headers: &HeaderMap) -> Result<(), Pro
             "this member does not sign operations for its callers, so the client must sign them";
         return Err(Problem::not_allowed(message));
     }
+
     // Reject requests from browsers. Otherwise any web page could make a visitor's local member
     // sign transactions with its key.
     if headers.contains_key(ORIGIN) {
@@ -186,6 +201,7 @@ async fn wait<T>(state: &AppState, limit: Duration, answer: Answer<'_, T>) -> Re
         // keep the other half for sending an error.
         sleep(state.limits.drain / 2).await;
     };
+
     tokio::select! {
         answers = timeout(limit, answer) => match answers {
             Ok(answers) => Ok(answers?),
@@ -200,23 +216,23 @@ async fn wait<T>(state: &AppState, limit: Duration, answer: Answer<'_, T>) -> Re
 fn list(member: &Member, answers: &ProvedAnswers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
-    match transactions.first() {
-        Some(Settled::Refused(refused)) if !transactions.iter().any(is_done) => {
-            let problem = &refused.error;
-            let all = AllRefused {
-                problem,
-                transactions,
-            };
-            respond(problem, &all)
-        }
-        Some(_) | None => {
-            let mut body = Vec::with_capacity(PROOF_JSON_BYTES + transactions.len() * JSON_BYTES);
-            let written = serde_json::to_writer(&mut body, &member.with_chance(answers));
-            written.expect("a response should serialize to JSON");
-            let media = HeaderValue::from_static("application/json");
-            ([(CONTENT_TYPE, media)], body).into_response()
-        }
+    if let Some(Settled::Refused(refused)) = transactions.first()
+        && !transactions.iter().any(is_done)
+    {
+        let problem = &refused.error;
+        let all = AllRefused {
+            problem,
+            transactions,
+        };
+        return respond(problem, &all);
     }
+
+    let mut body = Vec::with_capacity(PROOF_JSON_BYTES + transactions.len() * JSON_BYTES);
+    let written = serde_json::to_writer(&mut body, &member.with_chance(answers));
+    written.expect("a response should serialize to JSON");
+
+    let media = HeaderValue::from_static("application/json");
+    ([(CONTENT_TYPE, media)], body).into_response()
 }
 
 /// Extracts the result of the only transaction in a response, and attaches the certificate.

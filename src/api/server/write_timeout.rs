@@ -53,6 +53,7 @@ impl<S> WriteTimeout<S> {
             self.is_waiting = false;
             return written;
         }
+
         if !self.is_waiting {
             self.is_waiting = true;
             self.timer.as_mut().reset(Instant::now() + self.limit);

@@ -30,6 +30,7 @@ pub trait Statement: Serialize + DeserializeOwned {
             chain: *chain,
             claims: self,
         };
+
         let signed = format!("{}.{}", encode(&header), encode(&payload));
         let pair = Ed25519KeyPair::from_seed_unchecked(key.seed()).expect("any seed is a key");
         format!("{signed}.{}", BASE64.encode(pair.sign(signed.as_bytes())))
@@ -84,17 +85,22 @@ impl<'a, T: Statement> Unverified<'a, T> {
     ///
     /// Fails if `text` is not a statement of this kind for this ledger.
     pub fn parse(text: &'a str, chain: &Digest) -> Result<Self, StatementError> {
-        let parts = text.rsplit_once('.').filter(|_| text.len() <= T::BYTES_MAX);
-        let (signed, signature) = parts.ok_or(StatementError::Malformed)?;
+        if text.len() > T::BYTES_MAX {
+            return Err(StatementError::Malformed);
+        }
+        let (signed, signature) = text.rsplit_once('.').ok_or(StatementError::Malformed)?;
         let (header, payload) = signed.split_once('.').ok_or(StatementError::Malformed)?;
+
         let header: Header = decode(header)?;
         if header.alg != ALGORITHM || header.typ != T::TYPE {
             return Err(StatementError::Malformed);
         }
+
         let payload: Payload<T> = decode(payload)?;
         if payload.chain != *chain {
             return Err(StatementError::OtherChain);
         }
+
         Ok(Self {
             issuer: payload.iss,
             claims: payload.claims,

@@ -141,7 +141,7 @@ impl ClientGrant {
     /// Returns the scopes, if there are any. No company can grant `sign-as` at another's member.
     pub fn scopes(&self) -> Option<Scopes> {
         let scopes = self.scope.parse::<Scopes>().ok();
-        scopes.filter(|it| it.sign_as().is_none())
+        scopes.filter(|scopes| scopes.sign_as().is_none())
     }
 }
 
@@ -156,17 +156,23 @@ pub fn next_serial(previous: u64, height: Height) -> u64 {
 pub fn host_of(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("https://")?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let split = authority.rsplit_once(':');
-    let split = split.filter(|(_, port)| port.parse::<u16>().is_ok());
-    let host = split.map_or(authority, |(host, _)| host);
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    };
+
     let has_only = |text: &str, others: &str| {
-        let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || others.contains(letter);
         text.chars().all(is_allowed)
     };
     if url.len() > URL_BYTES_MAX || !has_only(path, "-._~/%") {
         return None;
     }
-    match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+
+    match host
+        .strip_prefix('[')
+        .and_then(|inner| inner.strip_suffix(']'))
+    {
         Some(ip) => ip.parse::<Ipv6Addr>().is_ok().then_some(ip),
         None => (!host.is_empty() && has_only(host, "-._")).then_some(host),
     }

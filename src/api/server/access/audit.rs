@@ -34,10 +34,10 @@ pub(super) fn rejection_rate() -> Rate {
 }
 
 /// The name of a credential, the address of its caller, and the key that signed.
-type Source = (Arc<str>, IpAddr, PublicKey);
+type Submitter = (Arc<str>, IpAddr, PublicKey);
 
 pub(super) struct Audit {
-    pending: Mutex<Vec<(Source, u64)>>,
+    pending: Mutex<Vec<(Submitter, u64)>>,
     /// Limits the log lines about callers without a known credential.
     strangers: Rate,
     /// The number of rejections that were not logged since the last summary.
@@ -66,6 +66,7 @@ impl Audit {
     ) {
         let mut pending = lock(&self.pending);
         pending.extend(sequences.map(|sequence| ((Arc::clone(token), from, client), sequence)));
+
         if pending.len() >= PENDING_MAX {
             drop(pending);
             self.flush();
@@ -84,15 +85,17 @@ impl Audit {
 
     pub(super) fn flush(&self) {
         let pending = std::mem::take(&mut *lock(&self.pending));
-        let mut by_source: BTreeMap<Source, Vec<u64>> = BTreeMap::new();
-        for (source, sequence) in pending {
-            by_source.entry(source).or_default().push(sequence);
+        let mut by_submitter: BTreeMap<Submitter, Vec<u64>> = BTreeMap::new();
+        for (submitter, sequence) in pending {
+            by_submitter.entry(submitter).or_default().push(sequence);
         }
-        for ((token, from, client), all) in by_source {
+
+        for ((token, from, client), all) in by_submitter {
             for sequences in all.chunks(LINE_TRANSACTIONS_MAX) {
                 info!(%token, %from, %client, ?sequences, "received transactions");
             }
         }
+
         if self.omitted.load(Ordering::Relaxed) > 0 && self.summaries.take().is_ok() {
             let count = self.omitted.swap(0, Ordering::Relaxed);
             warn!(count, "more requests were rejected than could be logged");

@@ -97,11 +97,13 @@ impl Problem {
             let message = format!("the key of '{}' has no scopes", grant.name);
             return Self::new(401, UNAUTHENTICATED, message, ASK_FOR_SCOPES);
         }
+
         Self::unauthenticated(format!("the token '{}' was revoked", grant.name))
     }
 
     pub(super) fn expired_token(grant: &Grant, at: SystemTime) -> Self {
-        let (name, at) = (&grant.name, show_time(at));
+        let name = &grant.name;
+        let at = show_time(at);
         Self::unauthenticated(format!("the token '{name}' expired at {at}"))
     }
 
@@ -114,11 +116,13 @@ impl Problem {
 
     /// `needed` completes the sentence "this request needs …".
     pub(super) fn forbidden(grant: &Grant, needed: &str) -> Self {
-        let (name, scopes) = (&grant.name, &grant.credential.scopes);
+        let name = &grant.name;
+        let scopes = &grant.credential.scopes;
         if grant.credential.identity.is_key() {
             let message = format!("this request needs {needed}, but '{name}' has only {scopes}");
             return Self::new(403, FORBIDDEN, message, ASK_FOR_SCOPES);
         }
+
         let message =
             format!("this request needs {needed}, but the token '{name}' has only {scopes}");
         let help = "Ask this member's operator for a token with that scope.";
@@ -155,12 +159,14 @@ impl Problem {
     }
 
     pub(super) fn rate_limited(grant: &Grant, wait: Duration) -> Self {
-        let (name, rate) = (&grant.name, grant.credential.rate.map_or(0, u32::from));
+        let name = &grant.name;
+        let rate = grant.credential.rate.map_or(0, u32::from);
         let holder = if grant.credential.identity.is_key() {
             "the company of"
         } else {
             "the token"
         };
+
         let message =
             format!("{holder} '{name}' is limited to {rate} requests or transactions per second");
         let help = "The request had no effect. Send it again after the time in Retry-After.";

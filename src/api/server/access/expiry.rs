@@ -22,7 +22,11 @@ const WARNINGS_MAX: usize = 16;
 /// Returns the time from which a credential is due for renewal. `issued` may be unknown.
 pub(super) fn renewal_time(issued: Option<SystemTime>, expires: SystemTime) -> SystemTime {
     let lifetime = issued.and_then(|issued| expires.duration_since(issued).ok());
-    expires - lifetime.map_or(NOTICE_MAX, |it| (it / NOTICE_DIVISOR).min(NOTICE_MAX))
+    let notice = match lifetime {
+        Some(lifetime) => (lifetime / NOTICE_DIVISOR).min(NOTICE_MAX),
+        None => NOTICE_MAX,
+    };
+    expires - notice
 }
 
 /// The end of a token, or of the client certificate that is used with it.
@@ -42,6 +46,7 @@ fn deadlines(grant: &Grant, now: SystemTime) -> impl Iterator<Item = Deadline> {
         name: credential.name.clone(),
         is_certificate: false,
     });
+
     let certificate = lock(&grant.overdue_certificate).clone();
     let certificate = certificate.map(|info| Deadline {
         renewal: info.renewal_time(),
@@ -49,9 +54,11 @@ fn deadlines(grant: &Grant, now: SystemTime) -> impl Iterator<Item = Deadline> {
         name: credential.name.clone(),
         is_certificate: true,
     });
+
     let is_in_use = lock(&grant.last_refused).is_some_and(|at| now < at + IN_USE);
-    let token = token.filter(|it| it.expires > now || is_in_use);
-    let certificate = certificate.filter(|it| it.expires > now && grant.check_valid().is_ok());
+    let token = token.filter(|deadline| deadline.expires > now || is_in_use);
+    let certificate =
+        certificate.filter(|deadline| deadline.expires > now && grant.check_valid().is_ok());
     token.into_iter().chain(certificate)
 }
 
@@ -67,16 +74,18 @@ impl Gate {
     #[doc(hidden)]
     pub fn expiry_warnings(&self, now: SystemTime) -> Vec<String> {
         let mut due = self.deadlines(now);
-        due.retain(|it| it.renewal <= now);
+        due.retain(|deadline| deadline.renewal <= now);
         due.sort();
-        let warning = |it: &Deadline| {
-            let (name, at) = (&it.name, show_time(it.expires));
-            if it.is_certificate {
+
+        let warning = |deadline: &Deadline| {
+            let name = &deadline.name;
+            let at = show_time(deadline.expires);
+            if deadline.is_certificate {
                 format!(
                     "the client certificate of '{name}' expires at {at}. Ask its holder to renew it"
                 )
             } else {
-                let ends = if it.expires > now {
+                let ends = if deadline.expires > now {
                     "expires"
                 } else {
                     "is still in use, but expired"
@@ -87,34 +96,37 @@ impl Gate {
                 )
             }
         };
+
         due.iter().take(WARNINGS_MAX).map(warning).collect()
     }
 
     /// Returns the metrics about the server's certificate and the tokens.
     pub(in crate::server) fn expiry_metrics(&self) -> String {
-        let (tls, tokens) = (self.tls(), self.deadlines(SystemTime::now()));
+        let tls = self.tls();
+        let tokens = self.deadlines(SystemTime::now());
         let certificate = tls.as_ref().map(|tls| tls.info());
+
         let mut text = String::new();
         for (name, help, time) in [
             (
                 "consortium_certificate_expiry_timestamp_seconds",
                 "when the certificate of the API expires",
-                certificate.map(|it| it.expires),
+                certificate.map(|info| info.expires),
             ),
             (
                 "consortium_certificate_renewal_timestamp_seconds",
                 "when the certificate of the API is due for renewal",
-                certificate.map(|it| it.renewal_time()),
+                certificate.map(|info| info.renewal_time()),
             ),
             (
                 "consortium_token_expiry_timestamp_seconds",
                 "when the first of the valid tokens expires",
-                tokens.iter().map(|it| it.expires).min(),
+                tokens.iter().map(|deadline| deadline.expires).min(),
             ),
             (
                 "consortium_token_renewal_timestamp_seconds",
                 "when the first of the valid tokens is due for renewal",
-                tokens.iter().map(|it| it.renewal).min(),
+                tokens.iter().map(|deadline| deadline.renewal).min(),
             ),
         ] {
             let Some(time) = time else { continue };
@@ -126,6 +138,7 @@ impl Gate {
             )
             .ok();
         }
+
         text
     }
 }

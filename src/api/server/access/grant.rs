@@ -103,19 +103,16 @@ impl Credential {
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let signer = |it: &Self| it.signer.as_ref().map(SecretKey::public);
-        let flags = |it: &Self| {
-            (
-                it.expires,
-                it.rate,
-                it.is_revoked,
-                it.is_operator,
-                it.company,
-            )
-        };
-        (&self.name, &self.identity, &self.scopes) == (&other.name, &other.identity, &other.scopes)
+        let signer = |credential: &Self| credential.signer.as_ref().map(SecretKey::public);
+        self.name == other.name
+            && self.identity == other.identity
+            && self.scopes == other.scopes
             && self.issued == other.issued
-            && flags(self) == flags(other)
+            && self.expires == other.expires
+            && self.rate == other.rate
+            && self.is_revoked == other.is_revoked
+            && self.is_operator == other.is_operator
+            && self.company == other.company
             && signer(self) == signer(other)
     }
 }
@@ -157,6 +154,7 @@ impl Grant {
         if self.credential.is_revoked {
             return Err(Problem::revoked_token(self));
         }
+
         match self.credential.expires {
             Some(at) if at <= SystemTime::now() => Err(Problem::expired_token(self, at)),
             Some(_) | None => Ok(()),
@@ -165,8 +163,11 @@ impl Grant {
 
     /// Like [`Grant::check_valid`], but remembers that the holder was locked out.
     pub(super) fn check_request(&self) -> Result<(), Problem> {
-        self.check_valid()
-            .inspect_err(|_| *lock(&self.last_refused) = Some(SystemTime::now()))
+        let checked = self.check_valid();
+        if checked.is_err() {
+            *lock(&self.last_refused) = Some(SystemTime::now());
+        }
+        checked
     }
 
     pub(super) fn has_verified(&self, token: &Digest) -> bool {
@@ -191,6 +192,6 @@ impl Grant {
 
     pub(super) fn has_submitted(&self, submission: &Submission) -> bool {
         let submitted = lock(&self.submitted);
-        submitted.iter().rev().any(|it| it == submission)
+        submitted.iter().rev().any(|earlier| earlier == submission)
     }
 }

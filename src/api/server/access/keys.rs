@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - No key is admitted while the member catches up after its start, or after it was removed,
-//!   because it may not know of a revocation.
+//!   because it may not know of a revocation. Enforced by `key_host`.
 //! - A request without a valid token costs at most one signature operation, and leaves no state.
+//!   Enforced by `identify_key`.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -91,7 +92,7 @@ impl Gate {
     /// Allows the ledger's keys, and sets the certificates that callers will see in a handshake.
     pub fn vouch_for<'a>(&self, certificates: impl IntoIterator<Item = &'a [u8]>) {
         let certificates = certificates.into_iter();
-        let encoded = certificates.map(|it| BASE64_STANDARD.encode(it));
+        let encoded = certificates.map(|der| BASE64_STANDARD.encode(der));
         lock(&self.keys).certificates = Some(encoded.collect());
     }
 
@@ -104,28 +105,32 @@ impl Gate {
 
     /// Admits exactly `keys` from now on, with `rate` as the limit for each company.
     pub fn admit_keys(&self, host: KeyHost, keys: Vec<LedgerKey>, rate: Option<NonZeroU32>) {
+        // A company keeps the state of its rate limit when the list of keys changes.
         let old_rates = std::mem::take(&mut lock(&self.keys).rates);
         let mut rates = HashMap::new();
-        let grants = keys.into_iter().map(|it| {
+        let grants = keys.into_iter().map(|key| {
             let shared = rate.map(|rate| {
-                let old = old_rates.get(&it.company).cloned();
+                let old = old_rates.get(&key.company).cloned();
                 let new = || old.unwrap_or_else(|| Arc::new(Rate::per_second(rate)));
-                Arc::clone(rates.entry(it.company).or_insert_with(new))
+                Arc::clone(rates.entry(key.company).or_insert_with(new))
             });
-            let is_revoked = it.scopes.is_none();
-            let scopes = it.scopes.unwrap_or_default();
+
+            let is_revoked = key.scopes.is_none();
+            let scopes = key.scopes.unwrap_or_default();
             let mut grant = Grant::new(Credential {
                 rate,
                 is_revoked,
-                company: Some(it.company),
-                ..Credential::new(it.name, Identity::Key(it.key), scopes)
+                company: Some(key.company),
+                ..Credential::new(key.name, Identity::Key(key.key), scopes)
             });
             grant.rate = shared;
             grant
         });
         self.replace(Identity::is_key, grants);
+
         let mut state = lock(&self.keys);
-        (state.host, state.rates) = (Some(Arc::new(host)), rates);
+        state.host = Some(Arc::new(host));
+        state.rates = rates;
     }
 
     /// Admits no key until the next call of [`Gate::admit_keys`].
@@ -136,7 +141,7 @@ impl Gate {
 
     /// Returns the URL at which this member currently admits keys.
     pub fn key_url(&self) -> Option<String> {
-        lock(&self.keys).host.as_ref().map(|it| it.url.clone())
+        lock(&self.keys).host.as_ref().map(|host| host.url.clone())
     }
 
     pub(super) fn key_host(&self) -> Result<Arc<KeyHost>, Problem> {
@@ -144,6 +149,7 @@ impl Gate {
         if state.certificates.is_none() {
             return Err(Problem::keys_disabled());
         }
+
         state.host.clone().ok_or_else(Problem::keys_suspended)
     }
 
@@ -168,33 +174,33 @@ impl Gate {
         from: IpAddr,
     ) -> Result<Pass, Problem> {
         // Every JWT starts with the encoding of `{"`.
-        let text = str::from_utf8(secret).ok();
-        let text = text.filter(|it| it.starts_with("eyJ"));
-        let text = text.ok_or_else(Problem::unknown_token)?;
-        let host = self.key_host();
-        let host = host.map_err(|it| {
-            if it.passes() {
-                it
-            } else {
-                Problem::unknown_token()
-            }
-        })?;
+        let text = match str::from_utf8(secret) {
+            Ok(text) if text.starts_with("eyJ") => text,
+            _ => return Err(Problem::unknown_token()),
+        };
+        let host = match self.key_host() {
+            Ok(host) => host,
+            Err(problem) if problem.passes() => return Err(problem),
+            Err(_) => return Err(Problem::unknown_token()),
+        };
+
         let token = Unverified::<KeyToken>::parse(text, &host.chain);
         let token = token.map_err(Problem::bad_key_token)?;
         let expires = check_claims(&token.claims, &host)?;
-        let (grant, digest) = (
-            grants.get(&Identity::Key(token.issuer)),
-            token_digest(secret),
-        );
+
+        let grant = grants.get(&Identity::Key(token.issuer));
+        let digest = token_digest(secret);
         let is_known = grant.is_some_and(|grant| grant.has_verified(&digest));
         if !is_known {
             // This comes first, so that only its holder can learn whether a key is named.
             token.verify().map_err(Problem::bad_key_token)?;
         }
+
         let grant = grant.ok_or_else(|| Problem::unknown_key(&token.issuer))?;
         if !is_known {
             grant.note_verified(digest);
         }
+
         Ok(Pass::new(Some(Arc::clone(grant)), from).until(expires))
     }
 }
@@ -208,11 +214,13 @@ fn check_claims(token: &KeyToken, host: &KeyHost) -> Result<SystemTime, Problem>
     if token.exp > now + TOKEN_SECONDS_MAX {
         return Err(Problem::bad_key_token("is valid for more than 12 hours"));
     }
+
     let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(token.exp);
     if token.exp <= now {
         let at = show_time(expires);
         return Err(Problem::bad_key_token(format!("expired at {at}")));
     }
+
     Ok(expires)
 }
 

@@ -5,10 +5,10 @@
 //! credential to the gate and gets a `Pass`, which the handlers then consult.
 //!
 //! Invariants:
-//! - Once a gate requires credentials, it never stops requiring them.
+//! - Once a gate requires credentials, it never stops requiring them. Enforced by `replace`.
 //! - Every request is checked against the current credentials, so a kept-alive connection gains
-//!   nothing from an earlier request.
-//! - Secrets are only hashed. They are never stored, compared or logged.
+//!   nothing from an earlier request. Enforced by `permit`.
+//! - Secrets are only hashed. They are never stored, compared or logged. Enforced by `Identity`.
 
 mod audit;
 mod errors;
@@ -84,7 +84,10 @@ impl Gate {
     /// Requires one of `credentials` from now on. An unchanged credential keeps its open streams
     /// and the state of its rate limit.
     pub fn require(&self, credentials: Vec<Credential>) {
-        self.replace(|it| !it.is_key(), credentials.into_iter().map(Grant::new));
+        self.replace(
+            |identity| !identity.is_key(),
+            credentials.into_iter().map(Grant::new),
+        );
     }
 
     /// Replaces the grants whose identities satisfy `is_replaced` with `grants`.
@@ -95,13 +98,17 @@ impl Gate {
     ) {
         self.grants.send_modify(|all| {
             let all = all.get_or_insert_default();
-            let old: Grants = all.extract_if(|it, _| is_replaced(it)).collect();
+            let old: Grants = all
+                .extract_if(|identity, _| is_replaced(identity))
+                .collect();
+
             for grant in grants {
                 let identity = grant.credential.identity.clone();
-                let same = old
-                    .get(&identity)
-                    .filter(|it| it.credential.is_same(&grant.credential));
-                all.insert(identity, same.cloned().unwrap_or_else(|| Arc::new(grant)));
+                let grant = match old.get(&identity) {
+                    Some(held) if held.credential.is_same(&grant.credential) => Arc::clone(held),
+                    Some(_) | None => Arc::new(grant),
+                };
+                all.insert(identity, grant);
             }
         });
     }
@@ -135,7 +142,8 @@ impl Gate {
 
     /// Returns whether the member's certificate or its published URL has the host `name`.
     pub(super) fn certifies(&self, name: &str) -> bool {
-        let is_host = |url: String| host_of(&url).is_some_and(|it| it.eq_ignore_ascii_case(name));
+        let is_host =
+            |url: String| host_of(&url).is_some_and(|host| host.eq_ignore_ascii_case(name));
         self.tls().is_some_and(|tls| tls.info().covers(name)) || self.key_url().is_some_and(is_host)
     }
 
@@ -146,6 +154,7 @@ impl Gate {
         let Some(grants) = &*grants else {
             return Ok(Pass::new(None, peer.address));
         };
+
         let grant = match (headers.get(AUTHORIZATION), &peer.certificate) {
             (Some(header), _) => {
                 let secret = bearer(header.as_bytes()).ok_or_else(Problem::not_bearer)?;
@@ -156,7 +165,9 @@ impl Gate {
             }
             (None, Some(certificate)) => {
                 let identities = certificate.identities();
-                let known = identities.iter().filter_map(|it| grants.get(it));
+                let known = identities
+                    .iter()
+                    .filter_map(|identity| grants.get(identity));
                 // Of several names, prefer one whose credential is still valid.
                 let grant = known.min_by_key(|grant| grant.check_valid().is_err());
                 let grant = grant.ok_or_else(|| Problem::unknown_certificate(identities))?;
@@ -165,29 +176,41 @@ impl Gate {
             }
             (None, None) => return Err(Problem::no_credential()),
         };
+
         Ok(Pass::new(Some(Arc::clone(grant)), peer.address))
     }
 
     /// Fails if the credential of `pass` has been withdrawn or changed since it was identified.
     pub(super) fn confirm(&self, pass: &Pass) -> Result<(), Problem> {
-        if pass
-            .token_expiry()
-            .is_some_and(|at| at <= SystemTime::now())
+        if let Some(expiry) = pass.token_expiry()
+            && expiry <= SystemTime::now()
         {
             return Err(Problem::key_token_ended());
         }
-        match (&*self.grants.borrow(), pass.grant()) {
-            (None, _) => Ok(()),
-            (Some(_), None) => Err(Problem::no_credential()),
-            (Some(all), Some(held)) => match all.get(&held.credential.identity) {
-                Some(now) if Arc::ptr_eq(now, held) => now.check_valid(),
-                Some(now) => now.check_valid().and(Err(Problem::changed_token(now))),
-                None => match &held.credential.identity {
-                    Identity::Key(key) => self.key_host().and(Err(Problem::unknown_key(key))),
-                    Identity::Token(_) | Identity::Certificate(_) => Err(Problem::unknown_token()),
-                },
-            },
+
+        let grants = self.grants.borrow();
+        let Some(grants) = &*grants else {
+            return Ok(());
+        };
+        let Some(held) = pass.grant() else {
+            return Err(Problem::no_credential());
+        };
+
+        let identity = &held.credential.identity;
+        let Some(current) = grants.get(identity) else {
+            let Identity::Key(key) = identity else {
+                return Err(Problem::unknown_token());
+            };
+            // All keys are missing while the member admits none, which has its own error.
+            self.key_host()?;
+            return Err(Problem::unknown_key(key));
+        };
+
+        current.check_valid()?;
+        if !Arc::ptr_eq(current, held) {
+            return Err(Problem::changed_token(current));
         }
+        Ok(())
     }
 
     /// Completes with the reason when `pass` is no longer valid.
@@ -197,7 +220,8 @@ impl Gate {
             grants.mark_unchanged();
             if let Err(problem) = self.confirm(pass) {
                 // The holder of a key resumes its stream with a new token as a matter of course.
-                if !(problem.passes() && pass.token_expiry().is_some()) {
+                let is_routine = problem.passes() && pass.token_expiry().is_some();
+                if !is_routine {
                     self.log_rejection(
                         Some(pass),
                         pass.address(),
@@ -207,6 +231,7 @@ impl Gate {
                 }
                 return problem;
             }
+
             let expires = pass.grant().and_then(|grant| grant.credential.expires);
             let expires = expires.or(pass.token_expiry());
             timeout(time_until(expires), grants.changed()).await.ok();
@@ -218,12 +243,14 @@ impl Gate {
         let Some(certificate) = &peer.certificate else {
             return std::future::pending().await;
         };
+
         let mut tls = self.tls.subscribe();
         loop {
             let current = tls.borrow_and_update().clone();
             if !current.is_some_and(|current| current.trusts(certificate)) {
                 return;
             }
+
             let wait = time_until(Some(certificate.expires()));
             // Validity is checked in whole seconds, so do not check more often than that.
             let wait = wait.max(Duration::from_secs(1));
@@ -268,8 +295,13 @@ fn bearer(header: &[u8]) -> Option<&[u8]> {
 
 /// Returns how long to wait before checking again whether the time `expires` has come.
 fn time_until(expires: Option<SystemTime>) -> Duration {
-    let left = expires.map(|at| at.duration_since(SystemTime::now()).unwrap_or_default());
-    left.map_or(EXPIRY_CHECK_MAX, |left| left.min(EXPIRY_CHECK_MAX))
+    let Some(expires) = expires else {
+        return EXPIRY_CHECK_MAX;
+    };
+    let left = expires
+        .duration_since(SystemTime::now())
+        .unwrap_or_default();
+    left.min(EXPIRY_CHECK_MAX)
 }
 
 /// Formats a time for a message, in whole seconds.

@@ -100,28 +100,33 @@ impl Pass {
         let Some(grant) = &self.grant else {
             return Ok(());
         };
+
         grant.check_request()?;
         self.require(need)?;
-        let taken = grant.rate.as_ref().map_or(Ok(()), |rate| rate.take());
-        taken.map_err(|wait| Problem::rate_limited(grant, wait))
+
+        if let Some(rate) = &grant.rate {
+            rate.take()
+                .map_err(|wait| Problem::rate_limited(grant, wait))?;
+        }
+        Ok(())
     }
 
     /// Counts a request that carries `count` transactions as that many requests.
     pub(in crate::server) fn charge(&self, count: usize) -> Result<(), Problem> {
-        match &self.grant {
-            Some(grant) if count > 1 => {
-                let rate = grant.rate.as_ref();
-                let taken = rate.map_or(Ok(()), |rate| rate.raise_to(count as u64));
-                taken.map_err(|wait| Problem::rate_limited(grant, wait))
-            }
-            Some(_) | None => Ok(()),
+        if count > 1
+            && let Some(grant) = &self.grant
+            && let Some(rate) = &grant.rate
+        {
+            let taken = rate.raise_to(count as u64);
+            taken.map_err(|wait| Problem::rate_limited(grant, wait))?;
         }
+        Ok(())
     }
 
     /// Charges a request so much that the caller can send only `per_second` of its kind.
     pub(in crate::server) fn charge_fraction(&self, per_second: u32) -> Result<(), Problem> {
-        let rate = self.grant.as_ref().and_then(|it| it.credential.rate);
-        self.charge(rate.map_or(0, |it| (it.get() / per_second) as usize))
+        let rate = self.grant.as_ref().and_then(|grant| grant.credential.rate);
+        self.charge(rate.map_or(0, |rate| (rate.get() / per_second) as usize))
     }
 
     /// Fails unless the scopes meet `need`.
@@ -168,29 +173,39 @@ impl Pass {
     /// Returns the name and key of the client as which the caller writes. Returns `None` if the
     /// caller may use the member's own client key instead.
     pub(in crate::server) fn signer(&self) -> Result<Option<(&str, &SecretKey)>, Problem> {
-        let Some(grant) = self.grant.as_ref().filter(|it| !it.credential.is_operator) else {
-            return Ok(None);
+        let grant = match &self.grant {
+            Some(grant) if !grant.credential.is_operator => grant,
+            Some(_) | None => return Ok(None),
         };
+
         let credential = &grant.credential;
         let Some(name) = credential.scopes.sign_as() else {
             let needed = "the scope sign-as:NAME, because its operation is not signed";
             return Err(Problem::forbidden(grant, needed));
         };
-        let key = credential.signer.as_ref();
-        Ok(Some((name, key.ok_or_else(|| Problem::no_signer(name))?)))
+
+        let Some(key) = &credential.signer else {
+            return Err(Problem::no_signer(name));
+        };
+        Ok(Some((name, key)))
     }
 
     /// Remembers the executed ones among `transactions`, so that the caller can look them up.
     pub(in crate::server) fn remember(&self, transactions: &[Settled]) {
-        let Some(grant) = self.grant.as_ref().filter(|_| self.limited().is_some()) else {
+        let Some(grant) = &self.grant else {
             return;
         };
+        // A caller that may read everything can look up any transaction anyway.
+        if self.limited().is_none() {
+            return;
+        }
+
         grant.remember(transactions.iter().filter_map(|settled| match settled {
-            Settled::Done(it) => it.index.map(|_| Submission::Answered {
-                client: it.client,
-                sequence: it.sequence,
+            Settled::Done(done) if done.index.is_some() => Some(Submission::Answered {
+                client: done.client,
+                sequence: done.sequence,
             }),
-            Settled::Refused(_) => None,
+            Settled::Done(_) | Settled::Refused(_) => None,
         }));
     }
 

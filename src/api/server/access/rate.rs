@@ -55,8 +55,13 @@ impl Rate {
     /// Uses `more` units for a request that has already `paid` some.
     fn take_at(&self, now_ns: u64, paid: u64, more: u64) -> Result<(), Duration> {
         let limit_ns = now_ns + self.burst_ns + paid * self.unit_ns - self.unit_ns;
-        let used =
-            |until: u64| (until <= limit_ns).then(|| until.max(now_ns) + more * self.unit_ns);
+        let used = |until: u64| {
+            if until > limit_ns {
+                return None;
+            }
+            Some(until.max(now_ns) + more * self.unit_ns)
+        };
+
         let order = Ordering::Relaxed;
         match self.used_until_ns.try_update(order, order, used) {
             Ok(_) => Ok(()),

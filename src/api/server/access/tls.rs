@@ -95,7 +95,9 @@ pub struct CertificateInfo {
 impl CertificateInfo {
     fn parse(der: &[u8]) -> Result<Self, x509_cert::der::Error> {
         let certificate = Certificate::from_der(der)?.tbs_certificate;
-        let (mut names, mut addresses) = (Vec::new(), Vec::new());
+
+        let mut names = Vec::new();
+        let mut addresses = Vec::new();
         let alternatives = certificate.get::<SubjectAltName>()?;
         for name in alternatives.into_iter().flat_map(|(_, names)| names.0) {
             if let GeneralName::DnsName(name) = name {
@@ -106,11 +108,14 @@ impl CertificateInfo {
                 addresses.extend(<[u8; 16]>::try_from(bytes).ok().map(IpAddr::from));
             }
         }
+
         let text_tags = [Tag::Utf8String, Tag::PrintableString, Tag::Ia5String];
-        let mut subject = certificate.subject.0.iter().flat_map(|it| it.0.iter());
-        let common =
-            subject.find(|it| it.oid == COMMON_NAME && text_tags.contains(&it.value.tag()));
-        let common = common.and_then(|it| str::from_utf8(it.value.value()).ok());
+        let mut subject = certificate.subject.0.iter().flat_map(|part| part.0.iter());
+        let common = subject.find(|attribute| {
+            attribute.oid == COMMON_NAME && text_tags.contains(&attribute.value.tag())
+        });
+        let common = common.and_then(|attribute| str::from_utf8(attribute.value.value()).ok());
+
         let validity = certificate.validity;
         Ok(Self {
             names,
@@ -134,8 +139,12 @@ impl CertificateInfo {
     /// Fails like [`CertificateInfo::check_time`], or with [`TlsError::Rejected`].
     pub fn check(&self) -> Result<(), TlsError> {
         self.check_time()?;
-        let reason = self.obstacle.as_ref().map(Obstacle::to_string);
-        reason.map_or(Ok(()), |reason| Err(TlsError::Rejected { reason }))
+        match &self.obstacle {
+            Some(obstacle) => Err(TlsError::Rejected {
+                reason: obstacle.to_string(),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Checks the certificate's validity against the clock.
@@ -180,6 +189,7 @@ impl ClientCertificate {
         let info = CertificateInfo::parse(chain.first()?).ok()?;
         let overdue = (info.renewal_time() <= SystemTime::now()).then(|| info.clone());
         let names = info.names.into_iter().chain(info.common_name);
+
         Some(Self {
             chain: chain.to_vec(),
             identities: names.map(Identity::Certificate).collect(),
@@ -222,6 +232,7 @@ impl Tls {
             ..CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?
         };
         let leaf = chain[0].to_vec();
+
         let identity = pem::certified_key(chain, key).map_err(|error| {
             if error == PemError::Mismatch {
                 TlsError::Mismatch
@@ -232,6 +243,7 @@ impl Tls {
                 TlsError::UnsupportedKey { reason }
             }
         })?;
+
         let provider = Arc::new(ring::default_provider());
         let clients = match client_ca {
             Some(pem) => client_verifier(pem).map_err(|reason| TlsError::ClientCa { reason })?,
@@ -243,6 +255,7 @@ impl Tls {
             .with_client_cert_verifier(Arc::clone(&clients))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+
         Ok(Self {
             acceptor: Arc::new(config).into(),
             leaf,
@@ -271,6 +284,7 @@ impl Tls {
         let Some((own, issuers)) = certificate.chain.split_first() else {
             return false;
         };
+
         let verify = || {
             self.clients
                 .verify_client_cert(own, issuers, UnixTime::now())
@@ -295,6 +309,7 @@ fn client_verifier(pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, String> {
     for certificate in certificates(pem)? {
         roots.add(certificate).map_err(|why| why.to_string())?;
     }
+
     let provider = Arc::new(ring::default_provider());
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let built = builder.allow_unauthenticated().build();
