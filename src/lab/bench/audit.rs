@@ -32,9 +32,14 @@ pub(crate) struct Findings {
 /// Returns the status of the member that has executed the most transactions.
 pub(crate) async fn newest_status(apis: &[Api]) -> Result<Status, BenchError> {
     let statuses = join_all(apis.iter().map(|api| api.status(STATUS_TIMEOUT))).await;
-    if let Some(newest) = statuses.iter().flatten().max_by_key(|it| it.tip.sequence) {
+    if let Some(newest) = statuses
+        .iter()
+        .flatten()
+        .max_by_key(|status| status.tip.sequence)
+    {
         return Ok(newest.clone());
     }
+
     let error = AskError::of_all(statuses.into_iter().filter_map(Result::err));
     let is_denied = error.is_access_denied();
     if let AskError::Problem(problem) = error
@@ -42,6 +47,7 @@ pub(crate) async fn newest_status(apis: &[Api]) -> Result<Status, BenchError> {
     {
         return Err(ClientError::Refused { problem }.into());
     }
+
     Err(BenchError::NoMember)
 }
 
@@ -58,26 +64,33 @@ pub(crate) async fn audit(
     if status.tip.sequence == first + proved && proved >= committed.len() as u64 {
         return Ok(Findings::default());
     }
+
     // After checkpoints, the oldest blocks may have been pruned.
     let retained = status.retained;
-    let is_pruned = |it: &&Acknowledged| it.height < retained.first_block;
+    let is_pruned = |transaction: &&Acknowledged| transaction.height < retained.first_block;
     let unchecked = committed.iter().filter(is_pruned).count() as u64;
-    let committed = committed.iter().filter(|it| !is_pruned(it));
-    let mut counts: BTreeMap<_, u64> = committed.map(|it| ((it.client, it.sequence), 0)).collect();
+    let mut counts: BTreeMap<_, u64> = committed
+        .iter()
+        .filter(|transaction| !is_pruned(transaction))
+        .map(|transaction| ((transaction.client, transaction.sequence), 0))
+        .collect();
+
     let deadline = Instant::now() + READ_BACK;
     let members = Members::new(apis.iter().cloned(), limit);
     let mut events = members.events(first.max(retained.first_sequence));
     loop {
         let end = newest_status(apis).await?.tip.sequence;
         while events.position() < end {
-            let step = timeout(limit, events.step()).await;
-            let step =
-                step.unwrap_or_else(|_| Err(events.trouble().cloned().unwrap_or(AskError::Silent)));
-            if let Chosen::Event(it) = step.map_err(BenchError::ReadBack)? {
-                let id = (it.event.client, it.event.client_sequence);
+            let step = match timeout(limit, events.step()).await {
+                Ok(step) => step,
+                Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
+            };
+            if let Chosen::Event(chosen) = step.map_err(BenchError::ReadBack)? {
+                let id = (chosen.event.client, chosen.event.client_sequence);
                 counts.entry(id).and_modify(|count| *count += 1);
             }
         }
+
         if counts.values().all(|count| *count > 0) || Instant::now() > deadline {
             return Ok(Findings {
                 lost: counts.values().filter(|count| **count == 0).count() as u64,
@@ -85,6 +98,7 @@ pub(crate) async fn audit(
                 unchecked,
             });
         }
+
         sleep(Duration::from_millis(100)).await;
     }
 }

@@ -72,15 +72,18 @@ impl Clients {
             limit: load.timeout,
             ..Options::default()
         };
+
         let transport = Arc::new(Doors(apis.to_vec()));
         let parameters = &shared.genesis.parameters;
         let mut clients = Vec::new();
         for _ in 0..keys {
             let secret = SecretKey::from_seed(consortium_admin::random()?);
-            let (transport, rules) = (transport.clone(), rules.clone());
+            let transport = transport.clone();
+            let rules = rules.clone();
             let client = Client::new(transport, rules, parameters, secret, options.clone());
             clients.push(client.without_lookups());
         }
+
         Ok(Self {
             clients,
             shared: shared.clone(),
@@ -99,6 +102,7 @@ impl Clients {
             }
             error.to_string()
         })?;
+
         if let Some(result) = &submitted.result {
             self.shared.executed.fetch_add(1, Ordering::Relaxed);
             if self.has_put && result.code != 0 {
@@ -107,6 +111,7 @@ impl Clients {
                 return Err(format!("a write had the result code {code} ({name})"));
             }
         }
+
         Ok(submitted)
     }
 }
@@ -127,10 +132,12 @@ impl Service for Clients {
     async fn fill(&self, writer: usize, numbers: Range<u64>) -> Result<(), String> {
         let value = self.shared.workload.fill_value();
         let keys = numbers.map(|number| self.shared.workload.fill_key(number));
+
         if self.shared.genesis.parameters.application_name() != "records" {
             let puts = keys.map(|key| self.submit(writer, put(&key, value)));
             return futures_util::future::try_join_all(puts).await.map(drop);
         }
+
         let value = Bytes::copy_from_slice(value);
         let transaction = keys.fold(records::Transaction::default(), |transaction, key| {
             transaction.put(Bytes::copy_from_slice(&key), value.clone())

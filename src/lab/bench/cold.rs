@@ -25,6 +25,7 @@ impl ColdPages {
         let files = dirs.iter().map(|dir| open_clean(&dir.join(PAGE_FILE)));
         let files = files.collect::<io::Result<Vec<_>>>()?;
         files.iter().try_for_each(uncache)?;
+
         let (stop, stopped) = sync_channel(0);
         let repeat = move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -35,6 +36,7 @@ impl ColdPages {
         std::thread::Builder::new()
             .name("cold".into())
             .spawn(repeat)?;
+
         Ok(Self { _stop: stop })
     }
 }

@@ -53,15 +53,15 @@ pub fn version(program: &Path) -> Result<String, BenchError> {
         program: program.into(),
         source,
     })?;
+
     let text = String::from_utf8_lossy(&output.stdout);
-    let version = text
-        .lines()
-        .find_map(|line| line.strip_prefix("etcd Version: "));
-    version
-        .map(str::to_owned)
-        .ok_or_else(|| BenchError::NotEtcd {
+    let mut lines = text.lines();
+    match lines.find_map(|line| line.strip_prefix("etcd Version: ")) {
+        Some(version) => Ok(version.to_owned()),
+        None => Err(BenchError::NotEtcd {
             program: program.into(),
-        })
+        }),
+    }
 }
 
 impl Etcd {
@@ -70,18 +70,22 @@ impl Etcd {
         let workload = Workload::new(&load)?;
         let dir = TempDir::create("bench-etcd")?;
         let addresses = ports::free_pairs(MEMBERS, &Default::default())?;
+
         let names = addresses.iter().enumerate();
         let cluster: Vec<String> = names
             .map(|(number, (peers, _))| format!("m{number}=http://{peers}"))
             .collect();
         let cluster = cluster.join(",");
+
         let mut running = Vec::new();
         for (number, (peers, clients)) in addresses.iter().enumerate() {
             let name = format!("m{number}");
             let data = dir.path().join(&name);
             let log = log_file(&data);
             let log = File::create(&log).map_err(FileError::at(&log))?;
-            let (peers, clients) = (format!("http://{peers}"), format!("http://{clients}"));
+            let peers = format!("http://{peers}");
+            let clients = format!("http://{clients}");
+
             let mut command = dying_with_parent(program);
             command
                 .args(["--name", &name, "--data-dir"])
@@ -96,6 +100,7 @@ impl Etcd {
                 .stdout(Stdio::null())
                 .stderr(log)
                 .kill_on_drop(true);
+
             // Remove inherited etcd environment variables, because they would override this
             // cluster's settings.
             for (name, _) in std::env::vars_os() {
@@ -104,6 +109,7 @@ impl Etcd {
                     command.env_remove(name);
                 }
             }
+
             let child = command
                 .spawn()
                 .map_err(|source| BenchError::EtcdUnavailable {
@@ -112,6 +118,7 @@ impl Etcd {
                 })?;
             running.push(child);
         }
+
         Ok(Self {
             running,
             clients: addresses.into_iter().map(|(_, clients)| clients).collect(),
@@ -130,10 +137,12 @@ impl Etcd {
         Box::pin(async move {
             let mut writers = self.ready().await?;
             fill(&writers, &self.load).await?;
+
             if let SubmitTo::First(role) = submit_to {
                 let member = self.first_in_role(role).await?;
                 writers.connections = vec![writers.connections.swap_remove(member)];
             }
+
             let writers = Arc::new(writers);
             let gauge = Gauge {
                 pids: self.pids(),
@@ -172,6 +181,7 @@ impl Etcd {
                     }
                     Err(error) => error,
                 };
+
                 if let Some(exited) = self.exited() {
                     return Err(exited);
                 }
@@ -181,6 +191,7 @@ impl Etcd {
                 sleep(READY_PAUSE).await;
             }
         }
+
         Ok(Writers {
             connections,
             workload: self.workload.clone(),
@@ -196,6 +207,7 @@ impl Etcd {
             let status = child.try_wait().ok().flatten()?;
             Some((number, status))
         })?;
+
         let log = log_file(&self.dir.path().join(format!("m{number}")));
         let log = fs::read_to_string(log).unwrap_or_default();
         let logged = log.lines().last().unwrap_or("nothing").to_owned();
@@ -243,7 +255,9 @@ impl Service for Writers {
     }
 
     async fn fill(&self, _: usize, numbers: Range<u64>) -> Result<(), String> {
-        let keys: Vec<_> = numbers.map(|it| self.workload.fill_key(it)).collect();
+        let keys: Vec<_> = numbers
+            .map(|number| self.workload.fill_key(number))
+            .collect();
         self.wait(self.connection().put_all(&keys, self.workload.fill_value()))
             .await
     }
@@ -277,6 +291,7 @@ fn dying_with_parent(program: &Path) -> Command {
     if !has_tool.is_ok_and(|status| status.success()) {
         return Command::new(program);
     }
+
     let mut command = Command::new(tool);
     command.args(arguments).arg(program);
     command

@@ -63,12 +63,15 @@ impl Connection {
     pub(crate) async fn open(address: SocketAddr) -> Result<Self, EtcdError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
+
         let (sender, connection) = Builder::new()
             .data_frame_budget(SMALL_FRAMES_BYTES)
             .handshake(stream)
             .await?;
+
         // A connection error also reaches every pending request, so it can be ignored here.
         tokio::spawn(async move { connection.await.ok() });
+
         let url = |path| Uri::try_from(format!("http://{address}{path}"));
         Ok(Self {
             sender,
@@ -90,6 +93,7 @@ impl Connection {
             put_field(&mut operation, REQUEST_PUT, &put_request(key, value));
             put_field(&mut transaction, SUCCESS, &operation);
         }
+
         self.call(&self.txn_url, frame(&transaction)).await
     }
 
@@ -101,10 +105,12 @@ impl Connection {
         let mut sender = self.sender.clone().ready().await?;
         let (response, mut body): (_, SendStream<Bytes>) = sender.send_request(request, false)?;
         body.send_data(frame, true)?;
+
         let (head, mut response) = response.await?.into_parts();
         if head.status != StatusCode::OK {
             return Err(EtcdError::Status(head.status));
         }
+
         let trailers = trailers(&mut response).await?;
         // An immediate rejection has no body, and its status is in the headers.
         check(&trailers.unwrap_or(head.headers))
@@ -125,6 +131,7 @@ fn check(headers: &HeaderMap) -> Result<(), EtcdError> {
         let value = headers.get(name)?;
         Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
+
     match header("grpc-status") {
         Some(code) if code == "0" => Ok(()),
         code => Err(EtcdError::Refused {

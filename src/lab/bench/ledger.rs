@@ -67,6 +67,7 @@ impl<'a> Ledger<'a> {
     ) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
         Box::pin(async move {
             newest_status(&self.apis).await?;
+
             let (denials, mut denied) = mpsc::channel(1);
             let shared = Shared {
                 genesis: Arc::new(self.genesis.ok_or(BenchError::NoGenesis)?.clone()),
@@ -74,6 +75,7 @@ impl<'a> Ledger<'a> {
                 executed: Arc::default(),
                 denials,
             };
+
             tokio::select! {
                 biased;
                 Some(error) = denied.recv() => Err(error.into()),
@@ -92,26 +94,34 @@ impl<'a> Ledger<'a> {
         let fill_seconds = self.fill(shared, load).await?;
         let first = newest_status(&self.apis).await?.tip.sequence;
         shared.executed.store(0, Ordering::Relaxed);
+
         let chosen = self.chosen_members().await?;
         let clients = Arc::new(Clients::new(shared, load, &self.apis[chosen.clone()])?);
         let gauge = Gauge::of(self);
-        let cold = load.is_cold.then(|| ColdPages::start(&gauge.dirs));
-        let _cold = cold.transpose().map_err(BenchError::Cold)?;
+        let _cold = if load.is_cold {
+            Some(ColdPages::start(&gauge.dirs).map_err(BenchError::Cold)?)
+        } else {
+            None
+        };
+
         let mut checkpoints = BTreeSet::new();
         let measured = tokio::select! {
             measured = measure(&clients, load, &gauge, profile, progress) => measured?,
             never = self.watch_checkpoints(&mut checkpoints) => match never {},
         };
+
         let mut report = Report::of(self.apis.len(), load, &measured);
         report.fill_seconds = fill_seconds;
         let is_measured = |height: &&Height| Some(height.0 as f64) > measured.before.height;
         report.checkpoints = checkpoints.iter().filter(is_measured).count();
         let mut committed = measured.outcome.committed;
+
         if let Some(flood) = &self.flood {
             let apis = flood.apis[chosen].to_vec();
             let (measured, flood_per_second) =
                 beside_flood(&clients, load, shared, flood.clients, apis).await?;
             let figures = Figures::of(&measured);
+
             // Latencies cover only committed writes, so they mean nothing if some have failed.
             let p99 = |figures: &Figures| {
                 (figures.committed > 0 && figures.failed == 0).then_some(figures.latency_ms.p99)
@@ -126,9 +136,11 @@ impl<'a> Ledger<'a> {
             });
             committed.extend(measured.outcome.committed);
         }
+
         let proved = shared.executed.load(Ordering::Relaxed);
         let findings = audit(&self.apis, first, proved, &committed, load.timeout).await?;
-        (report.lost, report.duplicated) = (findings.lost, findings.duplicated);
+        report.lost = findings.lost;
+        report.duplicated = findings.duplicated;
         report.unchecked = findings.unchecked;
         Ok(report)
     }
@@ -138,13 +150,16 @@ impl<'a> Ledger<'a> {
         if load.fill_keys == 0 {
             return Ok(None);
         }
+
         let filling = Load {
             pace: Pace::Closed(FILL_WRITERS),
             batch_signature: GROUP_TRANSACTIONS_MAX,
             wait: Wait::Durable,
             ..*load
         };
-        let (clients, start) = (Clients::new(shared, &filling, &self.apis)?, Instant::now());
+
+        let clients = Clients::new(shared, &filling, &self.apis)?;
+        let start = Instant::now();
         fill(&clients, load).await?;
         Ok(Some(start.elapsed().as_secs_f64()))
     }
@@ -154,12 +169,14 @@ impl<'a> Ledger<'a> {
         let SubmitTo::First(role) = self.submit_to else {
             return Ok(0..self.apis.len());
         };
+
         for (member, api) in self.apis.iter().enumerate() {
             let status = api.status(STATUS_TIMEOUT).await;
             if status.is_ok_and(|status| status.order.role == role) {
                 return Ok(member..member + 1);
             }
         }
+
         Err(BenchError::NoMemberInRole)
     }
 
@@ -190,21 +207,22 @@ async fn beside_flood(
         length: load.warm_up() + load.length + FLOOD_MARGIN,
         ..*load
     };
+
     let shared = shared.clone();
     let (done, flooded) = tokio::sync::oneshot::channel();
     let flooding = async move {
-        let (clients, start) = (
-            Arc::new(Clients::new(&shared, &flood, &apis)?),
-            Instant::now(),
-        );
+        let clients = Arc::new(Clients::new(&shared, &flood, &apis)?);
+        let start = Instant::now();
         let outcome = drive(&clients, flood.pace, flood.length).await?;
         Ok::<_, BenchError>(outcome.committed.len() as f64 / start.elapsed().as_secs_f64())
     };
+
     // A thread of its own keeps the flood from delaying the polite client inside this process. It
     // is detached, so that an interrupted measurement does not wait for it.
     let thread = std::thread::Builder::new().name("flood".into());
     let run = move || drop(done.send(block_on(flooding).and_then(|result| result)));
     thread.spawn(run).map_err(BenchError::System)?;
+
     let measured = measure(polite, load, &Gauge::default(), None, Box::new(|_, _| {})).await?;
     let per_second = flooded
         .await

@@ -134,6 +134,7 @@ pub(crate) struct Measured<T> {
 pub(crate) async fn fill(service: &impl Service, load: &Load) -> Result<(), BenchError> {
     let count = load.fill_keys;
     let at_once = (FILL_REQUEST_BYTES / fill_record_bytes(load)).clamp(1, FILL_RECORDS);
+
     let write = async |writer: usize| {
         let firsts = (0..count).step_by(at_once);
         for first in firsts.skip(writer).step_by(FILL_WRITERS as usize) {
@@ -149,6 +150,7 @@ pub(crate) async fn fill(service: &impl Service, load: &Load) -> Result<(), Benc
         }
         Ok(())
     };
+
     try_join_all((0..FILL_WRITERS as usize).map(write))
         .await
         .map(drop)
@@ -163,6 +165,7 @@ pub(crate) async fn measure<S: Service>(
     progress: Progress<'_>,
 ) -> Result<Measured<S::Id>, BenchError> {
     drive(service, load.pace, load.warm_up()).await?;
+
     let recording = profile.map(|profile| profile.record(&gauge.pids));
     let recording = recording.transpose()?;
     let before = gauge.read().await;
@@ -171,12 +174,14 @@ pub(crate) async fn measure<S: Service>(
         outcome = drive(service, load.pace, load.length) => outcome?,
         never = report_progress(progress, load.length) => match never {},
     };
+
     let took = start.elapsed();
     let after = gauge.read().await;
     outcome.latencies_us.sort_unstable();
     if let Some(recording) = recording {
         recording.draw().await?;
     }
+
     Ok(Measured {
         by_second: count_by_second(&outcome.acknowledged, start, load.length),
         outcome,
@@ -230,7 +235,8 @@ async fn closed_loop<S: Service>(
     for writer in 0..writers {
         let service = Arc::clone(service);
         tasks.spawn(async move {
-            let (mut outcome, mut sent) = (Outcome::default(), Instant::now());
+            let mut outcome = Outcome::default();
+            let mut sent = Instant::now();
             while sent < end {
                 let result = service.put(writer).await;
                 let now = Instant::now();
@@ -242,6 +248,7 @@ async fn closed_loop<S: Service>(
             outcome
         });
     }
+
     let mut all = Outcome::default();
     while let Some(outcome) = tasks.join_next().await {
         all.merge(outcome?);
@@ -257,29 +264,35 @@ async fn open_loop<S: Service>(
 ) -> Result<Outcome<S::Id>, BenchError> {
     let start = Instant::now();
     let end = start + length;
-    let (mut outcome, mut tasks) = (Outcome::default(), JoinSet::new());
+    let mut outcome = Outcome::default();
+    let mut tasks = JoinSet::new();
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+
     for number in 0.. {
         let due = start + Duration::from_secs_f64(number as f64 / rate);
         if due >= end {
             break;
         }
+
         sleep_until(due).await;
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit.expect("the semaphore should never be closed");
         if Instant::now() >= end {
             break;
         }
+
         let service = Arc::clone(service);
         tasks.spawn(async move {
             let result = service.put(number).await;
             drop(permit);
             result.map(|id| (id, due..Instant::now()))
         });
+
         while let Some(done) = tasks.try_join_next() {
             outcome.add(done?);
         }
     }
+
     while let Some(done) = tasks.join_next().await {
         outcome.add(done?);
     }
@@ -316,8 +329,8 @@ impl<T> Outcome<T> {
                 let took = time.end - time.start;
                 self.acknowledged.push(time.end);
                 self.committed.push(id);
-                let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-                self.latencies_us.push(us);
+                let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+                self.latencies_us.push(took_us);
             }
             Err(error) => {
                 self.failed += 1;

@@ -53,11 +53,13 @@ impl Step {
             .kill_on_drop(true)
             .spawn();
         let child = child.map_err(|error| self.unavailable(error))?;
+
         let done = child.wait_with_output().await;
         let done = done.map_err(|error| self.unavailable(error))?;
         if done.status.success() {
             return Ok(());
         }
+
         let log = String::from_utf8_lossy(&done.stderr);
         let first = log.lines().map(str::trim).find(|line| !line.is_empty());
         let logged = first.unwrap_or("nothing").to_owned();
@@ -88,6 +90,7 @@ impl Profile {
         // Fail now if the file cannot be written.
         let opened = File::options().append(true).create(true).open(file);
         opened.map_err(FileError::at(file))?;
+
         let profile = Self {
             file: file.to_owned(),
             dir: TempDir::create("profile")?,
@@ -101,6 +104,7 @@ impl Profile {
         for step in [Step::Fold, Step::TryDraw] {
             step.run(&output, |tool| tool.arg("--help")).await?;
         }
+
         Ok(profile)
     }
 
@@ -113,6 +117,7 @@ impl Profile {
         if pids.is_empty() {
             return Err(BenchError::NothingToProfile);
         }
+
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         let log = self.dir.path().join("perf.log");
         let log = File::create(&log).map_err(FileError::at(&log))?;
@@ -125,6 +130,7 @@ impl Profile {
             .stderr(log)
             .kill_on_drop(true)
             .spawn();
+
         Ok(Recording {
             profile: self,
             perf: perf.map_err(|error| Step::Perf.unavailable(error))?,
@@ -145,13 +151,16 @@ impl Recording<'_> {
         }
         let exited = self.perf.wait().await;
         exited.map_err(|error| Step::Perf.unavailable(error))?;
+
         let dir = self.profile.dir.path();
-        let [stacks, folded] = ["stacks", "folded"].map(|name| dir.join(name));
+        let stacks = dir.join("stacks");
+        let folded = dir.join("folded");
         let data = self.profile.data();
         Step::Perf
             .run(&stacks, |perf| perf.args(["script", "-i"]).arg(data))
             .await?;
         Step::Fold.run(&folded, |fold| fold.arg(&stacks)).await?;
+
         let options = ["--title", "members by thread", "--countname", "ns"];
         Step::Draw
             .run(&self.profile.file, |draw| draw.args(options).arg(folded))

@@ -48,7 +48,9 @@ impl Relay {
 
     /// Starts to pass connections on to the address `member`.
     pub fn forward_to(&self, member: String, round_trip: Duration) -> io::Result<()> {
-        let (listener, is_closed) = (self.listener.try_clone()?, Arc::clone(&self.is_closed));
+        let listener = self.listener.try_clone()?;
+        let is_closed = Arc::clone(&self.is_closed);
+
         spawn(move || {
             let accepted = listener.incoming().map_while(Result::ok);
             for near in accepted.take_while(|_| !is_closed.load(Ordering::Relaxed)) {
@@ -78,14 +80,17 @@ impl Drop for Relay {
 fn delay(mut from: TcpStream, mut to: TcpStream, by: Duration) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, chunks) = mpsc::sync_channel(CHUNKS_MAX);
+
     spawn(move || {
         let mut buffer = vec![0; CHUNK_BYTES];
-        while let Ok(length @ 1..) = from.read(&mut buffer)
-            && sender
-                .send((Instant::now() + by, buffer[..length].to_vec()))
-                .is_ok()
-        {}
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            let due = Instant::now() + by;
+            if sender.send((due, buffer[..length].to_vec())).is_err() {
+                break;
+            }
+        }
     })?;
+
     spawn(move || {
         for (due, chunk) in chunks {
             thread::sleep(due.saturating_duration_since(Instant::now()));

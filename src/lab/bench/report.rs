@@ -165,6 +165,7 @@ impl Report {
         let Measured { before, after, .. } = measured;
         let figures = Figures::of(measured);
         let per_tx = PerTransaction::of(figures.committed, before, after);
+
         Self {
             mode: "R",
             members,
@@ -181,7 +182,8 @@ impl Report {
                 figures.disk_written_bytes_per_tx,
                 Some((members * load.size_bytes) as f64),
             ),
-            fsyncs_per_second: grown(before.syncs, after.syncs).map(|s| s / figures.seconds),
+            fsyncs_per_second: grown(before.syncs, after.syncs)
+                .map(|syncs| syncs / figures.seconds),
             refusals: grown(before.refusals, after.refusals),
             leader_changes: grown(before.regency, after.regency),
             per_tx,
@@ -200,10 +202,12 @@ impl Figures {
             took,
             by_second,
         } = measured;
+
         let committed = outcome.committed.len() as u64;
         let per_tx = |from, to| per_tx(committed, from, to);
         let worst_second = by_second.iter().min().copied();
         let mean = by_second.iter().sum::<u64>() as f64 / by_second.len().max(1) as f64;
+
         Self {
             seconds: took.as_secs_f64(),
             submitted: outcome.submitted,
@@ -268,9 +272,11 @@ impl PerTransaction {
             .filter(|usage| committed > 0 && usage.cpu_us + usage.wake_ups > 0.0)
             .collect();
         threads.sort_by(|a, b| b.cpu_us.total_cmp(&a.cpu_us));
+
         let per_tx = |of: fn(&Reading) -> Option<f64>| per_tx(committed, of(before), of(after));
         Self {
-            wake_ups: (!threads.is_empty()).then(|| threads.iter().map(|t| t.wake_ups).sum()),
+            wake_ups: (!threads.is_empty())
+                .then(|| threads.iter().map(|usage| usage.wake_ups).sum()),
             blocks: per_tx(|reading| reading.height),
             syncs: per_tx(|reading| reading.syncs),
             hashed_bytes: per_tx(|reading| reading.hashed_bytes),
@@ -287,11 +293,13 @@ impl PerTransaction {
 /// The name of a compared figure, and a function that extracts its value.
 pub type Compared = (&'static str, fn(&Figures) -> Option<f64>);
 pub const COMPARED: [Compared; 5] = [
-    ("committed_per_second", |f| Some(f.committed_per_second)),
-    ("p50_ms", |f| Some(f.latency_ms.p50)),
-    ("p99_ms", |f| Some(f.latency_ms.p99)),
-    ("cpu_us_per_tx", |f| f.cpu_us_per_tx.members),
-    ("rss_max_mib", |f| f.rss_max_mib),
+    ("committed_per_second", |figures| {
+        Some(figures.committed_per_second)
+    }),
+    ("p50_ms", |figures| Some(figures.latency_ms.p50)),
+    ("p99_ms", |figures| Some(figures.latency_ms.p99)),
+    ("cpu_us_per_tx", |figures| figures.cpu_us_per_tx.members),
+    ("rss_max_mib", |figures| figures.rss_max_mib),
 ];
 
 impl Ratios {
@@ -314,7 +322,8 @@ impl Ratios {
 }
 
 pub fn ratio(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
-    let (ours, theirs) = (ours?, theirs?);
+    let ours = ours?;
+    let theirs = theirs?;
     (theirs > 0.0).then(|| ours / theirs)
 }
 

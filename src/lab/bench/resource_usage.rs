@@ -63,8 +63,13 @@ impl Gauge {
             let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             line.contains("start")
         };
+
         Self {
-            pids: known.clone().filter_map(|m| m.pid).filter(runs).collect(),
+            pids: known
+                .clone()
+                .filter_map(|member| member.pid)
+                .filter(runs)
+                .collect(),
             dirs: known.map(|member| member.dir.clone()).collect(),
             apis: ledger.apis.clone(),
         }
@@ -78,6 +83,7 @@ impl Gauge {
                 .map(|dir| disk_bytes(&dir.join("data"), part));
             (!self.dirs.is_empty()).then(|| sums.sum::<u64>() as f64)
         };
+
         let members: Option<Vec<f64>> = self
             .pids
             .iter()
@@ -85,6 +91,7 @@ impl Gauge {
             .collect();
         let rss = self.pids.iter().filter_map(|pid| rss_max_mib(*pid));
         let texts = self.metrics().await;
+
         Reading {
             members_us: members
                 .filter(|all| !all.is_empty())
@@ -113,7 +120,9 @@ impl Gauge {
     /// region (folio) that a write touches, which can be fifty times what reaches the disk.
     fn device_bytes(&self, field: usize) -> Option<f64> {
         let device = rustix::fs::stat(self.dirs.first()?.as_path()).ok()?.st_dev;
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let major = rustix::fs::major(device);
+        let minor = rustix::fs::minor(device);
+
         let text = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
         let sectors: f64 = text.split_whitespace().nth(field)?.parse().ok()?;
         Some(sectors * SECTOR_BYTES)
@@ -128,10 +137,10 @@ impl Gauge {
 
 /// Sums a counter over the metrics of all members that responded.
 fn sum(texts: &[String], part: &str, label: &str) -> Option<f64> {
-    let counts = texts.iter().map(|text| counted(text, part, label));
-    { counts }
-        .sum::<Option<f64>>()
-        .filter(|_| !texts.is_empty())
+    if texts.is_empty() {
+        return None;
+    }
+    texts.iter().map(|text| counted(text, part, label)).sum()
 }
 
 /// Returns the highest value of the gauge `name` among the members.
@@ -177,6 +186,7 @@ fn disk_bytes(dir: &Path, part: fn(&Path) -> bool) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else {
         return 0;
     };
+
     let sizes = entries.flatten().map(|entry| {
         let path = entry.path();
         match entry.metadata() {
@@ -197,8 +207,12 @@ fn counted(text: &str, part: &str, label: &str) -> Option<f64> {
         let (series, value) = line.rsplit_once(' ')?;
         let name = series.split('{').next()?;
         let is_wanted = name.contains(part) && name.ends_with("_total") && series.contains(label);
-        is_wanted.then(|| value.parse::<f64>().ok()).flatten()
+        if !is_wanted {
+            return None;
+        }
+        value.parse::<f64>().ok()
     });
+
     let values: Vec<f64> = found.collect();
     (!values.is_empty()).then(|| values.iter().sum())
 }

@@ -35,13 +35,16 @@ pub(crate) fn read(pids: &[u32]) -> Threads {
         for task in tasks.into_iter().flatten().flatten() {
             let file = |name| fs::read_to_string(task.path().join(name)).ok();
             let id = task.file_name().to_str().and_then(|id| id.parse().ok());
-            let thread = file("stat").zip(file("status"));
-            let thread = thread.and_then(|(stat, status)| Thread::of(&stat, &status));
-            if let (Some(id), Some(thread)) = (id, thread) {
+            if let Some(id) = id
+                && let Some(stat) = file("stat")
+                && let Some(status) = file("status")
+                && let Some(thread) = Thread::of(&stat, &status)
+            {
                 threads.insert((pid, id), thread);
             }
         }
     }
+
     threads
 }
 
@@ -49,11 +52,10 @@ pub(crate) fn read(pids: &[u32]) -> Threads {
 pub(crate) fn used(before: &Threads, after: &Threads) -> BTreeMap<String, Used> {
     let mut by_name: BTreeMap<String, Used> = BTreeMap::new();
     for (id, now) in after {
-        let then = before.get(id);
-        let (processor_us, wake_ups) = then.map_or((0.0, 0.0), |t| (t.processor_us, t.wake_ups));
         let used = by_name.entry(now.name.clone()).or_default();
-        used.processor_us += now.processor_us - processor_us;
-        used.wake_ups += now.wake_ups - wake_ups;
+        let then = before.get(id);
+        used.processor_us += now.processor_us - then.map_or(0.0, |thread| thread.processor_us);
+        used.wake_ups += now.wake_ups - then.map_or(0.0, |thread| thread.wake_ups);
     }
     by_name
 }
@@ -64,6 +66,7 @@ impl Thread {
         let name = line("Name:")?.trim();
         let numbered = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let name = numbered.strip_suffix('-').unwrap_or(name);
+
         Some(Self {
             name: name.to_owned(),
             processor_us: ticks(stat)? * TICK_US,

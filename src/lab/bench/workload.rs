@@ -55,6 +55,7 @@ impl Workload {
         if size_bytes < SIZE_BYTES_MIN {
             return Err(BenchError::TooSmall { size_bytes });
         }
+
         let letters = (b'a'..=b'z').cycle().take(size_bytes - FRAME_BYTES + 26);
         Ok(Self {
             seed: load.seed,
@@ -90,6 +91,7 @@ impl Workload {
             Keys::Ascending => self.seed,
             Keys::Existing => return self.fill_key(mix(number) % self.fill_keys.max(1)),
         };
+
         let mut key = *b"bench/................/0................";
         write_hex(&mut key[6..22], place);
         write_hex(&mut key[24..], number);

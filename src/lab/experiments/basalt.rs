@@ -36,6 +36,7 @@ fn flood(bench: &mut Bench<'_>) {
     let n = bench.members(1_000);
     let title = format!("{FAULTY_PERCENT} % of {n} members are faulty and flood at {FLOOD}x");
     let mut chart = Chart::new("basalt-flood", &title, "round", "% faulty entries");
+
     let brahms = Attack {
         view: VIEW,
         pushes: Pushes::Tickets((FLOOD - 1) * pushes_for(VIEW, 10)),
@@ -47,6 +48,7 @@ fn flood(bench: &mut Bench<'_>) {
         ..brahms
     };
     let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
+
     // BASALT periodically replaces the random seed of each entry in its view. Run it for longer, so
     // that the experiment covers the whole lifetime of a seed.
     let worlds = [
@@ -60,8 +62,10 @@ fn flood(bench: &mut Bench<'_>) {
             Target::None,
         ),
     ];
+
     for (done, (kind, attack, rounds, paper, to)) in (0..).zip(worlds) {
-        let (mut siege, rounds) = (attack.begin(bench.seed(0)), bench.trials(rounds));
+        let mut siege = attack.begin(bench.seed(0));
+        let rounds = bench.trials(rounds);
         let mut isolated = 0;
         for round in 1..=rounds {
             siege.run(1);
@@ -72,13 +76,15 @@ fn flood(bench: &mut Bench<'_>) {
             }
             bench.progress(done * rounds + round, 6 * rounds);
         }
+
         let size = format!("{kind}, round {rounds}, n={n}");
-        let (what, none) = (format!("peak isolated, {size}"), Target::AtMost(0.0));
-        bench.figure(what, isolated as f64, paper[0], none);
+        let what = format!("peak isolated, {size}");
+        bench.figure(what, isolated as f64, paper[0], Target::AtMost(0.0));
         let what = format!("% faulty in samples, {size}");
         bench.figure(what, siege.census().in_samples, paper[1], to);
     }
     bench.chart(chart.logarithmic());
+
     let attack = flooded(bench.members(100_000));
     if attack.members > n {
         large(bench, &attack, 3);

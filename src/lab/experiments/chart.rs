@@ -101,6 +101,7 @@ impl Chart {
         let left = if left <= right { left } else { 0.0 };
         let right = if left < right { right } else { left + 1.0 };
         let top = if top > 0.0 { top * 1.1 } else { 1.0 };
+
         let mut chart = ChartBuilder::on(&body)
             .x_label_area_size(42)
             .y_label_area_size(64)
@@ -123,6 +124,7 @@ impl Chart {
             .x_desc(self.x)
             .y_desc(self.y)
             .draw()?;
+
         let colours = COLOURS.iter().cycle();
         for (((name, points), colour), cell) in self.lines.iter().zip(colours).zip(&cells) {
             cell.draw(&Circle::new((12, 11), 4, colour.filled()))?;
@@ -131,12 +133,16 @@ impl Chart {
             let line = LineSeries::new(self.shown(points), colour.filled().stroke_width(2));
             chart.draw_series(line.point_size(dot))?;
         }
+
         page.present()
     }
 
     /// Converts `points` to plot coordinates, dropping those that cannot be plotted.
     fn shown(&self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
-        let place = |(x, y): &(f64, f64)| (if self.is_logarithmic { x.log10() } else { *x }, *y);
+        let place = |&(x, y): &(f64, f64)| {
+            let x = if self.is_logarithmic { x.log10() } else { x };
+            (x, y)
+        };
         let is_shown = |(x, y): &(f64, f64)| x.is_finite() && y.is_finite();
         points.iter().map(place).filter(is_shown).collect()
     }

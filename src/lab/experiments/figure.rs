@@ -22,8 +22,8 @@ pub enum Target {
 impl Target {
     /// Returns the range within `percent` of `value`.
     pub(crate) fn near(value: f64, percent: f64) -> Self {
-        let room = value.abs() * percent / 100.0;
-        Self::Between(value - room, value + room)
+        let margin = value.abs() * percent / 100.0;
+        Self::Between(value - margin, value + margin)
     }
 
     fn is_met_by(self, ours: f64) -> Option<bool> {

@@ -41,6 +41,7 @@ impl Group {
         };
         let mut secrets: Vec<_> = (0..members).map(secret).collect();
         secrets.sort_by_cached_key(|secret| MemberId::of(&secret.public()));
+
         let keys = secrets.iter().map(SecretKey::public);
         let directory = Directory::new(keys.map(|key| (MemberId::of(&key), key)).collect());
         Self {
@@ -83,6 +84,7 @@ impl Group {
             .0
             .first_chunk()
             .expect("a digest must have 32 bytes");
+
         OverlaySetup {
             chain: self.chain,
             identity: self.secrets[i].clone(),

@@ -76,12 +76,14 @@ pub fn run(
         findings: Findings::default(),
         progress,
     };
+
     for experiment in experiments {
         bench.experiment = experiment.number;
         (experiment.run)(&mut bench);
         bench.progress(1, 1);
         bench.steps_before += STEPS;
     }
+
     bench.findings
 }
 

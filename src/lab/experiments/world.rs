@@ -134,6 +134,7 @@ impl<O: Overlay> World<O> {
             self.timeline.now(),
             &mut outputs,
         );
+
         for output in &outputs {
             self.carry_out(member, output);
         }
@@ -187,6 +188,7 @@ impl<O: Overlay> World<O> {
                     OverlayInput::Message { from, bytes }
                 }
             };
+
             self.input(member, input);
             watch(Step {
                 now: self.now(),
@@ -195,6 +197,7 @@ impl<O: Overlay> World<O> {
                 outputs: &self.outputs,
             });
         }
+
         self.timeline.advance_to(until);
     }
 
@@ -232,6 +235,7 @@ impl<O: Overlay> World<O> {
         if (links.is_cut)(from, to) || (loss > 0.0 && self.rng.random_bool(loss)) {
             return;
         }
+
         let delays = links.delay_us.clone();
         let delay_us = if is_datagram {
             self.rng.random_range(delays)
@@ -239,6 +243,7 @@ impl<O: Overlay> World<O> {
             let pair = (from.min(to) as u64) << 32 | from.max(to) as u64;
             Xoshiro256PlusPlus::seed_from_u64(self.seed ^ pair).random_range(delays)
         };
+
         let after = Span(self.stall(from).0 + delay_us);
         let message = Message {
             from: from as Place,

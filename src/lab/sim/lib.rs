@@ -127,6 +127,7 @@ impl Options {
             "consortium simulate --seed {seed} --members {members} --steps {steps} \
              --faults {faults}"
         );
+
         if *strength != 100 {
             replay += &format!(" --strength {strength}");
         }
@@ -169,6 +170,7 @@ impl Options {
         if let Some(plant) = plant {
             replay += &format!(" --plant {}", plant.name());
         }
+
         replay
     }
 }
@@ -303,9 +305,12 @@ fn cpu_seconds() -> Option<f64> {
 
 /// Performs one simulation run and returns its report.
 pub fn run(options: &Options) -> Report {
-    let (start, spent) = (Instant::now(), cpu_seconds());
+    let start = Instant::now();
+    let spent = cpu_seconds();
+
     mutants::plant(options.plant);
     let mut world = World::new(options);
+
     // A panic is reported as a violation. Catching it is safe, because afterwards we only read the
     // simulation's state to build the report.
     let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
@@ -315,6 +320,7 @@ pub fn run(options: &Options) -> Report {
         world.breaks("panic", text.unwrap_or_default());
     }
     mutants::plant(None);
+
     let mut report = world.report();
     report.wall_seconds = start.elapsed().as_secs_f64();
     let spent = spent.and_then(|spent| Some(cpu_seconds()? - spent));
@@ -333,6 +339,7 @@ fn in_parallel<T>(
     let next = AtomicU64::new(0);
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < count);
     let collect = Mutex::new(collect);
+
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
@@ -363,9 +370,11 @@ pub fn run_many(
         progress(&report);
         report
     };
+
     let mut reports = Vec::new();
     in_parallel(count, cores, run_one, |report| reports.push(report));
     reports.sort_by_key(|report| report.seed);
+
     let mut faults = BTreeMap::new();
     for (kind, times) in reports.iter().flat_map(|report| &report.faults) {
         *faults.entry(*kind).or_default() += times;

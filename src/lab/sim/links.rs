@@ -168,10 +168,12 @@ impl Net {
             self.lost += 1;
             return [None, None];
         }
+
         let first = self.arrival(now, from, to, lane, bytes);
         if !self.rng.per_mille(self.weather.duplicate) {
             return [Some(first), None];
         }
+
         self.duplicated += 1;
         [Some(first), Some(self.arrival(now, from, to, lane, bytes))]
     }
@@ -191,6 +193,7 @@ impl Net {
         if reorder {
             return at;
         }
+
         let last = &mut link.last[usize::from(lane == Lane::Bulk)];
         *last = at.max(*last);
         *last

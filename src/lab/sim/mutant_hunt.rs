@@ -103,6 +103,7 @@ impl CleanRuns {
         if known().contains(&replay) {
             return true;
         }
+
         let is_clean = run(options).violations.is_empty();
         if is_clean {
             known().insert(replay);
@@ -130,6 +131,7 @@ pub fn hunt(
     in_parallel(plants.len() as u64, threads, search, |prey| {
         found.push(prey)
     });
+
     let place = |prey: &Prey| plants.iter().position(|plant| plant.name() == prey.plant);
     found.sort_by_key(place);
     Hunt { plants: found }
@@ -143,6 +145,7 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64, clean_runs: &CleanRuns
         name.parse()
             .expect("`VILLAINS` must name only existing strategies")
     });
+
     let mut prey = Prey {
         plant: plant.name(),
         villain,
@@ -160,6 +163,7 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64, clean_runs: &CleanRuns
             villain: forced.or(options.villain),
             ..options.clone()
         };
+
         if OF_VIEWS.contains(&plant) && sound.rotation_blocks == 0 {
             sound.rotation_blocks = ROTATION_BLOCKS;
             sound.membership = sound.membership.or(Some(ACTS));
@@ -172,18 +176,22 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64, clean_runs: &CleanRuns
             sound.joiners = sound.joiners.or(joiners);
             sound.membership = sound.membership.or(Some(ACTS));
         }
+
         let planted = Options {
             plant: Some(plant),
             ..sound.clone()
         };
         prey.seeds_tried += 1;
         let broken = run(&planted).violations.into_iter().next();
-        if let Some(first) = broken.filter(|_| clean_runs.is_clean(&sound)) {
+        if let Some(first) = broken
+            && clean_runs.is_clean(&sound)
+        {
             prey.found = true;
             prey.seed = Some(first.seed);
             prey.oracle = Some(first.oracle);
         }
     }
+
     prey.seconds = start.elapsed().as_secs_f64();
     prey
 }

@@ -85,11 +85,15 @@ impl Setting {
         // verify only real signatures.
         let is_complete = options.seed % 10 == 9 || options.villain == Some(VillainKind::LIAR);
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
+
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
-        // Each seed has its own intensity of each fault, which is often zero.
         let spread = Spread::ALL[rng.index(4)];
+
+        // Each seed has its own intensity of each fault, which is often zero. The numbers are drawn
+        // even for a disabled fault, so that disabling it changes no other choice.
         let mut strength = |fault: Fault, most: u64| {
-            let (is_on, drawn) = (rng.per_mille(600), rng.within(1, most));
+            let is_on = rng.per_mille(600);
+            let drawn = rng.within(1, most);
             let is_on = is_on && options.faults.has(fault);
             if is_on {
                 drawn * options.strength / 100
@@ -104,13 +108,16 @@ impl Setting {
             duplicate: strength(Fault::Duplicate, 100),
             reorder: strength(Fault::Reorder, 100) > 0,
         };
-        let (newcomers, newcomer_group) =
-            (membership_plan::draw(options).1, newcomers::draw(options));
+
+        let (_, newcomers) = membership_plan::draw(options);
+        let (crowd, is_one_late) = newcomers::draw(options);
         let mut villains = villain::draw(options);
         villains.extend(villain::draw_newcomers(options, newcomers));
+
         let drift = i64::try_from(strength(Fault::Drift, DRIFT_MAX))
             .expect("the clock drift must fit in i64");
         let observers = rng.index(2);
+
         Self {
             seed: options.seed,
             world: (!is_complete).then_some(world),
@@ -119,7 +126,7 @@ impl Setting {
             villains,
             newcomers,
             observers: options.observers.map_or(observers, |given| given as usize),
-            later: newcomer_group.0 + usize::from(newcomer_group.1),
+            later: crowd + usize::from(is_one_late),
             founders: options.members,
             sync_us: [100, 1_000, 10_000][rng.index(3)],
             execute_us: [50, 500, 5_000][rng.index(3)],
@@ -229,7 +236,8 @@ impl Setting {
     /// Returns the genesis document, its first view and the signature verifier.
     pub(crate) fn found(&self, options: &Options) -> (Genesis, View, Verifier) {
         let founders = (0..options.members).map(|n| {
-            let (identity, consensus) = (self.secret(0, n), self.secret(1, n));
+            let identity = self.secret(0, n);
+            let consensus = self.secret(1, n);
             let zero = Digest::ZERO;
             Founder {
                 name: format!("member-{n}"),
@@ -244,6 +252,7 @@ impl Setting {
                 address: String::new(),
             }
         });
+
         let genesis = Genesis {
             version: match (options.upgrade, options.records) {
                 (true, _) if self.seed.is_multiple_of(3) => 2,
@@ -257,6 +266,7 @@ impl Setting {
             founders: founders.collect(),
             successor_of: None,
         };
+
         let view = genesis
             .view()
             .expect("the founders must have distinct keys");
@@ -277,6 +287,7 @@ impl Setting {
             };
             Clock::new(ahead, drift, BEGINNING_US)
         };
+
         let member = |n: usize| Member {
             id: match genesis.founders.get(n) {
                 Some(founder) => MemberId::of(&founder.identity),
@@ -299,7 +310,10 @@ impl Setting {
             ended: ViewId(0),
             is_wiped: false,
             part: None,
-            villain: (self.villains.get(&n)).map(|kind| villain::cast(*kind, self.seed, n)),
+            villain: self
+                .villains
+                .get(&n)
+                .map(|kind| villain::cast(*kind, self.seed, n)),
             running: None,
             state_sync: None,
             prefetched: None,
@@ -313,6 +327,7 @@ impl Setting {
             regency: 0,
             changes: 0,
         };
+
         let count = self.founders + self.newcomers + self.observers + self.later;
         (0..count).map(member).collect()
     }
@@ -340,6 +355,7 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
         },
         ..ViewRules::default()
     };
+
     let window = [1, 2, 8, 16][rng.index(4)];
     let seal_every = [1, 3, 8, 16][rng.index(4)];
     let committee_engine = options.committee_engine.clone();
@@ -349,6 +365,7 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     } else {
         kv::PLUGIN.name
     };
+
     Parameters {
         application: application.into(),
         clients: Clients::Open,

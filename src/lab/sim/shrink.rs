@@ -21,11 +21,13 @@ pub fn shrink(options: &Options, oracle: &str, progress: &mut dyn FnMut(&Report)
             .is_some_and(|first| first.oracle == oracle);
         found.then_some(report.steps)
     };
+
     // With a fault removed, the violation may come later. The reduced runs therefore get twice as
     // many steps as the original needed.
     if let Some(taken) = breaks(&least) {
         least.steps = least.steps.min(taken.saturating_mul(2));
     }
+
     for fault in options.faults.iter() {
         let faults = least.faults.without(fault);
         let lesser = Options {
@@ -36,6 +38,7 @@ pub fn shrink(options: &Options, oracle: &str, progress: &mut dyn FnMut(&Report)
             least = lesser;
         }
     }
+
     for strength in STRENGTHS {
         let lesser = Options {
             strength,
@@ -46,6 +49,7 @@ pub fn shrink(options: &Options, oracle: &str, progress: &mut dyn FnMut(&Report)
             break;
         }
     }
+
     fewer_steps(&mut least, &mut breaks);
     least
 }
@@ -56,6 +60,7 @@ fn fewer_steps(least: &mut Options, breaks: &mut dyn FnMut(&Options) -> Option<u
     if let Some(taken) = breaks(least) {
         least.steps = least.steps.min(taken);
     }
+
     let mut part = least.steps / 2;
     while part > least.steps / 50 {
         let steps = least.steps - part;

@@ -81,6 +81,7 @@ impl Frame {
                 let mut opened = checker.open(from, bytes)?;
                 opened.skip(|check| known.contains(&check.name()));
                 let fresh: Vec<Digest> = opened.checks().iter().map(Check::name).collect();
+
                 let heard = checker
                     .judge(vec![opened])
                     .pop()
@@ -117,6 +118,7 @@ impl World {
             self.judge_voice(from, &message);
             self.judge_promise(from, &message);
         }
+
         if let Message::Persist(Vote { ballot, .. }) = &message
             && !self.oracle.is_faulty(from)
             && !self.members[from].disk.holds(ballot.height, &ballot.digest)
@@ -127,11 +129,13 @@ impl World {
             );
             self.breaks("durability", what);
         }
+
         if let Message::Order(fsm::Message::Vote(Vote { ballot, .. })) = &message
             && ballot.kind == Kind::Accept
         {
             self.on_lock(from, ballot);
         }
+
         self.send_plain(from, to, message);
     }
 
@@ -140,8 +144,11 @@ impl World {
         if let Message::Batch(batch) = &message {
             self.oracle.copies.sent(from, batch);
         }
-        let (lane, length) = (message.lane(), length(&message));
+
+        let lane = message.lane();
+        let length = length(&message);
         self.note(3, from, summary(&message));
+
         let content = if self.ground.setting.is_complete {
             Content::Bytes(message.to_bytes())
         } else {
@@ -168,6 +175,7 @@ impl World {
             }
             To::Members => (0..self.newcomer_group.present).collect(),
         };
+
         for receiver in receivers.into_iter().filter(|receiver| *receiver != from) {
             let copies = self.net.send(self.now, from, receiver, lane, length);
             let life = self.members[receiver].life;
@@ -184,6 +192,7 @@ impl World {
         let Some(from) = self.ground.by_id.get(&from).copied() else {
             return;
         };
+
         let frame = Frame::shared(from, frame.len(), Content::Bytes(frame));
         let life = self.members[to].life;
         self.later(1, Happening::Frame(to, life, frame));
@@ -202,6 +211,7 @@ impl World {
         if self.alive(to, life).is_none() {
             return;
         }
+
         let sender = frame.from;
         let from = self.members[sender].id;
         let checker = &self.ground.frame_checkers[&self.view_at(to).id()];

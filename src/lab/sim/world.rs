@@ -88,10 +88,15 @@ impl Ground {
             ahead_max: genesis.parameters.ahead_max,
             verifier,
         };
+
         let members = setting.members(&genesis);
         let ground = Self {
             options: options.clone(),
-            by_id: members.iter().enumerate().map(|(i, m)| (m.id, i)).collect(),
+            by_id: members
+                .iter()
+                .enumerate()
+                .map(|(index, member)| (member.id, index))
+                .collect(),
             setting,
             genesis,
             view,
@@ -157,14 +162,20 @@ pub(crate) struct Counts {
 impl World {
     pub(crate) fn new(options: &Options) -> Self {
         let (ground, members) = Ground::found(options, Setting::draw(options));
-        let (setting, genesis) = (&ground.setting, &ground.genesis);
+        let setting = &ground.setting;
+        let genesis = &ground.genesis;
         let rng = |part| Rng::new(options.seed, part);
+
         let parameters = genesis.parameters.clone();
         let mut clients = Clients::new(genesis, setting.client_secrets(), setting.large, rng(3));
         if options.records {
             clients.use_spaces(setting.identities());
         }
-        let faulty: Vec<bool> = members.iter().map(|m| m.villain.is_some()).collect();
+
+        let faulty: Vec<bool> = members
+            .iter()
+            .map(|member| member.villain.is_some())
+            .collect();
         Self {
             now: BEGINNING_US,
             queue: Queue::default(),
@@ -180,9 +191,11 @@ impl World {
             liars: Liars::new(rng(18)),
             newcomer_group: NewcomerGroup::new(options, members.len()),
             hints: Hints::new(rng(20)),
-            abuser: (setting.member_with(VillainKind::ABUSER))
+            abuser: setting
+                .member_with(VillainKind::ABUSER)
                 .map(|member| Abuser::new(member, setting.abuser_secret(), rng(22))),
-            readers: (setting.member_with(VillainKind::LIAR))
+            readers: setting
+                .member_with(VillainKind::LIAR)
                 .map(|liar| Readers::new(genesis, liar, rng(23))),
             upgrade_plan: UpgradePlan::new(rng(31)),
             bookkeepers: Bookkeepers::new(rng(53)),
@@ -207,13 +220,16 @@ impl World {
         let steps = self.ground.options.steps;
         let end = self.now + self.ground.setting.lasts_us;
         self.run_until(end, |world| world.counts.steps >= steps);
+
         self.calm();
         self.settle();
         self.probe();
         self.settle();
+
         self.judge_idle();
         self.settle();
         self.judge_the_end();
+
         let regencies = self.counts.regencies;
         self.judge_healing();
         // Do not report the leader changes that `judge_healing` causes, because it crashes leaders
@@ -227,6 +243,7 @@ impl World {
             let at = self.rng.below(50_000);
             self.later(at, Happening::Start(member));
         }
+
         self.later(100_000, Happening::Client);
         if self.has_membership_plan {
             self.later(2_000_000, Happening::MembershipPlan);
@@ -258,7 +275,10 @@ impl World {
                 break;
             }
         }
-        if let Some(why) = self.unsettled().filter(|_| self.is_sound()) {
+
+        if let Some(why) = self.unsettled()
+            && self.is_sound()
+        {
             self.breaks("liveness", why);
         }
     }
@@ -277,9 +297,11 @@ impl World {
     fn judge_the_end(&mut self) {
         self.oracle.end();
         self.judge_follower();
+
         let PaceOptions { least, most, .. } = self.ground.setting.pace();
         let doublings = u64::from((most.0 / least.0.max(1)).max(1).ilog2()) + 1;
         let bound = doublings + faulty_max(self.ground.options.members) as u64 + 1;
+
         let healthy = self
             .members
             .iter()
@@ -319,9 +341,11 @@ impl World {
         let Some((at, happening)) = self.queue.pop() else {
             return false;
         };
+
         assert!(at >= self.now, "virtual time must not go backwards");
         self.now = at;
         self.counts.steps += 1;
+
         let paused = happening
             .seen_by()
             .map(|member| &mut self.members[member].paused);
@@ -332,6 +356,7 @@ impl World {
             }
             return true;
         }
+
         match happening {
             Happening::Start(member) => self.start(member),
             Happening::Frame(member, life, frame) => self.arrive(member, life, &frame),
@@ -408,15 +433,18 @@ impl World {
         if self.is_calm {
             return;
         }
+
         for (operation, outcome) in self.oracle.outcomes.drain(..) {
             if let Some(spaces) = &mut self.clients.spaces {
                 spaces.business.observe(&operation, &outcome);
             }
         }
+
         self.keep_books();
         let submission: Submission = self.clients.submit(self.oracle.height());
         let member = self.rng.index(self.ground.options.members);
         self.input(member, Input::Command(Command::Submit(submission)));
+
         let after = match (self.burst, self.rng.below(1000)) {
             (1.., _) => {
                 self.burst -= 1;
@@ -444,6 +472,7 @@ impl World {
                 "block {ordered} was reported as ordered but is not applied"
             ));
         }
+
         let all = self
             .members
             .iter()
@@ -458,18 +487,17 @@ impl World {
                 return Some(self.describe(format!("member {index} lags")));
             }
         }
+
         let open = self.clients.admitted.iter().find(|admitted| {
             let by = &self.members[admitted.member];
             let lives_on = by.life == admitted.life && by.fate == Fate::Healthy;
             let is_open = admitted.names.iter().any(|name| !self.oracle.is_over(name));
             lives_on && is_open && admitted.expiry > height
         });
-        open.map(|admitted| {
-            let by = admitted.member;
-            self.describe(format!(
-                "member {by} accepted a transaction group that was never committed"
-            ))
-        })
+        let by = open?.member;
+        Some(self.describe(format!(
+            "member {by} accepted a transaction group that was never committed"
+        )))
     }
 
     fn describe(&self, what: String) -> String {
@@ -508,16 +536,21 @@ impl World {
             what: broken.what.clone(),
             replay: options.replay(),
         });
+
         let mut faults = self.counts.faults.clone();
         faults.insert("lost", self.net.lost);
         faults.insert("duplicated", self.net.duplicated);
+
         Report {
             seed: options.seed,
             steps: self.counts.steps,
             simulated_seconds: (self.now - BEGINNING_US) as f64 / 1e6,
             wall_seconds: 0.0,
             cpu_seconds: 0.0,
-            fault_events: Fault::ALL.iter().filter_map(|f| faults.get(f.name())).sum(),
+            fault_events: Fault::ALL
+                .iter()
+                .filter_map(|fault| faults.get(fault.name()))
+                .sum(),
             blocks: self.oracle.height().0,
             regencies: self.counts.regencies,
             views: self.counts.views + 1,

@@ -85,6 +85,7 @@ impl Attack<'_> {
         let mut faulty: Vec<_> = (0..self.members).collect();
         faulty.shuffle(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
         let correct = faulty.split_off(self.members * self.faulty_percent / 100);
+
         let ids = |members: &[usize]| members.iter().map(|i| group.id(*i)).collect();
         let plot = Arc::new(Plot {
             faulty: ids(&faulty),
@@ -93,8 +94,11 @@ impl Attack<'_> {
             view: self.view,
             pushes: self.pushes,
         });
+
         let mut ranks = vec![None; self.members];
-        (faulty.iter().enumerate()).for_each(|(rank, i)| ranks[*i] = Some(rank));
+        for (rank, member) in faulty.iter().enumerate() {
+            ranks[*member] = Some(rank);
+        }
         let name = (self.make)(&group.setup(0, 0)).name();
         let make = |i: usize| match ranks[i] {
             Some(rank) => Plumtree::new(name, &group.setup(i, 0), |_| {
@@ -103,6 +107,7 @@ impl Attack<'_> {
             }),
             None => self.machine(&group.setup(i, 0)),
         };
+
         let mut network = Network::new(group.clone(), WIDE, make);
         for i in faulty.iter().chain(&correct[self.victims..]) {
             network.start(*i);
@@ -110,6 +115,7 @@ impl Attack<'_> {
                 network.input(*i, OverlayInput::Reachable(*victim, false));
             }
         }
+
         RunningAttack {
             network,
             correct,
@@ -149,22 +155,27 @@ impl RunningAttack {
     pub(crate) fn census(&mut self) -> Census {
         let mut is_joined = vec![false; self.is_faulty.len()];
         let mut count = |peers_of: &mut dyn FnMut(usize) -> Vec<usize>| {
-            let (mut faulty, mut all) = (0, 0);
+            let mut faulty = 0;
+            let mut all = 0;
             for member in &self.correct {
                 for peer in peers_of(*member) {
                     all += 1;
                     if self.is_faulty[peer] {
-                        faulty += 1
+                        faulty += 1;
                     } else {
-                        (is_joined[*member], is_joined[peer]) = (true, true)
+                        is_joined[*member] = true;
+                        is_joined[peer] = true;
                     }
                 }
             }
+
             let alone = self.correct.iter().filter(|i| !is_joined[**i]).count();
             (100.0 * f64::from(faulty) / f64::from(all), alone)
         };
+
         let (in_views, out_of_views) = count(&mut |i| self.network.neighbours(i));
         let (in_samples, isolated) = count(&mut |i| self.network.sample(i));
+
         Census {
             in_views,
             in_samples,
@@ -207,6 +218,7 @@ impl Liar {
         let each = pushes_for(self.plot.view, 10) - 1;
         let first = (self.rank + round as usize * each) % faulty.len();
         let turns = (first..victims.len() * each).step_by(faulty.len());
+
         let aimed = turns.map(|turn| victims[turn / each]);
         let others = std::iter::from_fn(|| self.plot.others.choose(&mut post.rng).copied());
         aimed.chain(others).take(count).collect()
@@ -215,7 +227,8 @@ impl Liar {
 
 impl Mesh for Liar {
     fn round(&mut self, post: &mut Post) {
-        let (me, round) = (post.me, post.now.0 / post.period.0);
+        let me = post.me;
+        let round = post.now.0 / post.period.0;
         match self.plot.pushes {
             Pushes::Tickets(more) => {
                 for to in self.targets(more, round, post) {

@@ -53,7 +53,8 @@ pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'sta
 /// prediction is the solution x of x = 0.45 f + 0.45 (2x - x²) + 0.1 f, where f is the fraction of
 /// members that are faulty.
 fn curve(faulty_percent: usize) -> f64 {
-    let (pulled, rest) = (0.45, 0.55 * faulty_percent as f64 / 100.0);
+    let pulled = 0.45;
+    let rest = 0.55 * faulty_percent as f64 / 100.0;
     let linear: f64 = 1.0 - 2.0 * pulled;
     100.0 * ((linear * linear + 4.0 * pulled * rest).sqrt() - linear) / (2.0 * pulled)
 }
@@ -66,6 +67,7 @@ fn balanced(bench: &mut Bench<'_>) {
         "% faulty members",
         "% faulty entries",
     );
+
     let sizes = bench.sizes(&[1_000, 10_000]);
     let mut done = 0;
     for n in &sizes {
@@ -75,23 +77,28 @@ fn balanced(bench: &mut Bench<'_>) {
             // A member's sample becomes uniform only after the member has seen almost every id.
             let rounds = 20 + (10 * n / attack.view.pow(2)) as u64;
             running.run(rounds);
-            let (census, faulty) = (running.census(), percent as f64);
+
+            let census = running.census();
+            let faulty = percent as f64;
             let size = format!("{percent} % faulty, round {rounds}, n={n}");
-            for (what, ours, due, room) in [
+            for (what, ours, expected, margin) in [
                 ("views", census.in_views, curve(percent), 2.0),
                 ("samples", census.in_samples, faulty, 1.0),
             ] {
-                let (paper, to) = (format!("{due:.1}"), Target::Between(due - room, due + room));
+                let paper = format!("{expected:.1}");
+                let to = Target::Between(expected - margin, expected + margin);
                 bench.figure(format!("% faulty in {what}, {size}"), ours, &paper, to);
                 chart.point(&format!("{what}, {n} members"), faulty, ours);
             }
             if *n == sizes[0] {
                 chart.point("views, by the mean field", faulty, curve(percent));
             }
+
             done += 1;
             bench.progress(done, 4 * sizes.len() as u64);
         }
     }
+
     bench.chart(chart);
 }
 
@@ -114,10 +121,12 @@ fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
         victims: members.div_ceil(20),
         ..base
     };
+
     let mut running = attack.begin(seed);
     running.run(WARM_UP_ROUNDS);
     running.admit_victims();
     running.run(ATTACK_ROUNDS);
+
     let census = running.census();
     if has_history {
         census.isolated
@@ -134,12 +143,14 @@ fn targeted(bench: &mut Bench<'_>) {
         (1_000, 2, false),
     ];
     for (done, (full, seeds, has_history)) in (0..).zip(worlds) {
-        let (n, seeds) = (bench.members(full), bench.trials(seeds));
+        let n = bench.members(full);
+        let seeds = bench.trials(seeds);
         let mut count = 0;
         for seed in 0..seeds {
             count += isolated(n, has_history, bench.seed(seed));
             bench.progress(done * seeds + seed, 4 * seeds);
         }
+
         let (kind, paper, to) = if has_history {
             ("with", "none", Target::AtMost(0.0))
         } else {
@@ -155,9 +166,11 @@ fn estimate(bench: &mut Bench<'_>) {
     let sizes = bench.sizes(&[100, 1_000, 10_000, 100_000, 1_000_000]);
     let trials = bench.trials(200);
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(bench.seed(0));
+
     let mut squares = vec![Vec::new(); sizes.len()];
     for trial in 0..trials {
-        let (mut sketch, mut heard) = (Sketch::new(Ranker(rng.random())), 0_usize);
+        let mut sketch = Sketch::new(Ranker(rng.random()));
+        let mut heard = 0_usize;
         for (size, squares) in sizes.iter().zip(&mut squares) {
             for number in heard..*size {
                 let mut id = Digest::ZERO;
@@ -169,11 +182,13 @@ fn estimate(bench: &mut Bench<'_>) {
         }
         bench.progress(trial, 4 * trials);
     }
+
     for (size, squares) in sizes.iter().zip(&squares) {
         let what = format!("RMS error of the group size estimate in %, {trials} trials, n={size}");
         let error = 100.0 * mean(squares).sqrt();
         bench.figure(what, error, "8.9 in theory", Target::AtMost(10.0));
     }
+
     let attack = with_tickets(bench.members(100_000), 20);
     let view = attack.view.min(20);
     large(bench, &Attack { view, ..attack }, 4);
@@ -181,18 +196,22 @@ fn estimate(bench: &mut Bench<'_>) {
 
 /// Runs one large simulation and reports its outcome, speed and memory use.
 pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
-    let (mut running, began) = (attack.begin(bench.seed(0)), processor_seconds());
+    let mut running = attack.begin(bench.seed(0));
+    let began = processor_seconds();
     for round in 0..rounds {
         running.run(1);
         bench.progress(rounds + round, 2 * rounds);
     }
+
     let speed = (rounds * attack.members as u64) as f64 / (processor_seconds() - began);
-    let (census, n) = (running.census(), attack.members);
+    let census = running.census();
+    let n = attack.members;
     let size = format!("view {}, round {rounds}, n={n}", attack.view);
     let faulty = format!(
         "% faulty view entries when {} % of members are faulty",
         attack.faulty_percent
     );
+
     for (what, ours, to) in [
         ("isolated", census.isolated as f64, Target::AtMost(0.0)),
         (&faulty, census.in_views, Target::None),

@@ -47,11 +47,13 @@ fn crashes(bench: &mut Bench<'_>) {
         "seconds",
         "% of surviving members reached",
     );
+
     let large = sizes.get(1).map(|n| (*n, CRASHES[2]));
     let worlds = CRASHES.map(|crash| (sizes[0], crash)).into_iter();
     for (i, (n, (percent, paper, least))) in (0..).zip(worlds.chain(large)) {
         let mut network = Network::formed(n, WIDE, bench.seed(i), FORMING);
         network.crash_some(n * percent / 100);
+
         let others = (network.living().len() - 1).max(1) as f64;
         for step in 0..=25 {
             if step % 3 == 0 && step < 15 {
@@ -68,26 +70,32 @@ fn crashes(bench: &mut Bench<'_>) {
             }
             network.run(Span::from_ms(200));
         }
+
         let size = format!("{percent} % crashed, n={n}");
-        let (reached, to) = (network.reached_percent(0), Target::AtLeast(least));
+        let reached = network.reached_percent(0);
+        let to = Target::AtLeast(least);
         bench.figure(
             format!("% of survivors reached by 5 broadcasts in 5 s, {size}"),
             reached,
             paper,
             to,
         );
+
         let took = network.traffic.spreads[0].took.0 as f64 / 1e6;
         bench.report(format!("seconds for the first broadcast, {size}"), took);
         bench.progress(i + 1, 5);
     }
+
     bench.chart(chart);
 }
 
 fn graph(bench: &mut Bench<'_>) {
-    let (n, cycles) = (bench.members(10_000), bench.trials(50).max(FORMING));
+    let n = bench.members(10_000);
+    let cycles = bench.trials(50).max(FORMING);
     // Use a constant delay, as the paper does.
     let delay_us = 20_000..=20_000;
     let mut network = Network::formed(n, Links { delay_us, ..WIDE }, bench.seed(0), 0);
+
     for cycle in 0..cycles {
         if cycle + 3 >= cycles {
             let sender = network.any_member();
@@ -96,12 +104,14 @@ fn graph(bench: &mut Bench<'_>) {
         network.run(Span::from_ms(1_000));
         bench.progress(cycle, cycles);
     }
+
     let edges: Vec<_> = (0..n).map(|i| network.neighbours(i)).collect();
     let clustering: Vec<_> = (0..n).map(|i| clustering(&edges, i)).collect();
     let paths: Vec<_> = (0..n.min(500)).map(|i| mean_path(&edges, i)).collect();
     let spreads = network.traffic.spreads.iter();
     let hops: Vec<_> = spreads.map(|spread| f64::from(spread.hops_max)).collect();
     let degree = edges.iter().map(Vec::len).sum::<usize>() as f64 / n as f64;
+
     for (what, ours, paper) in [
         ("clustering coefficient", mean(&clustering), 0.000_92),
         ("mean shortest path", mean(&paths), 6.385),
@@ -126,6 +136,7 @@ fn clustering(edges: &[Vec<usize>], member: usize) -> f64 {
 fn mean_path(edges: &[Vec<usize>], start: usize) -> f64 {
     let mut distances = vec![f64::INFINITY; edges.len()];
     distances[start] = 0.0;
+
     let mut queue = VecDeque::from([start]);
     while let Some(member) = queue.pop_front() {
         for next in &edges[member] {
@@ -135,6 +146,7 @@ fn mean_path(edges: &[Vec<usize>], start: usize) -> f64 {
             }
         }
     }
+
     distances.iter().sum::<f64>() / (edges.len() - 1) as f64
 }
 

@@ -57,6 +57,7 @@ fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -
         network.run(apart);
     }
     network.run(SECOND);
+
     (network.traffic.control - before) as f64 / count as f64
 }
 
@@ -71,7 +72,9 @@ fn hops(spread: &Spread) -> f64 {
 fn redundancy(bench: &mut Bench<'_>) {
     let n = bench.members(10_000);
     let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
-    let (few, tenth) = (Target::AtMost(1.5 * n as f64), Span::from_ms(100));
+
+    let few = Target::AtMost(1.5 * n as f64);
+    let tenth = Span::from_ms(100);
     let kinds = [
         ("a sender's first one", 1, SECOND, true, "", Target::None),
         ("one per second", 3, SECOND, true, "29990", few),
@@ -85,12 +88,14 @@ fn redundancy(bench: &mut Bench<'_>) {
             Target::None,
         ),
     ];
+
     for (i, (kind, count, apart, is_one_sender, paper, to)) in (1..).zip(kinds) {
         let control = series(&mut network, count, apart, is_one_sender);
         let what = format!("control messages per broadcast, {kind}, n={n}");
         bench.figure(what, control, paper, to);
         bench.progress(i, 6);
     }
+
     let copies = mean_of(&network.traffic.spreads, |spread| spread.copies as f64);
     let what = format!("mean copies of a payload in these broadcasts, n={n}");
     bench.figure(what, copies, "9999", Target::near(n as f64 - 1.0, 0.0));
@@ -99,15 +104,18 @@ fn redundancy(bench: &mut Bench<'_>) {
     network.crash_some(n * 3 / 10);
     series(&mut network, 10, Span::from_ms(300), true);
     network.run(Span::from_ms(3_000));
+
     let what = format!("% reached after 30 % crashed, n={n}");
     let reached = network.reached_percent(first);
     bench.figure(what, reached, "100", Target::AtLeast(100.0));
+
     let what = format!("duplicate payloads in the whole experiment, n={n}");
     bench.figure(what, network.repeated() as f64, "", Target::AtMost(0.0));
 }
 
 fn churn(bench: &mut Bench<'_>) {
-    let (n, cycles) = (bench.members(10_000), bench.trials(100));
+    let n = bench.members(10_000);
+    let cycles = bench.trials(100);
     let title = format!(
         "Plumtree while {} of {n} members crash every 200 ms",
         n / 200
@@ -118,6 +126,7 @@ fn churn(bench: &mut Bench<'_>) {
         "cycle",
         "hops to the last delivery",
     );
+
     let mut means = Vec::new();
     for (kind, is_one_sender) in [("one sender", true), ("a new sender each", false)] {
         let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
@@ -128,18 +137,26 @@ fn churn(bench: &mut Bench<'_>) {
             bench.progress(means.len() as u64 * cycles + cycle, 2 * cycles);
         }
         network.run(Span::from_ms(4_000));
+
         let spreads = &network.traffic.spreads;
         for (cycle, spread) in spreads.iter().enumerate() {
             chart.point(kind, cycle as f64, hops(spread));
         }
+
         let size = format!("{kind}, {cycles} cycles, n={n}");
-        let (reached, all) = (network.reached_percent(0), Target::AtLeast(100.0));
-        bench.figure(format!("% reached, {size}"), reached, "100", all);
+        let reached = network.reached_percent(0);
+        bench.figure(
+            format!("% reached, {size}"),
+            reached,
+            "100",
+            Target::AtLeast(100.0),
+        );
         let redundancy = mean_of(spreads, Spread::redundancy);
         bench.figure(format!("RMR, {size}"), redundancy, "above 0", Target::None);
         means.push(mean_of(spreads, hops));
         bench.report(format!("LDH, {size}"), mean_of(spreads, hops));
     }
+
     let what = format!("hops to the last delivery: ratio of changing senders to one sender, n={n}");
     bench.figure(what, means[1] / means[0], "about 2", Target::AtMost(1.2));
     bench.chart(chart);
@@ -188,6 +205,7 @@ const IROH: [(Senders, &str, &[Measured]); 3] = [
 fn senders(bench: &mut Bench<'_>) {
     let title = "Time until a broadcast has reached everybody";
     let mut chart = Chart::new("plumtree-senders", title, "members", "ms").logarithmic();
+
     let mut missed = 0;
     for (senders, kind, sizes) in IROH {
         for (full, iroh) in sizes {
@@ -200,9 +218,10 @@ fn senders(bench: &mut Bench<'_>) {
                 mean_of(spreads, hops),
                 took,
             ];
+
             let limits = [("RMR", 0.1), ("LDH", 13.0), ("ms", 380.0)];
             for (i, (what, most)) in limits.iter().enumerate() {
-                let is_judged = (senders, *full) == (Senders::New, 1_000);
+                let is_judged = senders == Senders::New && *full == 1_000;
                 let to = if is_judged {
                     Target::AtMost(*most)
                 } else {
@@ -211,15 +230,18 @@ fn senders(bench: &mut Bench<'_>) {
                 let paper = format!("iroh-gossip {} at {full}", iroh[i]);
                 bench.figure(format!("{what}, {kind}, n={n}"), ours[i], &paper, to);
             }
+
             chart.point(kind, n as f64, took);
             missed += network.missed(0);
         }
     }
+
     for (_, kind, sizes) in IROH {
         for (n, [.., took]) in sizes {
             chart.point(&format!("iroh-gossip, {kind}"), *n as f64, *took);
         }
     }
+
     let what = "missed deliveries in the whole experiment";
     bench.figure(what, missed as f64, "iroh-gossip 0", Target::AtMost(0.0));
     bench.chart(chart);
@@ -236,6 +258,7 @@ fn scenario(senders: Senders, n: usize, bench: &Bench<'_>) -> Network {
         );
         return network;
     }
+
     for _ in 0..bench.trials(5) {
         (0..n).for_each(|sender| network.broadcast(sender, BYTES));
         network.run(Span::from_ms(2_000));

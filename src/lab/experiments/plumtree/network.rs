@@ -91,6 +91,7 @@ impl Network {
         let has_crashed = vec![false; group.directory().len()];
         let seed = group.setup(0, 0).seed.first_chunk().copied();
         let seed = u64::from_le_bytes(seed.expect("a seed must have 32 bytes"));
+
         Self {
             world: World::new(&group, links, seed, make),
             group,
@@ -117,6 +118,7 @@ impl Network {
     ) -> Self {
         let group = Group::new(members, Scheme::Simulated, seed);
         let mut network = Self::new(group.clone(), links, |i| make(&group.setup(i, 0)));
+
         (0..members).for_each(|i| network.start(i));
         network.run(seconds(cycles));
         network
@@ -150,6 +152,7 @@ impl Network {
     pub(crate) fn broadcast(&mut self, sender: usize, bytes: usize) {
         let mut content = vec![0; bytes.saturating_sub(8)];
         content.extend((self.traffic.spreads.len() as u64).to_le_bytes());
+
         let mut members = vec![Arrival::default(); self.traffic.has_crashed.len()];
         members[sender].is_delivered = true;
         self.traffic.spreads.push(Spread {
@@ -160,6 +163,7 @@ impl Network {
             began: self.world.now(),
             members,
         });
+
         self.input(sender, OverlayInput::Broadcast(Bytes::from(content)));
     }
 
@@ -167,11 +171,13 @@ impl Network {
     pub(crate) fn run(&mut self, span: Span) {
         let end = self.world.now() + span;
         while self.world.now() < end {
-            let (group, traffic) = (&self.group, &mut self.traffic);
+            let group = &self.group;
+            let traffic = &mut self.traffic;
             let until = end.min(self.world.now() + SLICE);
             self.world.run_until(until, |step| {
                 traffic.count(group, step.now, step.member, step.outputs);
             });
+
             for (member, id) in std::mem::take(&mut self.traffic.broken) {
                 if !self.traffic.has_crashed[member] {
                     self.input(member, OverlayInput::Reachable(id, false));
@@ -183,7 +189,10 @@ impl Network {
     /// Returns the members that have not crashed.
     pub(crate) fn living(&self) -> Vec<usize> {
         let members = self.traffic.has_crashed.iter().enumerate();
-        members.filter(|(_, has)| !**has).map(|(i, _)| i).collect()
+        members
+            .filter(|(_, has_crashed)| !**has_crashed)
+            .map(|(i, _)| i)
+            .collect()
     }
 
     /// Returns a random live member.
@@ -220,8 +229,8 @@ impl Network {
     /// Returns the mean percentage of live members reached by the broadcasts from index `first`
     /// onwards.
     pub(crate) fn reached_percent(&self, first: usize) -> f64 {
-        let due = self.living().len() * (self.traffic.spreads.len() - first);
-        100.0 * (1.0 - self.missed(first) as f64 / due as f64)
+        let expected = self.living().len() * (self.traffic.spreads.len() - first);
+        100.0 * (1.0 - self.missed(first) as f64 / expected as f64)
     }
 
     /// Returns the number of duplicate payloads received.
@@ -277,6 +286,7 @@ impl Traffic {
             self.mesh += 1;
             return;
         }
+
         let to = group.index(id);
         match part {
             _ if self.has_crashed[to] => self.broken.push((from, *id)),

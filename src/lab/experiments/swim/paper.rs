@@ -15,6 +15,7 @@ use crate::{Bench, Chart, Group, Links, Scheme, Target, World, mean, quantile};
 pub(super) fn load(bench: &mut Bench<'_>) {
     let title = "Load does not grow with the group";
     let mut chart = Chart::new("swim-load", title, "members", "messages a period").logarithmic();
+
     let sizes = bench.sizes(&[8, 16, 28, 56, 1_024, 16_384]);
     for (done, n) in sizes.iter().copied().enumerate() {
         let mut sent = sent_in_periods(n, bench.seed(0), PAPER);
@@ -22,16 +23,19 @@ pub(super) fn load(bench: &mut Bench<'_>) {
         bench.figure(what, mean(&sent), "2.0", Target::near(2.0, 2.0));
         chart.point("mean", n as f64, mean(&sent));
         chart.point("99th percentile", n as f64, quantile(&mut sent, 0.99));
+
         if n == 28 || done + 1 == sizes.len() {
             let what = format!("the same, 99th percentile, {n} members");
             bench.figure(what, quantile(&mut sent, 0.99), "4", Target::AtMost(4.0));
         }
         bench.progress(done as u64 + 1, sizes.len() as u64 + 1);
     }
+
     let n = bench.members(16_384);
     let sent = mean(&sent_in_periods(n, bench.seed(0), &[]));
     let what = format!("mean messages per member and period, our defaults, {n} members");
     bench.figure(what, sent, "2.0", Target::near(2.0, 2.0));
+
     bench.chart(chart);
 }
 
@@ -40,6 +44,7 @@ fn sent_in_periods(n: usize, seed: u64, parameters: Parameters<'_>) -> Vec<f64> 
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = world(&group, Links::LOCAL, seed, parameters);
     world.run_until(after(1), |_| {});
+
     let mut sent = vec![0.0; 40 * n];
     for (period, sent) in (2..).zip(sent.chunks_mut(n)) {
         world.run_until(after(period), |step| {
@@ -54,6 +59,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
     let title = "The period in which a crash is first detected";
     let limit = E / (E - 1.0);
     let mut chart = Chart::new("swim-detection", title, "members", "period").logarithmic();
+
     let sizes = bench.sizes(&[8, 16, 40, 1_024, 16_384]);
     let trials = bench.trials(10_000);
     for (done, n) in (0..).zip(sizes.iter().copied()) {
@@ -64,6 +70,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
             let all = sizes.len() as u64 * trials;
             bench.progress(done * trials + trials.min(times.len() as u64), all);
         }
+
         // Round the times down to match the paper. We notice that a probe has failed one period
         // after sending it, whereas the paper counts the detection in the period in which the probe
         // was sent.
@@ -75,6 +82,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         } else {
             Target::near(limit, 2.0)
         };
+
         let what = format!(
             "period of first detection, {n} members, {} crashes",
             found.len()
@@ -82,13 +90,16 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         bench.figure(what, mean(&found), "1.582", target);
         chart.point("ours", n as f64, mean(&found));
         chart.point("paper: e / (e - 1)", n as f64, limit);
-        let (worst, bound) = (quantile(&mut found, 1.0), 2.0 * n as f64 - 1.0);
+
+        let worst = quantile(&mut found, 1.0);
+        let bound = 2.0 * n as f64 - 1.0;
         bench.figure("slowest detection", worst, "2n - 1", Target::AtMost(bound));
         if done + 1 == sizes.len() as u64 {
             let what = "mean periods from a crash until it is suspected";
             bench.report(what, mean(&times));
         }
     }
+
     bench.chart(chart);
 }
 
@@ -98,11 +109,14 @@ fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
     // Disable gossip, which dominates the cost and does not affect the first detection.
     let quiet = [PAPER, &[("retransmit", 0)]].concat();
     let mut world = world(group, Links::LOCAL, seed, &quiet);
+
     let mut all: Vec<_> = (0..n).collect();
     let (victims, _) = all.partial_shuffle(world.rng(), (n / 100).max(1));
     victims.iter().for_each(|victim| world.crash(*victim));
     let mut unnoticed: BTreeSet<_> = victims.iter().map(|victim| group.id(*victim)).collect();
-    let (mut probed, mut times) = (BTreeMap::<usize, Vec<_>>::new(), Vec::new());
+
+    let mut probed = BTreeMap::<usize, Vec<_>>::new();
+    let mut times = Vec::new();
     for period in 1..=4 * n as u64 {
         world.run_until(after(period), |step| {
             for id in probed.get(&step.member).into_iter().flatten() {
@@ -118,10 +132,12 @@ fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
                 }
             }
         });
+
         if unnoticed.is_empty() {
             break;
         }
     }
+
     times.extend(unnoticed.iter().map(|_| f64::INFINITY));
     times
 }
@@ -130,41 +146,50 @@ fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
 pub(super) fn infection(bench: &mut Bench<'_>) {
     let title = "Updates spread in logarithmic time";
     let mut chart = Chart::new("swim-infection", title, "members", "periods").logarithmic();
+
     let sizes = bench.sizes(&[8, 16, 56, 512, 16_384, 100_000]);
     for (done, n) in (0..).zip(sizes.iter().copied()) {
         let group = Group::new(n, Scheme::Simulated, bench.seed(0));
         let trials = bench.trials((20_000 / n as u64).clamp(1, 100));
         let runs = (0..trials).map(|trial| receipts(&group, bench.seed(trial), PAPER));
         let mut times: Vec<_> = runs.flatten().collect();
-        let (median, last) = (quantile(&mut times, 0.5), quantile(&mut times, 1.0));
-        let (median_most, last_most) = ((n as f64).log2() * 0.7 + 1.0, 3.0 * (n as f64).ln_1p());
+        let median = quantile(&mut times, 0.5);
+        let last = quantile(&mut times, 1.0);
+        let median_most = (n as f64).log2() * 0.7 + 1.0;
+        let last_most = 3.0 * (n as f64).ln_1p();
         let (of_median, of_last) = match n {
             ..=56 => ("2 to 4", "about 6"),
             512 => ("backbone81: 6", "backbone81: 8"),
             _ => ("", ""),
         };
+
         let what = format!("periods until half of {n} members have the update, runs: {trials}");
         bench.figure(what, median, of_median, Target::AtMost(median_most));
         let what = "periods until all members have the update, in the slowest run";
         bench.figure(what, last, of_last, Target::AtMost(last_most));
+
         chart.point("half", n as f64, median);
         chart.point("the last", n as f64, last);
         chart.point("3 ln(n + 1)", n as f64, last_most);
         bench.progress(done + 1, sizes.len() as u64);
     }
+
     bench.chart(chart);
 }
 
 /// Changes one member's tags, and returns the number of periods until each other member learns of
 /// it (infinity if it never does).
 pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
-    let (n, source) = (group.directory().len(), group.id(0));
+    let n = group.directory().len();
+    let source = group.id(0);
     let mut world = world(group, Links::LOCAL, seed, parameters);
     world.notice(0, tag("north"));
+
     let mut times = vec![f64::INFINITY; n];
     for period in 1..=60 {
         world.run_until(after(period), |step| {
-            let has_news = || step.machine.peer(&source).and_then(|p| p.incarnation) > Some(0);
+            let has_news =
+                || step.machine.peer(&source).and_then(|peer| peer.incarnation) > Some(0);
             if times[step.member].is_infinite() && has_news() {
                 times[step.member] = periods(step.now - Time(0));
             }
@@ -173,6 +198,7 @@ pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> 
             break;
         }
     }
+
     times.split_off(1)
 }
 
@@ -192,6 +218,7 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, lasted);
     }
     bench.chart(chart);
+
     // With only four members, every live member eventually accuses the crashed one. The number of
     // accusers therefore equals the number of members that we leave running.
     let least = 10.0 * 5_f64.ln();
@@ -211,7 +238,9 @@ fn first_trial(n: usize, living: usize, seed: u64, parameters: Parameters<'_>) -
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = world(&group, Links::LOCAL, seed, parameters);
     (living..n).for_each(|member| world.crash(member));
-    let (mut began, mut lasted) = (None, f64::NAN);
+
+    let mut began = None;
+    let mut lasted = f64::NAN;
     world.run_until(after(150), |step| {
         if step.member == 0 && !step.machine.accusations(&group.id(n - 1)).is_empty() {
             let began = *began.get_or_insert(step.now);
@@ -233,21 +262,30 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
     let n = bench.members(JOINERS);
     let title = "Members join while a tenth of all messages is lost";
     let mut chart = Chart::new("swim-loss", title, "period", "members that are left");
+
     let mut run = |bench: &mut Bench<'_>, line: &str, seeds: u64, parameters, loss| {
         let mut sizes = [0.0; JOIN_PERIODS];
         for trial in 0..seeds {
             let run = joins(n, bench.seed(trial), parameters, loss);
-            (sizes.iter_mut().zip(run)).for_each(|(sum, size)| *sum += size as f64);
+            for (sum, size) in sizes.iter_mut().zip(run) {
+                *sum += size as f64;
+            }
         }
-        for (period, size) in (1..).zip(sizes).filter(|_| !line.is_empty()) {
-            chart.point(line, f64::from(period), size / seeds as f64);
+
+        if !line.is_empty() {
+            for (period, size) in (1..).zip(sizes) {
+                chart.point(line, f64::from(period), size / seeds as f64);
+            }
         }
         sizes[JOIN_PERIODS - 1]
     };
-    let (at_once, seeds) = ([PAPER, &[("suspicion", 0)]].concat(), bench.trials(100));
+
+    let at_once = [PAPER, &[("suspicion", 0)]].concat();
+    let seeds = bench.trials(100);
     let without = run(bench, "no suspicion", seeds, &at_once, 0.1) / seeds as f64;
     let what = format!("members of {n} not declared dead at 10 % loss, SWIM without suspicion");
     bench.figure(what, without, "4, or 2 by multicast", Target::None);
+
     let with = run(bench, "the paper's SWIM", seeds, PAPER, 0.1) / seeds as f64;
     bench.figure("with suspicion", with, "12", Target::AtLeast(without + 1.0));
 
@@ -277,9 +315,14 @@ pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) 
         ..Links::LOCAL
     };
     let mut world = World::new(&group, links, seed, |i| machine(&group, i, 0, parameters));
-    let (mut present, mut listed, mut sizes) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+
+    let mut present = BTreeSet::new();
+    let mut listed = BTreeSet::new();
+    let mut sizes = Vec::new();
     for period in 0..JOIN_PERIODS {
-        present.extend(Some(period / 2).filter(|i| period % 2 == 0 && *i < n));
+        if period % 2 == 0 && period / 2 < n {
+            present.insert(period / 2);
+        }
         if present != listed {
             listed.difference(&present).for_each(|i| world.crash(*i));
             listed.clone_from(&present);
@@ -288,9 +331,12 @@ pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) 
                 world.input(*member, OverlayInput::Members(list.clone()));
             }
         }
+
         world.run_until(world.now() + PERIOD, |step| {
             if present.contains(&step.member) {
-                verdicts(&group, step.outputs).for_each(|dead| _ = present.remove(&dead));
+                for dead in verdicts(&group, step.outputs) {
+                    present.remove(&dead);
+                }
             }
         });
         sizes.push(present.len());

@@ -39,6 +39,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
     let group = Group::new(n, Scheme::Simulated, bench.seed(0));
     let title = "Healthy members declared dead";
     let mut chart = Chart::new("swim-lifeguard", title, "slow members", "wrong verdicts");
+
     let mut found = Vec::new();
     for (done, (name, parameters)) in (1..).zip(VARIANTS) {
         let mut tally = Tally::default();
@@ -50,6 +51,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
             }
             chart.point(name, slow as f64, (tally.wrong - before) as f64);
         }
+
         let what = format!("{name}: healthy members declared dead, {n} members");
         bench.report(what, tally.wrong as f64);
         let what = "  of which declared dead by a healthy member";
@@ -58,13 +60,17 @@ pub(super) fn members(bench: &mut Bench<'_>) {
         bench.progress(done, VARIANTS.len() as u64 + 1);
     }
     bench.chart(chart);
-    let (plain, lifeguard, all) = (found[0], found[4], found[5]);
+
+    let plain = found[0];
+    let lifeguard = found[4];
+    let all = found[5];
     for (name, tally) in [("Lifeguard", lifeguard), ("our defaults", all)] {
         // Treat zero as one, to avoid dividing by it.
         let fewer = plain.wrong_of_healthy as f64 / tally.wrong_of_healthy.max(1) as f64;
         let what = format!("{name}: reduction factor for false positives at healthy members");
         bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
     }
+
     let more = 100.0 * all.messages as f64 / plain.messages as f64;
     let what = "messages sent with our default settings, in % of those sent by plain SWIM";
     bench.figure(what, more, "", Target::AtMost(110.0));
@@ -74,7 +80,9 @@ pub(super) fn members(bench: &mut Bench<'_>) {
         let mut times: Vec<_> = (0..bench.trials(51)).map(verdict).collect();
         quantile(&mut times, 0.5)
     };
-    let (plain, all) = (median(PLAIN), median(&[]));
+    let plain = median(PLAIN);
+    let all = median(&[]);
+
     let what = "SWIM: median periods from a crash until first declared dead";
     bench.report(what, plain);
     let most = Target::AtMost(plain * 1.05);
@@ -99,7 +107,9 @@ pub(super) fn stalls(
             let wrong = verdicts(group, step.outputs).filter(|dead| *dead >= slow);
             let wrong = wrong.count() as u64;
             tally.wrong += wrong;
-            tally.wrong_of_healthy += if step.member >= slow { wrong } else { 0 };
+            if step.member >= slow {
+                tally.wrong_of_healthy += wrong;
+            }
             tally.messages += sends(step.outputs) as u64;
         });
     }
@@ -109,6 +119,7 @@ pub(super) fn stalls(
 fn first_verdict(group: &Group, seed: u64, parameters: Parameters<'_>) -> f64 {
     let mut world = world(group, Links::LOCAL, seed, parameters);
     world.crash(0);
+
     let mut first = f64::INFINITY;
     while first.is_infinite() && world.now() < after(1_000) {
         world.run_until(world.now() + super::PERIOD, |step| {
@@ -132,6 +143,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
     );
     let title = "The probe timeout adapts to the round-trip time";
     let mut chart = Chart::new("swim-timeout", title, "period", "milliseconds");
+
     let mut timeouts = Vec::new();
     for period in 0..500 {
         let trip_us = if (120..240).contains(&period) {
@@ -147,11 +159,13 @@ pub(super) fn network(bench: &mut Bench<'_>) {
             chart.point("round trip", period as f64, trip_us as f64 / 1e3);
         }
     }
+
     for (period, trip) in [(119, 1.0), (239, 50.0)] {
         let what = format!("timeout in ms with round trips of {trip} ms");
         let target = Target::near(trip * 1.1, 0.1);
         bench.figure(what, timeouts[period], "99th percentile + 10 %", target);
     }
+
     let suspicions = (0..n).map(|i| metric(world.machine(i), "suspicions"));
     let what = format!("suspicions among {n} members when round trips rise from 1 to 50 ms");
     bench.figure(
@@ -160,6 +174,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         "",
         Target::AtMost(0.0),
     );
+
     let back = timeouts[240..].iter().position(|timeout| *timeout < 2.0);
     let back = back.map_or(f64::INFINITY, |probes| probes as f64 + 1.0);
     let what = "probes until the timeout recovers after round trips fall";

@@ -79,6 +79,7 @@ impl Abuser {
             let whole = put(b"hot", b"value");
             return whole.slice(..=self.rng.index(whole.len() - 1));
         }
+
         let first = [0, 1, 2, 4, 0x10, 0x11, 0x12, 0xff][self.rng.index(8)];
         let rest = (0..self.rng.below(40)).map(|_| self.byte() % 32);
         std::iter::once(first).chain(rest).collect()
@@ -116,10 +117,16 @@ fn encode(operation: Operation<'_>) -> Bytes {
 impl World {
     /// Lets the abusing member send a batch if it is running, and schedules the next one.
     pub(crate) fn abuse(&mut self) {
-        let Some(abuser) = self.abuser.as_mut().filter(|_| !self.is_calm) else {
+        if self.is_calm {
+            return;
+        }
+        let Some(abuser) = &mut self.abuser else {
             return;
         };
-        let (member, after) = (abuser.member, abuser.rng.delay(EVERY_US));
+
+        let member = abuser.member;
+        let after = abuser.rng.delay(EVERY_US);
+
         let (operations, counter) = abuser.operations();
         let expiry = self.oracle.height().plus(EXPIRY_BLOCKS);
         let numbered = (abuser.sequence..).zip(operations);
@@ -132,6 +139,7 @@ impl World {
         abuser.sequence += transactions.len() as u64;
         let chain = self.ground.view.chain();
         let (signed, group) = clients::signed(chain, &abuser.key, transactions).into_inner();
+
         self.later(after, Happening::Abuse);
         if self.members[member].running.is_some() {
             self.oracle.submitted(&group);
@@ -147,7 +155,11 @@ impl World {
         let Some(client) = self.abuser.as_ref().map(|abuser| abuser.key.public()) else {
             return;
         };
-        let mut own = applied.answers.iter().filter(|it| it.client == client);
+
+        let mut own = applied
+            .answers
+            .iter()
+            .filter(|answer| answer.client == client);
         if own.any(|answer| matches!(answer.verdict, Verdict::Executed(_))) {
             self.count("abuse: blocks executed");
         }
@@ -162,13 +174,19 @@ impl World {
         if self.abuser.is_none() {
             return;
         }
+
         let results = execution.outcomes.iter().map(|outcome| &outcome.bytes[..]);
         let long = results.filter(|bytes| bytes.len() > OUTCOME_BYTES_MAX);
-        let buffers: BTreeSet<_> = long.clone().map(|it| (it.as_ptr(), it.len())).collect();
+        let buffers: BTreeSet<_> = long
+            .clone()
+            .map(|bytes| (bytes.as_ptr(), bytes.len()))
+            .collect();
         let used: usize = buffers.iter().map(|(_, length)| length).sum();
+
         let distinct: BTreeSet<&[u8]> = long.collect();
         let paid = block.operations.iter().map(Bytes::len);
         let limit: usize = distinct.iter().map(|bytes| bytes.len()).chain(paid).sum();
+
         if used > limit {
             let height = block.height;
             let what = format!(

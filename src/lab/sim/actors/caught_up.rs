@@ -36,7 +36,7 @@ impl Announcement {
     pub(crate) fn on_applied(&mut self, applied: &Applied) {
         let is_answered = |last: &mut Submitted| {
             let mut answers = applied.answers.iter();
-            answers.any(|one| (one.client, one.sequence) == (last.client, last.sequence))
+            answers.any(|answer| answer.client == last.client && answer.sequence == last.sequence)
         };
         if self.last.take_if(is_answered).is_some() {
             self.attempts.on_response();
@@ -58,12 +58,17 @@ impl World {
         let Some(running) = &mut member.running else {
             return;
         };
-        let (ledger, own) = (running.replica.ledger(), &mut running.announcement);
-        let (now, height) = (member.clock.read(self.now), ledger.height());
-        let (register, marks) = (ledger.register(), &ledger.parts().marks);
+
+        let ledger = running.replica.ledger();
+        let own = &mut running.announcement;
+        let now = member.clock.read(self.now);
+        let height = ledger.height();
+        let register = ledger.register();
+        let marks = &ledger.parts().marks;
         let Some(operation) = own.notice.poll(now, height, register, marks, &own.attempts) else {
             return;
         };
+
         let sequence = self.rng.next();
         let transaction = own.attempts.begin(height, sequence, &operation);
         let chain = self.ground.genesis.chain();

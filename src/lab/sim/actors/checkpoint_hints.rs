@@ -47,7 +47,10 @@ impl HistorySettings {
     /// members are forced to fetch a snapshot.
     pub(crate) fn draw(options: &Options) -> Option<Self> {
         let mut rng = Rng::new(options.seed, 19);
-        let (is_keeping, file, kept) = (rng.per_mille(KEEPING), rng.index(3), rng.index(3));
+        let is_keeping = rng.per_mille(KEEPING);
+        let file = rng.index(3);
+        let kept = rng.index(3);
+
         let is_crowded = options.joiners.is_some_and(|joiners| joiners > 0);
         let is_keeping = is_keeping && options.checkpoint_blocks > 0 && !is_crowded;
         is_keeping.then_some(Self {
@@ -105,26 +108,27 @@ impl World {
         wanted: &Wanted,
     ) -> impl Iterator<Item = Message> + use<> {
         let mut answers = serve::answer(&self.members[index].disk, wanted);
-        let hints = |answers: &[Message]| {
-            let all = answers.iter();
-            all.filter(|answer| matches!(answer, Message::Shorter(_)))
-                .count()
-        };
+
+        let is_hint = |answer: &Message| matches!(answer, Message::Shorter(_));
         if self.ground.setting.history.is_some() && self.oracle.is_faulty(index) {
             self.twist_hints(who, wanted, &mut answers);
-        } else if hints(&answers) > 0 {
+        } else if answers.iter().any(is_hint) {
             self.count("checkpoint hints sent");
         }
+
         answers.into_iter()
     }
 
     /// Removes the hints from a Byzantine member's response to a request for blocks, or adds a
     /// false one.
     fn twist_hints(&mut self, who: MemberId, wanted: &Wanted, answers: &mut Vec<Message>) {
-        let (Wanted::Blocks(_), Some(asker)) = (wanted, self.ground.by_id.get(&who).copied())
-        else {
+        if !matches!(wanted, Wanted::Blocks(_)) {
+            return;
+        }
+        let Some(asker) = self.ground.by_id.get(&who).copied() else {
             return;
         };
+
         let before = answers.len();
         match self.hints.rng.below(3) {
             0 => {
@@ -148,6 +152,7 @@ impl World {
         if !is_villain || !self.hints.rng.per_mille(FALSE_HINTS) {
             return;
         }
+
         let present = self.newcomer_group.present;
         let one = self.hints.rng.index(present);
         let to = if self.hints.rng.per_mille(500) {
@@ -155,6 +160,7 @@ impl World {
         } else {
             one..one + 1
         };
+
         for other in to.filter(|other| *other != index) {
             let height = self.forged_height(other);
             let running = self.members[other].running.as_ref();
@@ -164,6 +170,7 @@ impl World {
             } else {
                 "lies: unrequested checkpoint hints"
             });
+
             let to = To::One(self.members[other].id);
             self.send_plain(index, to, Message::Shorter(height));
         }
@@ -173,6 +180,7 @@ impl World {
     fn forged_height(&mut self, other: usize) -> Height {
         let running = self.members[other].running.as_ref();
         let own = running.map_or(Height(0), |running| running.replica.ledger().height());
+
         let far = self.hints.rng.within(2, 1_000);
         let heights = [
             own,
@@ -190,6 +198,7 @@ impl World {
         if self.oracle.is_faulty(from) {
             return;
         }
+
         let life = self.members[to].life;
         let heard = self.hints.heard.entry(to).or_insert((life, height));
         if heard.0 != life {
@@ -205,6 +214,7 @@ impl World {
         let Some(running) = &member.running else {
             return;
         };
+
         let at = running
             .hinted_at
             .expect("the height must be recorded when a replica decides to follow a hint");
@@ -217,9 +227,11 @@ impl World {
             );
             return self.breaks("hint", what);
         }
+
         if !running.anchor.allows_skipping(member.disk.retention()) {
             return self.count("checkpoint hints not followed");
         }
+
         self.count("checkpoint hints followed");
         self.restart_for_state_sync(index);
     }

@@ -28,12 +28,14 @@ impl World {
             // more blocks while the request waited for a log sync.
             return;
         }
+
         let store = &mut member.disk.snapshot_store;
         let taken = store.take(base, ledger, &*running.app);
         if store.catalog().has_too_many_uncertified() {
             let retained = member.retained(Time(self.now));
             member.disk.snapshot_store.retain(&retained.snapshots);
         }
+
         let after = self.rng.delay(TAKE_US);
         self.command_later(after, index, Command::Taken(taken));
     }
@@ -42,22 +44,32 @@ impl World {
     /// nothing is deleted before that certificate is durable.
     pub(crate) fn settle_checkpoints(&mut self, index: usize) {
         let member = &mut self.members[index];
-        let (Some(running), disk) = (&mut member.running, &mut member.disk) else {
+        let Some(running) = &mut member.running else {
             return;
         };
-        let due = running.settles_at.take_if(|due| *due <= disk.certified());
-        let Some(certified) = due.and_then(|_| disk.certified_header()) else {
+        let disk = &mut member.disk;
+        if running
+            .settles_at
+            .take_if(|due| *due <= disk.certified())
+            .is_none()
+        {
+            return;
+        }
+        let Some(certified) = disk.certified_header() else {
             return;
         };
-        for one in snapshots::unproved(disk, disk.snapshot_store.catalog(), &certified) {
-            if let Ok(Some(proof)) = snapshots::proof_of(disk, one.block) {
+
+        for unproved in snapshots::unproved(disk, disk.snapshot_store.catalog(), &certified) {
+            if let Ok(Some(proof)) = snapshots::proof_of(disk, unproved.block) {
                 disk.snapshot_store.certify(&proof);
             }
         }
+
         let retained = member.retained(Time(self.now));
         let downloadable = self.downloadable(index);
         self.members[index].disk.prune(&retained);
         self.judge_pruning(index, downloadable);
+
         if let Some(height) = retained.offered {
             self.count_checkpoint(height);
             self.call_newcomers();
@@ -71,9 +83,12 @@ impl World {
             return;
         }
         self.counts.checkpoint = height;
+
         let downloads = self.members.iter().filter_map(Member::download_height);
         let overtaken = downloads.filter(|download| *download < height).count();
-        (0..overtaken).for_each(|_| self.count("checkpoints under way overtaken"));
+        for _ in 0..overtaken {
+            self.count("checkpoints under way overtaken");
+        }
     }
 
     /// Responds to a bootstrapping member's request, using the disk of member `index`.
@@ -90,6 +105,7 @@ impl World {
                 return self.answer_above(index, who, &wanted);
             }
         }
+
         let answers = snapshot_source::answer(&self.server(index), ask);
         self.answer(index, who, answers);
     }
@@ -108,7 +124,7 @@ impl World {
         Server {
             stock: &member.disk,
             catalog: member.disk.snapshot_store.catalog(),
-            download: state_sync.and_then(|one| one.host.machine().gathering()),
+            download: state_sync.and_then(|sync| sync.host.machine().gathering()),
             genesis: &self.ground.genesis,
         }
     }
@@ -118,11 +134,13 @@ impl World {
             let leaving = self.lie(index, who, answers);
             return self.leave(index, leaving);
         }
+
         let segments = answers.iter().filter_map(|answer| match answer {
             bootstrap::Message::Answer(Answer::Segment(_, _, bytes)) => Some(bytes.len() as u64),
             bootstrap::Message::Answer(_) | bootstrap::Message::Ask(_) => None,
         });
         self.members[index].served += segments.sum::<u64>();
+
         let messages = answers.into_iter();
         let leaving = messages
             .map(|message| Leaving::Send(To::One(who), Message::Bootstrap(Box::new(message))));
@@ -133,16 +151,20 @@ impl World {
     /// blocks to half of the bootstrapping members.
     fn answer_above(&mut self, index: usize, who: MemberId, wanted: &Wanted) {
         let mut answers: Vec<Message> = self.serve(index, who, wanted).collect();
+
         let is_liar = self.oracle.is_faulty(index) && usize::from(who.0.0[0]) % 2 == index % 2;
-        for answer in answers.iter_mut().filter(|_| is_liar) {
-            if let Message::Extent(extent) = answer {
-                let header = extent.blocks.last_mut().map(|block| &mut block.header);
-                header
-                    .into_iter()
-                    .for_each(|header| header.timestamp_us ^= 1);
+        if is_liar {
+            for answer in &mut answers {
+                let Message::Extent(extent) = answer else {
+                    continue;
+                };
+                if let Some(block) = extent.blocks.last_mut() {
+                    block.header.timestamp_us ^= 1;
+                }
                 self.count("lies: invented blocks");
             }
         }
+
         let answers = answers.into_iter();
         let leaving = answers.map(|answer| Leaving::Send(To::One(who), answer));
         self.leave(index, leaving.collect());
@@ -151,7 +173,10 @@ impl World {
 
 impl Member {
     fn retained(&self, now: Time) -> Retained {
-        let leased = self.running.as_ref().and_then(|one| one.leases.floor(now));
+        let leased = self
+            .running
+            .as_ref()
+            .and_then(|running| running.leases.floor(now));
         let catalog = self.disk.snapshot_store.catalog();
         let certified = self.disk.certified_header();
         self.disk

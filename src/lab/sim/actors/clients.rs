@@ -128,6 +128,7 @@ impl Clients {
     pub(crate) fn use_spaces(&mut self, identities: Vec<SecretKey>) {
         let secrets = self.clients.iter().map(|client| client.secret.clone());
         self.spaces = Some(Spaces::new(&self.genesis, secrets.collect()));
+
         let founders = identities.into_iter().map(|secret| Client {
             secret,
             next: 0,
@@ -142,6 +143,7 @@ impl Clients {
         self.submitted += 1;
         let who = self.rng.index(self.clients.len());
         let has_past = !self.clients[who].past.is_empty();
+
         let transactions = match self.rng.below(20) {
             // Resubmit an earlier group of transactions unchanged: either a random one or the
             // oldest.
@@ -180,6 +182,7 @@ impl Clients {
             }
             _ => self.fresh(who, height),
         };
+
         self.sign(who, transactions, height)
     }
 
@@ -192,12 +195,15 @@ impl Clients {
 
     /// Returns one of the client's expired transactions with an id, with a new expiry.
     fn late_retry(&self, who: usize, height: Height) -> Option<Transaction> {
-        let (parameters, ids) = (&self.genesis.parameters, &self.clients[who].ids);
+        let parameters = &self.genesis.parameters;
+        let ids = &self.clients[who].ids;
         let key = self.clients[who].secret.public();
-        let is_late =
-            |it: &&Transaction| it.expiry <= height && !self.unmarked.contains(&(key, it.sequence));
+        let is_late = |transaction: &&Transaction| {
+            transaction.expiry <= height && !self.unmarked.contains(&(key, transaction.sequence))
+        };
         let late = Vec::from_iter(ids.iter().filter(is_late));
         let first = late.get(self.submitted as usize % late.len().max(1))?;
+
         let last = height.plus(u64::from(parameters.expiry_blocks_max) / 2).0;
         Some(Transaction {
             expiry: Height(last.next_multiple_of(id_step_blocks(parameters))),
@@ -217,6 +223,7 @@ impl Clients {
             self.rng.within(2, 12)
         };
         let ahead = u64::from(self.genesis.parameters.expiry_blocks_max);
+
         let mut transactions = Vec::new();
         for _ in 0..count {
             let operation = self.operation(who);
@@ -229,6 +236,7 @@ impl Clients {
             });
             client.next += 1;
         }
+
         transactions
     }
 
@@ -237,6 +245,7 @@ impl Clients {
         if let Some(operation) = spaces.and_then(|spaces| spaces.operation(who, &mut self.rng)) {
             return operation;
         }
+
         let key = &key(&mut self.rng)[..];
         let length = if self.rng.per_mille(self.large) {
             self.rng.within(LARGE_BYTES, LARGE_BYTES + 4_000)
@@ -246,6 +255,7 @@ impl Clients {
         let byte = u8::try_from(self.rng.below(256)).expect("a number below 256 must fit in u8");
         let value =
             vec![byte; usize::try_from(length).expect("a value's length must fit in usize")];
+
         let operation = match self.rng.below(8) {
             0 => Operation::Get { key },
             1 => Operation::Delete { key },
@@ -268,19 +278,26 @@ impl Clients {
         if !client.past.contains(&transactions) {
             // Keep the oldest group of transactions until it expires, so that very late
             // resubmissions are tested.
-            let is_over = |past: &Vec<Transaction>| past.iter().all(|t| t.expiry <= height);
+            let is_over = |past: &Vec<Transaction>| {
+                past.iter().all(|transaction| transaction.expiry <= height)
+            };
             let index = usize::from(!client.past.first().is_some_and(is_over));
             if client.past.len() == PAST_MAX {
                 client.past.remove(index);
             }
             client.past.push(transactions.clone());
+
             if let [only] = &transactions[..]
                 && self.genesis.rules().has(Feature::LastingIds)
-                && (only.expiry.0).is_multiple_of(id_step_blocks(&self.genesis.parameters))
+                && only
+                    .expiry
+                    .0
+                    .is_multiple_of(id_step_blocks(&self.genesis.parameters))
             {
                 client.ids.push(only.clone());
             }
         }
+
         self.send(who, transactions)
     }
 
@@ -290,13 +307,14 @@ impl Clients {
         let names = group
             .transactions
             .iter()
-            .map(|t| (group.client, t.sequence));
+            .map(|transaction| (group.client, transaction.sequence));
         let expiry = group
             .transactions
             .iter()
-            .map(|t| t.expiry)
+            .map(|transaction| transaction.expiry)
             .max()
             .unwrap_or_default();
+
         if group.transactions.len() > 1 || is_own(&group.transactions[0].operation) {
             self.unmarked.extend(names.clone());
         }

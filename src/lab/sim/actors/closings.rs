@@ -52,12 +52,18 @@ impl Bookkeepers {
             };
             return (index == 0).then(|| Operation::CreateSpace(SPACE.into(), rules));
         }
+
         if source.closing_of(&prefix(self.period)).is_some() {
             self.period += 1;
         }
+
         let unfinished = source.unfinished();
-        let waiting = unfinished.iter().find(|it| it.phase == Phase::Copying);
-        if let Some(closing) = waiting.filter(|_| self.rng.per_mille(700)) {
+        let waiting = unfinished
+            .iter()
+            .find(|closing| closing.phase == Phase::Copying);
+        if let Some(closing) = waiting
+            && self.rng.per_mille(700)
+        {
             let place = [None, Some(0), Some(index), Some(index)][self.rng.index(4)];
             return Some(Operation::ConfirmClosing {
                 prefix: closing.prefix.clone(),
@@ -65,12 +71,15 @@ impl Bookkeepers {
                 location: place.map(|place| format!("bucket-{place}")),
             });
         }
+
         if index == 0 && unfinished.is_empty() && self.rng.per_mille(400) {
             return Some(Operation::Close(prefix(self.period)));
         }
+
         let is_late = self.rng.per_mille(150);
         let prefix = prefix(self.period.saturating_sub(is_late.into()));
-        let (mut transaction, first) = (records::Transaction::default(), self.rng.below(KEYS));
+        let mut transaction = records::Transaction::default();
+        let first = self.rng.below(KEYS);
         for number in first..first + 4 {
             let key = [&prefix[..], (number % KEYS).to_string().as_bytes()].concat();
             let value = vec![self.rng.next() as u8; self.rng.index(600)];
@@ -91,13 +100,16 @@ impl World {
         if !self.ground.options.records || !keepers.rng.per_mille(TURNS_PER_MILLE) {
             return;
         }
+
         let index = keepers.rng.index(self.newcomer_group.present);
-        let (member, genesis) = (&self.members[index], &self.ground.genesis);
+        let member = &self.members[index];
+        let genesis = &self.ground.genesis;
         let running = member.running.as_ref();
         let source = running.and_then(|running| Source::of(&*running.app.reader()));
         let Some(operation) = source.and_then(|source| keepers.operation(index, &source)) else {
             return;
         };
+
         keepers.sequence += 1;
         let blocks = u64::from(genesis.parameters.expiry_blocks_max) / 2;
         let transaction = Transaction {

@@ -74,6 +74,7 @@ impl Ground {
         let me = MemberId::of(&identity.public());
         let secret = |view: &_| keys.secret(view, &me).cloned();
         let recovered = disk.recover(self, self.program_of(&me), &secret)?;
+
         let options = self.replica_options(me, identity, now);
         let mut replica = Consortium::new(options, recovered.restored, now)
             .expect("the founding members must form a valid first view");
@@ -96,6 +97,7 @@ impl World {
         if member.is_up() || member.fate == Fate::Ruined || !is_wanted {
             return;
         }
+
         if let Err(why) = member.disk.open() {
             member.fate = Fate::Ruined;
             return self.unreadable(index, why);
@@ -104,13 +106,17 @@ impl World {
         if let Some(local) = member.disk.snapshot_store.wanted {
             return self.begin_state_sync(index, local);
         }
+
         let now = member.clock.read(self.now);
         member.keys.restart();
         let booted = self
             .ground
             .boot(&member.identity, &member.keys, &mut member.disk, now);
-        let (mut running, replayed) = match booted {
-            Ok(booted) => (booted.running, booted.replayed),
+        let Booted {
+            mut running,
+            replayed,
+        } = match booted {
+            Ok(booted) => booted,
             Err(BootError::Unsupported) => {
                 member.disk.close();
                 return self.count("starts refused for a newer format");
@@ -119,6 +125,7 @@ impl World {
                 return self.breaks("recovery", format!("member {index}: {why}"));
             }
         };
+
         running.anchor = Anchor::new(member.disk.snapshot_store.anchor);
         let anchored = running.anchor.height().and_then(|at| member.disk.block(at));
         let height = running.replica.ledger().height();
@@ -127,6 +134,7 @@ impl World {
         let view = running.replica.view().clone();
         let regency = running.replica.overview().regency.0;
         let is_whole = member.keys.resume(&view, &member.id);
+
         member.running = Some(running);
         member.life += 1;
         member.ended = member.ended.max(view.id());
@@ -138,10 +146,12 @@ impl World {
             );
             self.breaks("keys", what);
         }
+
         self.known_view(index, &view);
         // The member may also have saved a new leader term, and lost power before it reported the
         // change.
         self.on_regency(index, regency);
+
         let from = height.minus(replayed.len() as u64);
         let log = &self.members[index].disk;
         self.oracle.started(index, from, &replayed, log);
@@ -150,22 +160,23 @@ impl World {
                 self.membership_plan.follow(block);
             }
         }
-        replayed.iter().for_each(|block| self.record(index, block));
+        for block in &replayed {
+            self.record(index, block);
+        }
         if let Some(block) = anchored {
             self.compare_with_anchor(index, block.header.height, block.header.digest());
         }
+
         self.note(1, index, [height.0]);
         self.input(index, Input::Command(Command::Start));
         self.settle_checkpoints(index);
-        let newest = self.members[index]
-            .disk
-            .snapshot_store
-            .catalog()
-            .all()
-            .next_back();
+
+        let catalog = self.members[index].disk.snapshot_store.catalog();
+        let newest = catalog.all().next_back();
         if let Some(taken) = newest.map(|newest| newest.taken) {
             self.input(index, Input::Command(Command::Taken(taken)));
         }
+
         self.connect(index);
     }
 
@@ -199,10 +210,11 @@ impl World {
 
     /// Tells a running member that its link to `other` is up or down.
     pub(crate) fn link(&mut self, index: usize, other: usize, is_up: bool) {
-        let stands = self.net.is_up(index, other) && self.net.is_up(other, index);
-        if is_up && !(stands && self.members[other].is_up()) {
+        let is_connected = self.net.is_up(index, other) && self.net.is_up(other, index);
+        if is_up && !(is_connected && self.members[other].is_up()) {
             return;
         }
+
         let other = self.members[other].id;
         if self.members[index].state_sync.is_some() {
             return self.drive_state_sync(index, |host, now| host.on_link(now, other, is_up));
@@ -221,6 +233,7 @@ impl World {
         if self.members[index].running.is_none() {
             return;
         }
+
         if let Input::Command(Command::Submit(submission)) = &input {
             self.oracle.submitted(&submission.1);
             if let Some(readers) = &mut self.readers {
@@ -230,6 +243,7 @@ impl World {
             let recalled = running.and_then(|running| running.replica.recall(&submission.1));
             self.oracle.recalled(index, &recalled.unwrap_or_default());
         }
+
         self.as_villain(index, |villain, stage| villain.on_input(stage, &input));
         let now = self.members[index].clock.read(self.now);
         let mut leaving = Vec::new();
@@ -239,11 +253,13 @@ impl World {
         };
         running.replica.set_wall(now, member.clock.wall(self.now));
         running.handle(now, input, &mut leaving);
+
         let most = MemoryUse::most(&self.ground.genesis.parameters);
         if let Some(part) = running.replica.memory_use().excess(&most) {
             let what = format!("member {index} retains too many {part}");
             self.breaks("bound", what);
         }
+
         self.sync(index);
         self.leave(index, leaving);
         self.announce_caught_up(index);
@@ -269,6 +285,7 @@ impl World {
         let Some(villain) = &mut member.villain else {
             return;
         };
+
         let stage = Stage {
             now: member.clock.read(self.now),
             me: member.id,
@@ -301,9 +318,13 @@ impl World {
     /// Starts a sync if there are buffered records and no sync is running.
     fn sync(&mut self, index: usize) {
         let member = &mut self.members[index];
-        let Some(running) = member.running.as_mut().filter(|one| !one.is_writing()) else {
+        let Some(running) = &mut member.running else {
             return;
         };
+        if running.is_writing() {
+            return;
+        }
+
         let (group, lingers) = match running.barrier.take_group(member.clock.read(self.now)) {
             Some(group) => (group, 0),
             // No output is waiting for the records. Instead of a timer for the barrier's deadline,
@@ -313,6 +334,7 @@ impl World {
                 None => return,
             },
         };
+
         running.write(group, &mut member.disk);
         let synced = Happening::Synced(index, member.life, member.disk.written());
         let after = lingers + self.rng.delay(self.ground.setting.sync_us) * member.slow_disk;
@@ -323,11 +345,13 @@ impl World {
         if self.alive(index, life).is_none() {
             return;
         }
+
         self.note(2, index, [upto as u64]);
         let member = &mut self.members[index];
         if !member.disk.synced(upto) {
             return self.crash_by_disk(index);
         }
+
         let mut leaving = Vec::new();
         if let Some(running) = &mut member.running {
             running.release(&mut leaving);
@@ -338,6 +362,7 @@ impl World {
                 );
             }
         }
+
         self.sync(index);
         self.leave(index, leaving);
         self.settle_checkpoints(index);
@@ -384,7 +409,9 @@ impl World {
                 self.note(5, index, [brief(&group)]);
                 self.clients
                     .on_admission(&group, result.is_ok(), index, life);
-                if let (Err(_), Some(running)) = (result, &mut self.members[index].running) {
+                if result.is_err()
+                    && let Some(running) = &mut self.members[index].running
+                {
                     running.announcement.on_rejected(&group);
                 }
             }
@@ -439,6 +466,7 @@ impl World {
         self.oracle
             .applied(index, applied, &self.members[index].disk);
         let height = applied.block.header.height;
+
         let member = &mut self.members[index];
         if let Some(running) = &mut member.running {
             running.checkpoint_watch.on_applied(applied);
@@ -446,14 +474,16 @@ impl World {
         }
         if let Some(prefetched) = &mut member.prefetched {
             prefetched.applied(height);
+            if prefetched.is_empty() {
+                member.prefetched = None;
+            }
         }
-        member
-            .prefetched
-            .take_if(|prefetched| prefetched.is_empty());
+
         self.compare_with_anchor(index, height, applied.digest);
         self.send_false_hint(index);
         self.count_abuse(applied);
         self.record(index, applied);
+
         if self.has_membership_plan && !self.oracle.is_faulty(index) {
             self.membership_plan.follow(applied);
         }
@@ -473,7 +503,9 @@ impl World {
             Change::Fault(fault) => match self.ground.by_id.get(&fault.who) {
                 Some(who) if self.oracle.is_faulty(*who) => self.count("accusations"),
                 Some(who)
-                    if (fault.evidence.as_ref())
+                    if fault
+                        .evidence
+                        .as_ref()
                         .is_some_and(|evidence| self.rollback_explains(*who, evidence)) =>
                 {
                     self.count("accusations after a rollback");
@@ -518,9 +550,11 @@ impl World {
             member.regency = regency;
             member.changes += 1;
         }
+
         if member.villain.is_some() {
             return;
         }
+
         let highest = self.counts.regencies;
         if regency > highest + 1 {
             let what =
@@ -534,20 +568,24 @@ impl World {
     }
 
     fn execute(&mut self, index: usize, block: &Execute) {
-        let planted = mutants::is(Mutant::OwnResults) && index == 1 && block.height.0 > 20;
         let Some(running) = &mut self.members[index].running else {
             return;
         };
+
         let mut execution = consortium_host::execute(&mut *running.app, block);
         let mut work = consortium_host::extra_work(&*running.app, block);
         let pretended = self.ground.setting.pretended_work(block.height.0);
         work.extend(block.signers.of(0).key().copied().zip(pretended));
         running.replica.charge(work);
-        if let Some(outcome) = execution.outcomes.first_mut().filter(|_| planted) {
+
+        let is_planted = mutants::is(Mutant::OwnResults) && index == 1 && block.height.0 > 20;
+        if is_planted && let Some(outcome) = execution.outcomes.first_mut() {
             outcome.code ^= 1;
         }
+
         self.judge_results(index, block, &execution);
         self.judge_closings(index, block);
+
         let each = self.ground.setting.execute_each_us * block.operations.len() as u64;
         let after = self.rng.delay(self.ground.setting.execute_us) + each;
         self.command_later(after, index, Command::Executed(execution));

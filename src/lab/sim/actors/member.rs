@@ -209,9 +209,10 @@ impl Running {
             self.upgrader.on_connected();
         }
         self.replica.handle(now, input, &mut self.outbox);
+
         let mut released = Vec::new();
         for output in self.outbox.drain() {
-            if let (true, Output::Send { message, .. }) = (is_outdated, &output) {
+            if is_outdated && let Output::Send { message, .. } = &output {
                 assert!(
                     !matches!(
                         message,
@@ -220,6 +221,7 @@ impl Running {
                     "a member that lacks the rules in effect must not order or fetch blocks"
                 );
             }
+
             match output {
                 Output::Save(record) => self.barrier.save(record),
                 Output::Send { to, message } => self.barrier.send(to, message, &mut released),
@@ -237,6 +239,7 @@ impl Running {
                 }
                 Output::Cancel(timer) => drop(self.timers.remove(&timer)),
             }
+
             leaving.extend(released.drain(..).filter_map(Leaving::of));
         }
     }

@@ -144,6 +144,7 @@ pub(crate) fn draw(options: &Options) -> (u64, usize) {
         None if is_drawn => drawn,
         None => 0,
     };
+
     let machines = rng.within(1, NEWCOMERS_MAX);
     let machines = if acts > 0 { machines } else { 0 };
     (
@@ -181,6 +182,7 @@ impl MembershipPlan {
         if height != self.height.next() {
             return;
         }
+
         self.height = height;
         if let Some(views) = &applied.views {
             if views.present != self.views.present {
@@ -216,7 +218,11 @@ impl MembershipPlan {
     /// Returns the members whose status satisfies the given predicate.
     pub(crate) fn having(&self, is: impl Fn(Status) -> bool) -> Set {
         let members = self.register.members();
-        self.set(members.filter(|(_, m)| is(m.status)).map(|(id, _)| id))
+        self.set(
+            members
+                .filter(|(_, member)| is(member.status))
+                .map(|(id, _)| id),
+        )
     }
 
     /// Returns all members in the ledger's membership list.
@@ -251,6 +257,7 @@ impl MembershipPlan {
     fn committees(&self, certified: Height, more: Option<&Act>) -> Vec<Set> {
         let footing = self.register.footing();
         let mut made = vec![self.set(footing.members.keys())];
+
         let joining = self.having(|status| status == Status::Joining);
         let joins = (0..128).filter(|index| joining & bit(*index) != 0);
         let joins = joins.map(|index| vec![(0, 0), (0, bit(index))]);
@@ -261,6 +268,7 @@ impl MembershipPlan {
             made.sort_unstable();
             made.dedup();
         }
+
         made.push(self.seats());
         if let Some(announced) = &self.views.announced {
             made.push(self.set(&announced.committee));
@@ -281,6 +289,7 @@ impl MembershipPlan {
         let unseated = self.listed.map_or(0, |[present, before]| {
             present | before | self.known() | self.busy() | more.map_or(0, Act::members)
         });
+
         let is_good =
             |set: &Set| *set != 0 && count((set | unseated) & suspects) <= faulty_max(count(*set));
         self.committees(certified, more).iter().all(is_good)

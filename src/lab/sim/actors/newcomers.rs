@@ -37,6 +37,7 @@ pub(crate) fn draw(options: &Options) -> (usize, bool) {
     let mut rng = Rng::new(options.seed, 16);
     let is_drawn = rng.per_mille(DRAWN) && options.faults == Faults::all();
     let drawn = rng.within(2, CROWD_MAX.into());
+
     let count = match options.joiners {
         _ if options.checkpoint_blocks == 0 => 0,
         Some(joiners) => joiners.min(CROWD_MAX).into(),
@@ -91,6 +92,7 @@ impl World {
         if self.postpone_newcomers() {
             return;
         }
+
         let first = self.newcomer_group.present;
         let count = std::mem::take(&mut self.newcomer_group.to_come);
         self.newcomer_group.present += count;
@@ -107,6 +109,7 @@ impl World {
         if index == self.members.len() || !self.is_sound() {
             return;
         }
+
         self.run_until(self.now + IDLE_US, |_| false);
         self.newcomer_group.present += 1;
         self.newcomer_group.late = Some((index, self.now, self.oracle.certified));
@@ -114,6 +117,7 @@ impl World {
         member.fate = Fate::Healthy;
         member.disk.snapshot_store.wanted = Some(Height(0));
         self.later(0, Happening::Start(index));
+
         let delays = self.ground.setting.weather.delay_us * ANCHOR_DELAYS_MAX;
         let bound = ANCHOR_US_MAX + delays;
         self.run_until(self.now + bound, |world| world.newcomer_group.is_anchored);
@@ -127,8 +131,8 @@ impl World {
     /// If machine `index` is the one that starts at the end of the run, returns the height that was
     /// certified when it started.
     pub(crate) fn idle_since(&self, index: usize) -> Option<Height> {
-        let late = self.newcomer_group.late.filter(|(late, ..)| *late == index);
-        late.map(|(_, _, certified)| certified)
+        let (late, _, certified) = self.newcomer_group.late?;
+        (late == index).then_some(certified)
     }
 
     /// Checks that the machine that joins last did not accept an outdated block as recent. The
@@ -141,6 +145,7 @@ impl World {
             );
             self.breaks("anchor", what);
         }
+
         if !std::mem::replace(&mut self.newcomer_group.is_anchored, true) {
             self.count("anchors of idle chains");
         }

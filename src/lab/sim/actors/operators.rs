@@ -56,6 +56,7 @@ impl World {
         if is_villain || !bears {
             return false;
         }
+
         self.oracle.spare(index);
         if let Some(view) = self.oracle.newest_view().cloned() {
             self.judge_quorums(&view);
@@ -69,6 +70,7 @@ impl World {
         if self.is_calm {
             return;
         }
+
         let mut rng = self.membership_plan.rng.clone();
         self.close_acts();
         if self.membership_plan.left > 0 && self.now >= self.next_act {
@@ -76,6 +78,7 @@ impl World {
             self.next_act = self.now + rng.within(PAUSE_US_MAX / 10, PAUSE_US_MAX);
         }
         self.pursue_acts(&mut rng);
+
         self.later(
             rng.within(LOOK_US / 2, LOOK_US * 3 / 2),
             Happening::MembershipPlan,
@@ -85,10 +88,12 @@ impl World {
 
     fn close_acts(&mut self) {
         let open = std::mem::take(&mut self.membership_plan.open);
-        let (done, open) = open.into_iter().partition(|open| self.is_done(&open.act));
+        let (done, open): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|open| self.is_done(&open.act));
         self.membership_plan.open = open;
-        let done: Vec<super::membership_plan::Open> = done;
-        done.iter().for_each(|_| self.count("acts of members"));
+        for _ in done {
+            self.count("acts of members");
+        }
     }
 
     fn status(&self, index: usize) -> Option<Status> {
@@ -109,13 +114,15 @@ impl World {
             Act::Leave(who) | Act::Exclude(who) => !self.has_vote(*who),
             Act::Replace(old, new) => self.has_vote(*new) && !self.has_vote(*old),
             Act::Heir(_, new) => self.has_vote(*new),
-            Act::Weight(who, weight) => member(*who).is_none_or(|m| m.weight == *weight),
-            Act::Address(who, address) => member(*who).is_none_or(|m| m.address == *address),
+            Act::Weight(who, weight) => member(*who).is_none_or(|entry| entry.weight == *weight),
+            Act::Address(who, address) => {
+                member(*who).is_none_or(|entry| entry.address == *address)
+            }
             Act::Rules(rules) => register.rules() == rules,
             Act::Rejoin(who) => {
                 let keys = &self.members[*who].keys;
                 let mut held = keys.held().map(|secret| secret.public());
-                let certified = member(*who).and_then(|m| m.consensus());
+                let certified = member(*who).and_then(|entry| entry.consensus());
                 held.any(|key| Some(key) == certified) || !self.has_vote(*who)
             }
         }
@@ -159,8 +166,11 @@ impl World {
         let listed = membership_plan.having(Status::has_vote) & !membership_plan.busy();
         let machines = (1 << (self.ground.options.members + self.ground.setting.newcomers)) - 1;
         let outside = machines & !membership_plan.known() & !membership_plan.busy();
+
         let admitted = |index: &usize| !self.members[*index].is_wiped;
-        let (member, machine) = (one_of(listed, rng), one_of(outside, rng).filter(admitted));
+        let member = one_of(listed, rng);
+        let machine = one_of(outside, rng).filter(admitted);
+
         match rng.below(16) {
             0..=3 => Some(Act::Join(machine?, rng.per_mille(500))),
             4 => Some(Act::Leave(member?)),
@@ -190,9 +200,13 @@ impl World {
 
     /// Starts a membership change if every resulting committee would tolerate the faulty members.
     fn begin_act(&mut self, act: Option<Act>, rng: &mut Rng) {
-        let Some(act) = act.filter(|act| self.membership_plan.busy() & act.members() == 0) else {
+        let Some(act) = act else {
             return;
         };
+        if self.membership_plan.busy() & act.members() != 0 {
+            return;
+        }
+
         let villain = |index: usize| self.oracle.is_faulty(index);
         let wiped = match act {
             Act::Rejoin(who) if villain(who) => return,
@@ -204,6 +218,7 @@ impl World {
         if !is_new || !self.membership_plan.has_room() || !self.bears(wiped, Some(&act)) {
             return;
         }
+
         if let Act::Rejoin(who) = act {
             self.wipe(who, rng);
         }
@@ -215,30 +230,26 @@ impl World {
         self.spare(index);
         self.count("wiped members");
         self.lose_power(index, rng);
+
         let key = self.ground.setting.admission_key(index, rng.next());
         let member = &mut self.members[index];
         member.disk.roll_back(0);
         member.keys.wipe(key);
         member.is_wiped = true;
         member.fate = Fate::Open;
+
         self.later(rng.within(10_000, 10_000_000), Happening::Start(index));
     }
 
     fn pursue_acts(&mut self, rng: &mut Rng) {
-        let now = self.now;
-        let is_due =
-            |open: &super::membership_plan::Open| open.is_pursued(now) && now >= open.again;
-        let due = self
-            .membership_plan
-            .open
-            .iter_mut()
-            .filter(|open| is_due(open));
-        let acts: Vec<Act> = due
-            .map(|open| {
-                open.again = now + AGAIN_US;
-                open.act.clone()
-            })
-            .collect();
+        let mut acts = Vec::new();
+        for open in &mut self.membership_plan.open {
+            if open.is_pursued(self.now) && self.now >= open.again {
+                open.again = self.now + AGAIN_US;
+                acts.push(open.act.clone());
+            }
+        }
+
         for act in acts {
             self.pursue(&act, rng);
         }
@@ -313,7 +324,8 @@ impl World {
         let member = &mut self.members[index];
         let key = || setting.admission_key(index, rng.next());
         let key = member.keys.admission(key)?;
-        let (view, zero) = (ViewId(0), Digest::ZERO);
+        let view = ViewId(0);
+        let zero = Digest::ZERO;
         Some(KeyProof::make(&chain, view, &zero, &member.identity, &key))
     }
 
@@ -328,6 +340,7 @@ impl World {
             open.next()
                 .map_or(Vec::new(), |(_, open)| register.approvals(open))
         };
+
         let operation = Operation::Move(motion.clone());
         for index in (0..self.members.len()).filter(|index| voters & bit(*index) != 0) {
             let refuses = self.oracle.is_faulty(index) && rng.per_mille(500);
@@ -349,12 +362,17 @@ impl World {
         let chain = self.ground.genesis.chain();
         let identity = &self.members[index].identity;
         let submission = clients::signed(&chain, identity, vec![transaction]);
+
         let is_up = |receiver: &usize| self.members[*receiver].running.is_some();
         let others = (0..self.members.len()).filter(|receiver| !self.oracle.is_faulty(*receiver));
         let others = others
             .filter(is_up)
             .fold(0, |set, receiver| set | bit(receiver));
-        let receiver = Some(index).filter(is_up).or_else(|| one_of(others, rng));
+        let receiver = if is_up(&index) {
+            Some(index)
+        } else {
+            one_of(others, rng)
+        };
         if let Some(receiver) = receiver {
             let after = rng.within(1, 200_000);
             self.command_later(after, receiver, Command::Submit(submission));

@@ -27,11 +27,14 @@ impl Ground {
         if self.options.overlays.is_empty() {
             return;
         }
-        let (me, mut out) = (replica.me(), Outbox::new());
+
+        let me = replica.me();
+        let mut out = Outbox::new();
         replica.tell_overlay(now, self.observers_of(me), &mut out);
         for other in self.by_id.keys() {
             replica.set_shares_overlay(now, *other, self.share(&me, other), &mut out);
         }
+
         assert!(
             out.is_empty(),
             "a state machine must not emit outputs before it starts"
@@ -42,14 +45,17 @@ impl Ground {
     /// `introduce` does for a replica.
     pub(crate) fn newcomer_overlay(&self, index: usize, now: Time) -> Option<NewcomerOverlay> {
         let identity = self.setting.identity(index);
-        let (me, mut out) = (MemberId::of(&identity.public()), Outbox::new());
+        let me = MemberId::of(&identity.public());
+        let mut out = Outbox::new();
         let made = NewcomerOverlay::new(&self.replica_options(me, &identity, now));
         let mut overlay = made.expect("the simulated overlays must be registered")?;
+
         let shares = |other: &MemberId| Command::Shares(*other, self.share(&me, other));
         let commands = self.by_id.keys().map(shares);
         for command in commands.chain([Command::Notice(self.observers_of(me))]) {
             overlay.handle(now, Input::Command(command), &mut out);
         }
+
         assert!(
             out.is_empty(),
             "a state machine must not emit outputs before it starts"
@@ -80,6 +86,7 @@ impl World {
         if options.overlays.is_empty() {
             return;
         }
+
         let is_extent = matches!(heard, Heard::Extent(_)) && to >= options.members;
         let is_fetch = matches!(heard, Heard::Fetch(_)) && sender >= options.members;
         if is_extent || is_fetch {

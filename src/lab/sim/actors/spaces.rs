@@ -44,7 +44,11 @@ impl Spaces {
     pub(crate) fn new(genesis: &Genesis, clients: Vec<SecretKey>) -> Self {
         Self {
             chain: genesis.chain(),
-            members: genesis.founders.iter().map(|f| f.name.clone()).collect(),
+            members: genesis
+                .founders
+                .iter()
+                .map(|founder| founder.name.clone())
+                .collect(),
             clients,
             asked: 0,
             business: Business::new(genesis),
@@ -59,11 +63,13 @@ impl Spaces {
             self.asked += 1;
             return Some(self.create(self.asked - 1, rng));
         }
+
         if rng.per_mille(BUSINESS_PER_MILLE)
             && let Some(operation) = self.business.operation(founder, rng)
         {
             return Some(operation);
         }
+
         match (founder, rng.below(4)) {
             (Some(founder), 1..) => Some(self.govern(founder, rng)),
             (None, 0) => None,
@@ -95,13 +101,15 @@ impl Spaces {
 
     /// Returns an operation that only a member may perform.
     fn govern(&self, founder: usize, rng: &mut Rng) -> Bytes {
-        let (name, space) = (NAMES[rng.index(NAMES.len())], self.space(rng));
+        let name = NAMES[rng.index(NAMES.len())];
+        let space = self.space(rng);
         let change = |change| bytes_of(&Operation::ChangeSpace(prefix(space), change));
         let mode = |mode| SpaceChange {
             mode: Some(mode),
             ..SpaceChange::default()
         };
         let loosening = Act::MoveApplication(change(mode(Mode::Change)));
+
         let own = match rng.below(12) {
             0 => return self.create(space, rng),
             1 => return change(mode([Mode::Change, Mode::Grow][rng.index(2)])),
@@ -130,9 +138,11 @@ impl Spaces {
 
     fn write(&self, rng: &mut Rng) -> Bytes {
         let space = self.space(rng);
-        let mut key = || Bytes::from(format!("s{space}/{}", rng.below(KEYS)));
-        let (key, other) = (key(), key());
+        let mut draw_key = || Bytes::from(format!("s{space}/{}", rng.below(KEYS)));
+        let key = draw_key();
+        let other = draw_key();
         let value = rng.below(1_000).to_string();
+
         let plain = match rng.below(6) {
             0 if key != other => {
                 let condition = Condition::Version(rng.below(3));

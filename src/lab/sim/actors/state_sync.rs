@@ -55,6 +55,7 @@ impl World {
         let Some(replica) = member.stop() else {
             return;
         };
+
         let local = replica.overview().certified;
         member.disk.close();
         member.disk.snapshot_store.wanted = Some(local);
@@ -66,6 +67,7 @@ impl World {
         let genesis = self.ground.genesis.clone();
         let member = &mut self.members[index];
         member.life += 1;
+
         let text = format!("{} {index} {}", self.ground.options.seed, member.life);
         let options = Options {
             me: member.id,
@@ -76,6 +78,7 @@ impl World {
             local,
             own: member.keys.publics(),
         };
+
         if let Err(what) = member.disk.snapshot_store.packs.open() {
             return self.breaks("storage", format!("newcomer {index}: {what}"));
         }
@@ -83,6 +86,7 @@ impl World {
         let regained = Regained::of(&held);
         let machine = Bootstrap::new(options, held)
             .expect("saved reconfiguration blocks and manifest pages must still verify");
+
         let overlay = self
             .ground
             .newcomer_overlay(index, member.clock.read(self.now));
@@ -95,6 +99,7 @@ impl World {
             newcomer_crash,
             regained,
         });
+
         self.drive_state_sync(index, state_sync::StateSync::start);
         self.connect(index);
     }
@@ -111,8 +116,10 @@ impl World {
         number: u64,
     ) {
         let member = &self.members[index];
-        let state_sync = member.state_sync.as_ref().filter(|_| member.life == life);
-        if state_sync.is_some_and(|one| one.timers.get(&timer) == Some(&number)) {
+        if member.life == life
+            && let Some(state_sync) = &member.state_sync
+            && state_sync.timers.get(&timer) == Some(&number)
+        {
             self.drive_state_sync(index, |host, now| host.on_timer(now, timer));
         }
     }
@@ -129,6 +136,7 @@ impl World {
         let Some(StateSync { host, .. }) = &mut member.state_sync else {
             return;
         };
+
         input(host, now);
         let prefetched = host.prefetched().map_or(0, PrefetchedBlocks::bytes);
         if host.machine().kept() > 2 * PEERS_MAX + MEMBERS_MAX || prefetched > PREFETCHED_BYTES_MAX
@@ -137,6 +145,7 @@ impl World {
                 format!("newcomer {index} keeps more data for state sync than the limit allows");
             self.breaks("bound", what);
         }
+
         loop {
             let member = &mut self.members[index];
             let Some(state_sync) = &mut member.state_sync else {
@@ -149,10 +158,13 @@ impl World {
                     return self.breaks("bootstrap", format!("newcomer {index}: {error}"));
                 }
             };
-            let (step, crash) = (state_sync.step, state_sync.newcomer_crash.as_mut());
+
+            let step = state_sync.step;
+            let crash = state_sync.newcomer_crash.as_mut();
             if crash.is_some_and(|crash| crash.strikes(step)) {
                 return self.meet_newcomer_crash(index, step);
             }
+
             let download = state_sync.host.machine().gathering();
             if let Some(what) = state_sync.regained.judge(&action, download) {
                 let what = format!(
@@ -160,6 +172,7 @@ impl World {
                 );
                 self.breaks("resumption", what);
             }
+
             self.carry_out_state_sync(index, action);
         }
     }
@@ -195,6 +208,7 @@ impl World {
         if let Write::Target(target) = &write {
             self.judge_fresh(index, &target.anchor);
         }
+
         let is_page = matches!(write, Write::Page(_));
         let is_last = matches!(write, Write::Finish);
         let member = &mut self.members[index];
@@ -203,7 +217,8 @@ impl World {
             self.oracle
                 .breaks("durability", format!("newcomer {index}: {why}"));
         }
-        if let Some(state_sync) = member.state_sync.as_mut().filter(|_| is_page) {
+
+        if is_page && let Some(state_sync) = &mut member.state_sync {
             state_sync.enter(Stage::Gather);
         }
         if is_last {
@@ -254,11 +269,13 @@ impl World {
     }
 
     fn judge_fresh(&mut self, index: usize, fresh: &Fresh) {
-        let (height, digest) = (fresh.header.height, fresh.header.digest());
+        let height = fresh.header.height;
+        let digest = fresh.header.digest();
         if height > Height(0) && !self.oracle.is_block(height, &digest) {
             let what = format!("newcomer {index} accepted a wrong block at height {height}");
             self.breaks("bootstrap", what);
         }
+
         if let Some(least) = self.idle_since(index) {
             self.judge_idle_anchor(index, height, least);
         }
@@ -278,6 +295,7 @@ impl World {
             );
             return self.breaks("bootstrap", what);
         }
+
         self.count("snapshots fetched");
     }
 
@@ -287,6 +305,7 @@ impl World {
         let Some(state_sync) = member.state_sync.take() else {
             return;
         };
+
         member.prefetched = state_sync.host.into_prefetched();
         if member.fate != Fate::Ruined {
             self.later(1_000, Happening::Start(index));
@@ -305,6 +324,7 @@ impl World {
         let Some(prefetched) = &mut self.members[index].prefetched else {
             return Some(asked);
         };
+
         let (found, rest) = prefetched.answer(asked);
         for (from, frame) in found {
             self.count("deferred frames heard");

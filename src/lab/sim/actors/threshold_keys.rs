@@ -67,15 +67,25 @@ impl World {
         let Some(generation) = register.generation() else {
             return;
         };
-        let (call, next) = (generation.call(), height.next());
+
+        let call = generation.call();
+        let next = height.next();
         let stage = generation.stage(next);
-        let is_said = member.part.is_some_and(|(of, at, said)| {
-            (of, at) == (call, stage) && height < said.plus(REST_BLOCKS)
+        let is_said = member.part.is_some_and(|(said_call, said_stage, said_at)| {
+            said_call == call && said_stage == stage && height < said_at.plus(REST_BLOCKS)
         });
-        let secret = member.keys.called(&call).filter(|_| !is_said);
-        let owed = secret.and_then(|secret| generation.owed(&member.id, secret, next));
-        let Some(operation) = owed else { return };
+        if is_said {
+            return;
+        }
+
+        let Some(secret) = member.keys.called(&call) else {
+            return;
+        };
+        let Some(operation) = generation.owed(&member.id, secret, next) else {
+            return;
+        };
         member.part = Some((call, stage, height));
+
         let most = self.ground.genesis.parameters.expiry_blocks_max;
         let transaction = Transaction {
             sequence: self.rng.next(),

@@ -32,10 +32,12 @@ impl World {
         if !member.keys.may_answer(register, &member.id) {
             return;
         }
+
         let setting = &self.ground.setting;
         let make = || setting.key_for(index, member.life, &call);
         let key = member.keys.answer(call, make);
         let proof = KeyProof::make(&chain, call.next, &call.assemble, &member.identity, &key);
+
         let identity = member.identity.public();
         let key = NextKey {
             call,
@@ -54,6 +56,7 @@ impl World {
             member.is_wiped = false;
             self.oracle.forgive(index);
         }
+
         let secret = secret.map(Box::new);
         self.keys_done(index, Command::Enter(view.id(), secret, is_fresh));
     }
@@ -65,20 +68,16 @@ impl World {
 
     /// Records that a member is in `view`, and checks that no other view has the same number.
     pub(crate) fn known_view(&mut self, index: usize, view: &View) {
-        let known = self
-            .ground
-            .frame_checkers
-            .get(&view.id())
-            .map(|frame_checkers| &frame_checkers.view);
-        match known {
+        let checker = self.ground.frame_checkers.get(&view.id());
+        match checker.map(|checker| &checker.view) {
             Some(known) if known == view => {}
             Some(_) => self.breaks("views", format!("two views have the number {}", view.id())),
             None => {
-                let frame_checkers = FrameChecker {
+                let checker = FrameChecker {
                     view: view.clone(),
                     ..self.ground.frame_checkers[&ViewId(0)].clone()
                 };
-                self.ground.frame_checkers.insert(view.id(), frame_checkers);
+                self.ground.frame_checkers.insert(view.id(), checker);
                 self.oracle.view(view.clone());
                 self.judge_view(index, view);
             }

@@ -113,12 +113,12 @@ impl Keyring {
     /// that is still waiting to join its first committee may respond only if the membership list
     /// `register` contains its current key and shows it as ready.
     pub(crate) fn may_answer(&self, register: &Register, me: &MemberId) -> bool {
-        let waits = self.present.as_ref().filter(|key| !key.is_bound);
-        waits.is_none_or(|waits| {
-            let own = register.get(me);
-            let own = own.filter(|own| own.consensus() == Some(waits.secret.public()));
-            own.is_some_and(|own| own.status.is_ready())
-        })
+        let Some(waiting_key) = self.unused() else {
+            return true;
+        };
+        register
+            .get(me)
+            .is_some_and(|own| own.consensus() == Some(waiting_key) && own.status.is_ready())
     }
 
     /// Returns the next view's key for the request `call`. It calls `make` unless the request is a
@@ -127,6 +127,7 @@ impl Keyring {
         if let Some((_, secret)) = self.next.as_ref().filter(|(held, _)| *held == call) {
             return secret.clone();
         }
+
         self.drop_next();
         let secret = make();
         self.made.insert(secret.public());
@@ -142,9 +143,12 @@ impl Keyring {
             self.erase_used(view, me);
         }
         self.bind(view, me);
+
         let secret = self.secret(view, me).cloned();
-        let is_fresh = |secret: &SecretKey| self.made.contains(&secret.public());
-        (secret.clone(), secret.as_ref().is_some_and(is_fresh))
+        let is_fresh = secret
+            .as_ref()
+            .is_some_and(|secret| self.made.contains(&secret.public()));
+        (secret, is_fresh)
     }
 
     /// Completes an interrupted view change when the member restarts in `view`. Returns `false` if
@@ -152,6 +156,7 @@ impl Keyring {
     pub(crate) fn resume(&mut self, view: &View, me: &MemberId) -> bool {
         let has_lost = wanted(view, me).is_some() && self.secret(view, me).is_none();
         let is_missing = has_lost && !self.is_waiting();
+
         if !self.take_next(view, me) {
             self.erase_used(view, me);
             // The member may have restarted from a snapshot that is several views ahead. The key
@@ -162,6 +167,7 @@ impl Keyring {
                 self.drop_next();
             }
         }
+
         self.bind(view, me);
         !is_missing
     }
@@ -181,6 +187,7 @@ impl Keyring {
         let Some((_, secret)) = next else {
             return false;
         };
+
         let is_bound = true;
         let before = self.present.replace(Present { secret, is_bound });
         self.bury(before.map(|before| before.secret));

@@ -96,6 +96,7 @@ impl Disk {
     pub(crate) fn prune(&mut self, retained: &Retained) {
         self.snapshot_store.retain(&retained.snapshots);
         self.floor = self.floor.max(retained.floor.unwrap_or_default());
+
         // A real member updates its database before it prunes. The simulator does so only at
         // startup, so it discards an outdated database, and the next start restores a snapshot.
         self.tables
@@ -155,13 +156,16 @@ impl Disk {
         let record = self.blocks.get(&height).map(|index| &self.records[*index]);
         let snapshot = self.snapshot_store.catalog().at(height);
         matches!(record, Some(Record::Block(block)) if block.header.digest() == *header)
-            || snapshot.is_some_and(|one| one.proof.is_some() && one.taken.header == *header)
+            || snapshot
+                .is_some_and(|stored| stored.proof.is_some() && stored.taken.header == *header)
     }
 
     /// Makes the next sync fail.
     pub(crate) fn fail_sync(&mut self) {
         self.fails = true;
-        self.stored.iter_mut().for_each(RealLog::fail_sync);
+        if let Some(stored) = &mut self.stored {
+            stored.fail_sync();
+        }
     }
 
     /// Completes a sync that started when `upto` records had been written. Returns `false` if it
@@ -174,6 +178,7 @@ impl Disk {
         if std::mem::take(&mut self.fails) || logged.is_some_and(|result| result.is_err()) {
             return false;
         }
+
         self.take(upto);
         true
     }
@@ -186,6 +191,7 @@ impl Disk {
                 let before = self.offsets.last().copied().unwrap_or_default();
                 self.offsets.push(before + payload.len() as u64);
             }
+
             match &self.records[index] {
                 Record::Block(block) => drop(self.blocks.insert(block.header.height, index)),
                 Record::Certificate(certificate) => {
@@ -202,6 +208,7 @@ impl Disk {
                 Record::Decision(_) | Record::Engine(..) | Record::Fault(_) => {}
             }
         }
+
         self.durable = self.durable.max(upto);
     }
 
@@ -212,6 +219,7 @@ impl Disk {
             self.tables = None;
         }
         self.snapshot_store.packs.crash(how, rng);
+
         let open = self.records.len() - self.durable;
         match &mut self.stored {
             Some(stored) => stored.crash(&self.records, how, rng),
@@ -233,9 +241,9 @@ impl Disk {
     pub(crate) fn close(&mut self) {
         self.fails = false;
         self.snapshot_store.packs.close();
-        self.stored
-            .iter_mut()
-            .for_each(|stored| stored.close(&self.records));
+        if let Some(stored) = &mut self.stored {
+            stored.close(&self.records);
+        }
         self.take(self.records.len());
     }
 
@@ -251,6 +259,7 @@ impl Disk {
         records.truncate(kept);
         let stored = self.stored.take().map(|stored| stored.again(&records));
         let snapshot_store = std::mem::take(&mut self.snapshot_store).rolled_back(kept);
+
         *self = Self {
             records,
             stored,
@@ -264,9 +273,13 @@ impl Disk {
 
     /// Flips a bit of a durable record, if there is one.
     pub(crate) fn flip(&mut self, rng: &mut Rng) {
-        if self.durable > 0 {
-            self.flipped = Some(rng.index(self.durable));
-            self.stored.iter_mut().for_each(|stored| stored.flip(rng));
+        if self.durable == 0 {
+            return;
+        }
+
+        self.flipped = Some(rng.index(self.durable));
+        if let Some(stored) = &mut self.stored {
+            stored.flip(rng);
         }
     }
 
@@ -278,15 +291,20 @@ impl Disk {
     pub(crate) fn open(&mut self) -> Result<(), Unreadable> {
         let flipped = self.flipped.take();
         let Some(stored) = &mut self.stored else {
-            let damage =
-                |index| Unreadable::Damaged(format!("record {index} has a wrong checksum"));
-            return flipped.map_or(Ok(()), |index| Err(damage(index)));
+            return match flipped {
+                Some(index) => Err(Unreadable::Damaged(format!(
+                    "record {index} has a wrong checksum"
+                ))),
+                None => Ok(()),
+            };
         };
+
         let read = match stored.open() {
             Ok(read) => read,
             Err(error) if flipped.is_some() => return Err(Unreadable::Damaged(error.to_string())),
             Err(error) => return Err(Unreadable::Deceived(error.to_string())),
         };
+
         let durable = self.durable;
         if read.get(..durable) != Some(&self.records[..durable]) {
             let what = format!(
@@ -295,6 +313,7 @@ impl Disk {
             );
             return Err(Unreadable::Deceived(what));
         }
+
         self.records = read;
         self.take(self.records.len());
         Ok(())
@@ -319,13 +338,16 @@ impl Disk {
 
 impl Archive for Disk {
     fn block(&self, height: Height) -> Option<Block> {
-        let logged = (height > self.floor).then(|| self.logged_block(height));
-        logged.flatten().or_else(|| {
-            let step = self.snapshot_store.step_at(height)?;
-            Some(Block {
-                header: step.header.clone(),
-                body: Body::Reconfiguration(step.body.clone()),
-            })
+        if height > self.floor
+            && let Some(block) = self.logged_block(height)
+        {
+            return Some(block);
+        }
+
+        let step = self.snapshot_store.step_at(height)?;
+        Some(Block {
+            header: step.header.clone(),
+            body: Body::Reconfiguration(step.body.clone()),
         })
     }
 
@@ -333,6 +355,7 @@ impl Archive for Disk {
         if let Some(step) = self.snapshot_store.step_at(height) {
             return Some(step.certificate.clone());
         }
+
         let (_, index) = self.certificates.range(height..).next()?;
         let Record::Certificate(certificate) = &self.records[*index] else {
             return None;

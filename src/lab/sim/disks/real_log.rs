@@ -72,6 +72,7 @@ impl RealLog {
             let record = log_records::decode(record.kind, record.payload);
             read.push(record.expect("a record with a valid checksum must decode"));
         })?;
+
         self.log = Some(log);
         self.appended = read.len();
         Ok(read)
@@ -86,6 +87,7 @@ impl RealLog {
         let Some(log) = &mut self.log else {
             return Ok(());
         };
+
         for record in &records[self.appended.min(upto)..upto] {
             let (kind, payload) = log_records::encode(record.clone());
             log.append(kind, &payload)?;
@@ -110,9 +112,11 @@ impl RealLog {
             power_after,
             ..Faults::default()
         });
+
         // The sync may or may not finish before the power fails. Both outcomes are correct, because
         // these records have not been reported as durable.
         self.sync(records, records.len()).ok();
+
         self.log = None;
         self.disk
             .crash(how, &mut ChaCha12Rng::seed_from_u64(rng.next()));
@@ -133,14 +137,16 @@ impl RealLog {
             .filter(|name| name.ends_with(".log"))
             .collect();
         logs.sort_unstable();
-        if let Some(name) = logs.get(rng.below(logs.len().max(1) as u64) as usize) {
-            let bytes = self.disk.bytes(name).unwrap_or_default();
-            let used = bytes
-                .iter()
-                .rposition(|byte| *byte != 0)
-                .unwrap_or_default();
-            let bit = u8::try_from(rng.below(8)).expect("a bit index must fit in u8");
-            self.disk.flip(name, rng.below(used as u64 + 1), bit);
-        }
+        let Some(name) = logs.get(rng.below(logs.len().max(1) as u64) as usize) else {
+            return;
+        };
+
+        let bytes = self.disk.bytes(name).unwrap_or_default();
+        let used = bytes
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .unwrap_or_default();
+        let bit = u8::try_from(rng.below(8)).expect("a bit index must fit in u8");
+        self.disk.flip(name, rng.below(used as u64 + 1), bit);
     }
 }

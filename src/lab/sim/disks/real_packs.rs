@@ -44,6 +44,7 @@ impl RealPacks {
         let packs = Packs::open_on(self.disk.clone()).map_err(|error| error.to_string())?;
         let damaged = packs.forget_damaged(&|| true);
         damaged.map_err(|error| error.to_string())?;
+
         for digest in &self.durable {
             let read = packs.read(digest).map_err(|error| error.to_string())?;
             if read.is_none_or(|bytes| Leaf::digest_of(&bytes) != *digest) {
@@ -52,6 +53,7 @@ impl RealPacks {
                 ));
             }
         }
+
         if std::mem::take(&mut self.is_shaken) {
             self.durable = packs.digests();
         }
@@ -67,6 +69,7 @@ impl RealPacks {
             .as_ref()
             .expect("the pack files must be open before a segment is added");
         let is_new = packs.append(digest, bytes).expect(WORKS);
+
         self.unsynced += bytes.len();
         if self.unsynced >= SYNC_BYTES {
             self.sync();
@@ -84,9 +87,8 @@ impl RealPacks {
     }
 
     /// Returns the first of `digests` that a power loss could destroy right now.
-    pub(crate) fn at_risk(&self, digests: impl Iterator<Item = Digest>) -> Option<Digest> {
+    pub(crate) fn at_risk(&self, mut digests: impl Iterator<Item = Digest>) -> Option<Digest> {
         let safe = Packs::open_on(self.disk.durable_copy()).expect(WORKS);
-        let mut digests = digests;
         digests.find(|digest| !matches!(safe.read(digest), Ok(Some(_))))
     }
 

@@ -76,6 +76,7 @@ impl<'a> Opened<'a> {
             app: empty_application(ground),
             open: BTreeSet::new(),
         };
+
         if let Some(tables) = tables {
             let height = tables.ledger.height();
             if height > Height(0) {
@@ -93,12 +94,15 @@ impl<'a> Opened<'a> {
     /// Starts recovery from this ledger state. The application must already be at the same height.
     fn begin_at(&mut self, ledger: Ledger, saved: usize) {
         let height = ledger.height();
-        if let Some(root) = ledger.tip().state.filter(|_| height > Height(0)) {
+        if height > Height(0)
+            && let Some(root) = ledger.tip().state
+        {
             assert!(
                 self.app.retain(height.0, &root),
                 "the loaded state must match the state root in its header"
             );
         }
+
         self.ledger = ledger;
         self.database = Database {
             height: Some(height),
@@ -125,9 +129,11 @@ impl Storage for Opened<'_> {
 
     fn restore_snapshot(&mut self, _: Height) -> Result<(), BootError> {
         // Simulated snapshots are never damaged, so the newest one must be readable.
-        let (store, genesis) = (&self.disk.snapshot_store, &self.ground.genesis);
+        let store = &self.disk.snapshot_store;
+        let genesis = &self.ground.genesis;
         let snapshot = store.catalog().certified().next();
         let snapshot = snapshot.ok_or_else(|| broken("it has no certified snapshot"))?;
+
         self.app = empty_application(self.ground);
         let segment = |leaf: &_| store.segment(leaf).ok_or_else(|| "it is missing".into());
         let content = snapshot.restore(&genesis.chain(), self.supported, &mut *self.app, segment);
@@ -138,14 +144,16 @@ impl Storage for Opened<'_> {
                 broken(error)
             }
         })?;
+
         let ledger = Ledger::restore(
             genesis,
             content.parts,
             Some(content.register),
             content.memory,
         );
-        let ledger = ledger.and_then(|it| it.with_ids(IdScope::Agreed, content.ids));
+        let ledger = ledger.and_then(|ledger| ledger.with_ids(IdScope::Agreed, content.ids));
         let ledger = ledger.map_err(broken)?;
+
         self.disk.skip_to(ledger.height());
         self.begin_at(ledger.with_verifier(self.ground.verifier), 0);
         Ok(())
@@ -159,10 +167,8 @@ impl Storage for Opened<'_> {
 
     fn read_log(&mut self, scan: &mut LogScan<usize>) -> Result<bool, BootError> {
         for (position, record) in (1..).zip(self.disk.records()) {
-            if scan.needs(
-                position,
-                matches!(record, Record::Batch(_) | Record::Block(_)),
-            ) {
+            let is_batch_or_block = matches!(record, Record::Batch(_) | Record::Block(_));
+            if scan.needs(position, is_batch_or_block) {
                 scan.take(record, position);
             }
         }
@@ -193,11 +199,13 @@ impl Disk {
             mut open,
             ..
         } = opened;
+
         if database.saved == 0 {
             let read = |position: usize| Ok::<_, Infallible>(self.records()[position - 1].clone());
             let Ok(finished) = scan.discard_up_to(ledger.height(), read);
             open.retain(|digest| !finished.contains(digest));
         }
+
         let snapshot = self.snapshot_store.newest_certified();
         let ledger = ledger.supporting(supported);
         let mut replay = Replay::new(&*self, &ground.view, ledger, scan, open, snapshot);
@@ -208,11 +216,13 @@ impl Disk {
                 broken(format!("{error:?}"))
             }
         };
+
         let mut replayed = Vec::new();
         while let Some(block) = replay.next_block(&mut *app).map_err(describe)? {
             replayed.push(block.applied);
         }
         let restored = replay.finish(secret).map_err(describe)?;
+
         self.tables = Some(Tables {
             ledger: restored.ledger.clone(),
             rows: app.entries().collect(),
@@ -231,6 +241,7 @@ fn empty_application(ground: &Ground) -> Box<dyn Application> {
     if let Some([key_bytes, stored_bytes, spaces]) = ground.records_limits {
         return Box::new(Records::with_limits(key_bytes, stored_bytes, spaces));
     }
+
     let registry = Registry::standard().expect("the applications must have distinct names");
     let plugin = registry.get(ground.genesis.parameters.application_name());
     let plugin = plugin.expect("the simulated application must be registered");

@@ -99,6 +99,7 @@ impl SnapshotStore {
             pieces: pieces.chunks,
             application: pieces.digest,
         };
+
         let cut = whole.cut(bytes, |leaf: &Leaf, segment| {
             self.segments.insert(leaf.digest, segment);
             Ok::<(), CutError<io::Error>>(())
@@ -142,6 +143,7 @@ impl SnapshotStore {
     /// last snapshot that had been fetched by then.
     pub(crate) fn rolled_back(mut self, kept: usize) -> Self {
         self.fetched.retain(|fetched| fetched.log_records < kept);
+
         let mut older = Self::default();
         if let Some(last) = self.fetched.last() {
             let height = last.snapshot.taken.height;
@@ -150,6 +152,7 @@ impl SnapshotStore {
             older.catalog.insert(last.snapshot.clone());
             older.segments = last.segments.clone();
         }
+
         older.fetched = self.fetched;
         older
     }
@@ -206,13 +209,15 @@ impl SnapshotStore {
     /// Syncs the fetched segments, and makes those that the manifest lists the member's own.
     fn adopt_segments(&mut self, manifest: &Manifest) -> Result<(), String> {
         self.packs.sync();
+
         let digests = manifest.leaves().iter().map(|leaf| leaf.digest);
         let fetched: Vec<Digest> = digests
-            .filter(|one| !self.segments.contains_key(one))
+            .filter(|digest| !self.segments.contains_key(digest))
             .collect();
         if let Some(digest) = self.packs.at_risk(fetched.iter().copied()) {
             return Err(format!("it used a snapshot before {digest} was durable"));
         }
+
         let packs = std::mem::take(&mut self.packs);
         let read = |digest| Some((digest, packs.read(&digest)?));
         self.segments.extend(fetched.into_iter().filter_map(read));

@@ -83,6 +83,7 @@ impl World {
         if self.ambushes.laid.is_some() {
             return;
         }
+
         self.ambushes.left = self.ambushes.rng.within(1, SERIES_MAX);
         self.lay_ambush();
     }
@@ -100,6 +101,7 @@ impl World {
         let seats = 0..self.ground.options.members;
         let can: Vec<usize> = seats.filter(|seat| !self.oracle.is_faulty(*seat)).collect();
         let rng = &mut self.ambushes.rng;
+
         if self.ambushes.left == 0 || can.is_empty() {
             let first = self.ground.setting.pace().first.0;
             let absence = first * rng.within(ABSENCE_MIN, ABSENCE_MAX);
@@ -108,8 +110,10 @@ impl World {
             }
             return;
         }
+
         let mut anybody = || can[rng.index(can.len())];
-        let (victim, deaf) = (anybody(), anybody());
+        let victim = anybody();
+        let deaf = anybody();
         let deaf = (rng.per_mille(DEAF) && deaf != victim).then_some(deaf);
         self.ambushes.laid = Some(Ambush {
             regency: self.counts.regencies,
@@ -131,6 +135,7 @@ impl World {
         let fsm::Message::Vote(vote) = &**order else {
             return false;
         };
+
         let laid = self.ambushes.laid.as_ref();
         laid.is_some_and(|ambush| ambush.loses(to, &vote.ballot))
     }
@@ -157,6 +162,7 @@ impl World {
         if self.net.is_outcast(member) || !is_waited_for {
             return;
         }
+
         self.count("sprung ambushes");
         self.cast_out(Some(member));
         self.later(ABSENCE_US_MAX, Happening::Return(member));
@@ -178,11 +184,12 @@ impl World {
     /// Changes which member is isolated, and notifies both ends of every affected link.
     fn cast_out(&mut self, outcast: Option<usize>) {
         let before = self.net.cast_out(outcast);
+
         let changed = [(before, true), (outcast, false)];
-        let changed = changed
-            .into_iter()
-            .filter_map(|(who, is_up)| Some((who?, is_up)));
         for (member, is_up) in changed {
+            let Some(member) = member else {
+                continue;
+            };
             for other in (0..self.members.len()).filter(|other| *other != member) {
                 let after = if is_up {
                     self.ambushes.rng.delay(1_000)

@@ -71,7 +71,8 @@ impl Clock {
 /// Returns the drift that accumulates during `us` microseconds. Its magnitude is less than `us`, so
 /// a clock never runs backwards.
 fn gain(us: i64, drift: i64) -> i64 {
-    let (seconds, rest) = (us / MILLION, us % MILLION);
+    let seconds = us / MILLION;
+    let rest = us % MILLION;
     seconds * drift + rest * drift / MILLION
 }
 

@@ -139,6 +139,7 @@ pub struct ParseFaultsError {
 
 impl FromStr for Faults {
     type Err = ParseFaultsError;
+
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut faults = Self::none();
         for name in text.split(',').filter(|name| !name.is_empty()) {

@@ -98,6 +98,7 @@ impl NewcomerCrash {
         if step != self.step {
             return false;
         }
+
         let strikes = self.left == 0;
         self.left = self.left.saturating_sub(1);
         strikes
@@ -134,13 +135,17 @@ impl World {
     /// Plans the crash, if any, for a bootstrap attempt that starts now.
     pub(crate) fn draw_newcomer_crash(&mut self) -> Option<NewcomerCrash> {
         let is_on = self.ground.options.faults.has(Fault::Doom) && !self.is_calm;
-        is_on.then(|| self.newcomer_crashes.draw()).flatten()
+        if !is_on {
+            return None;
+        }
+        self.newcomer_crashes.draw()
     }
 
     /// Crashes or shuts down a bootstrapping member in the phase `step`, and starts it again later.
     pub(crate) fn meet_newcomer_crash(&mut self, index: usize, step: Step) {
         self.count(Fault::Doom.name());
         self.count(step.name());
+
         let mut rng = self.newcomer_crashes.rng.clone();
         let after = rng.within(10_000, DOWN_US_MAX);
         if rng.per_mille(ORDERLY) {
@@ -161,12 +166,14 @@ impl World {
         let Some(NewcomerCrash { step, .. }) = newcomer_crash else {
             return;
         };
+
         let after = match step {
             Step::Restore => 0,
             Step::Replay => self.newcomer_crashes.rng.within(1, REPLAY_US_MAX),
             Step::Walk | Step::Anchor | Step::Checkpoint => return,
             Step::Page | Step::Segments | Step::Listing => return,
         };
+
         let life = self.members[index].life + 1;
         self.later(1_000 + after, Happening::NewcomerCrash(index, life, step));
     }
@@ -176,6 +183,7 @@ impl World {
         if self.is_calm || self.alive(index, life).is_none() {
             return;
         }
+
         self.meet_newcomer_crash(index, step);
         if step == Step::Restore {
             self.members[index].disk.lose_tables();

@@ -15,9 +15,11 @@ impl World {
         if !self.spare(victim) {
             return false;
         }
+
         self.lose_power(victim, rng);
         let disk = &mut self.members[victim].disk;
         disk.roll_back(rng.index(disk.durable() + 1));
+
         let after = rng.within(10_000, 1_000_000);
         self.later(after, Happening::Start(victim));
         true

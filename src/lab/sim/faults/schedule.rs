@@ -93,19 +93,23 @@ impl World {
         if self.is_calm {
             return;
         }
+
         let fault = self.fault_schedules[index].fault;
         // The generator is copied out and back, because `strike` borrows the whole `World`.
         let mut rng = self.fault_schedules[index].rng.clone();
         self.count(fault.name());
         self.strike(fault, &mut rng);
         self.fault_schedules[index].rng = rng;
+
         self.next_fault(index);
     }
 
     fn strike(&mut self, fault: Fault, rng: &mut Rng) {
         let count = self.newcomer_group.present;
-        let (one, lasts) = (self.victim(rng), duration(rng));
+        let one = self.victim(rng);
+        let lasts = duration(rng);
         let other = (one + 1 + rng.index(count.max(2) - 1)) % count;
+
         match fault {
             Fault::Partition | Fault::OneWay => {
                 let side: Vec<bool> = (0..count).map(|_| rng.per_mille(500)).collect();
@@ -163,7 +167,10 @@ impl World {
     fn victim(&self, rng: &mut Rng) -> usize {
         let anybody = rng.index(self.newcomer_group.present);
         let leads = rng.per_mille(300);
-        self.leader().filter(|_| leads).unwrap_or(anybody)
+        if leads && let Some(leader) = self.leader() {
+            return leader;
+        }
+        anybody
     }
 
     /// Partitions the network for `lasts` microseconds. `side` assigns each member to side `true`
@@ -175,6 +182,7 @@ impl World {
                 self.cut_link(to, from, true);
             }
         }
+
         for (from, to) in between(side) {
             self.later(lasts, Happening::Cut(from, to, false));
         }
@@ -186,6 +194,7 @@ impl World {
         if !is_cut {
             self.net.cut(to, from, false);
         }
+
         let after = if is_cut { 1_000 } else { self.rng.delay(1_000) };
         self.later(after, Happening::Link(from, to, !is_cut));
         self.later(after, Happening::Link(to, from, !is_cut));
@@ -197,7 +206,8 @@ impl World {
             let at = member.running.as_ref()?.replica.overview();
             Some((at.view, at.regency, at.leader?))
         });
-        let leader: MemberId = known.max_by_key(|(view, regency, _)| (*view, *regency))?.2;
+        let (_, _, leader): (_, _, MemberId) =
+            known.max_by_key(|(view, regency, _)| (*view, *regency))?;
         self.ground.by_id.get(&leader).copied()
     }
 
@@ -218,16 +228,17 @@ impl World {
 
     /// Cuts a member's power, losing or tearing unsynced writes. Returns whether it was running.
     pub(crate) fn lose_power(&mut self, index: usize, rng: &mut Rng) -> bool {
-        let was_up = self.take_down(index);
-        if was_up {
-            let tears = self.ground.options.faults.has(Fault::Torn);
-            let how = match rng.index(4) {
-                turn if tears => Crash::ALL[turn],
-                _ => Crash::Lose,
-            };
-            self.members[index].disk.crash(how, rng);
+        if !self.take_down(index) {
+            return false;
         }
-        was_up
+
+        // The number is drawn even if writes do not tear, so that disabling that fault leaves the
+        // later random choices unchanged.
+        let turn = rng.index(4);
+        let tears = self.ground.options.faults.has(Fault::Torn);
+        let how = if tears { Crash::ALL[turn] } else { Crash::Lose };
+        self.members[index].disk.crash(how, rng);
+        true
     }
 
     /// Crashes a member as part of a crash loop, and schedules the next crash. `left` is the number
@@ -236,6 +247,7 @@ impl World {
         if self.is_calm {
             return;
         }
+
         let mut rng = self.rng.clone();
         self.crash(index, rng.within(1_000, 100_000), &mut rng);
         if left > 0 {
@@ -274,14 +286,16 @@ impl World {
         if member.stop().is_none() && !was_syncing {
             return false;
         }
+
         if !was_syncing
             && self
                 .members
                 .iter()
-                .any(|one| one.download_height().is_some())
+                .any(|member| member.download_height().is_some())
         {
             self.count("members stopped while a newcomer was fetching a snapshot");
         }
+
         for other in (0..self.newcomer_group.present).filter(|other| *other != index) {
             self.later(1_000, Happening::Link(other, index, false));
         }
@@ -299,11 +313,13 @@ impl World {
         self.start_newcomer_group();
         self.net.calm();
         self.end_ambushes();
+
         let mut rng = Rng::new(self.ground.options.seed, 7);
         let is_quiet = self.ground.options.faults == Faults::none();
         let is_everybody = is_quiet || rng.per_mille(500);
         let is_cut_off = rng.per_mille(500);
         self.choose_healthy(is_everybody, &mut rng);
+
         for index in 0..self.newcomer_group.present {
             let member = &mut self.members[index];
             member.changes = 0;
@@ -316,6 +332,7 @@ impl World {
                 self.lose_power(index, &mut rng);
             }
         }
+
         self.repair_network(is_cut_off);
     }
 
@@ -326,6 +343,7 @@ impl World {
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();
         // Machines that start later join the healthy side.
         healthy[self.newcomer_group.present..].fill(true);
+
         for (from, to) in (0..count).flat_map(|from| (from + 1..count).map(move |to| (from, to))) {
             if is_cut_off && healthy[from] != healthy[to] {
                 self.cut_link(from, to, true);
@@ -342,6 +360,7 @@ impl World {
         if self.has_membership_plan {
             return self.choose_bearable(is_everybody, rng);
         }
+
         let seats = self.ground.options.members;
         let first = rng.index(seats);
         let mut need = if self.ground.options.sample {
@@ -349,6 +368,7 @@ impl World {
         } else {
             quorum(seats)
         };
+
         for turn in 0..self.newcomer_group.present {
             let index = if turn < seats {
                 (first + turn) % seats
@@ -357,11 +377,11 @@ impl World {
             };
             let is_lost = self.oracle.may_lapse(index);
             let member = &mut self.members[index];
-            let can = !is_lost && member.fate == Fate::Open;
+            let is_eligible = !is_lost && member.fate == Fate::Open;
             if is_lost && is_everybody && member.fate == Fate::Open {
                 member.fate = Fate::Back;
             }
-            if can && (is_everybody || need > 0) {
+            if is_eligible && (is_everybody || need > 0) {
                 member.fate = Fate::Healthy;
                 need = need.saturating_sub(1);
             }
@@ -380,6 +400,7 @@ impl World {
                 dead |= bit(index);
                 continue;
             }
+
             let is_lost = self.oracle.may_lapse(index);
             let member = &mut self.members[index];
             member.fate = match member.fate {

@@ -46,19 +46,23 @@ impl Books {
             let batch = source.pages(&closing.prefix, &[], usize::MAX, &|_| None);
             let pages = batch.map_err(|error| format!("cannot be copied: {error}"))?;
             let pages = pages.pages.into_iter();
-            self.pages.extend(pages.map(|it| (it.id.digest, it.bytes)));
+            self.pages
+                .extend(pages.map(|page| (page.id.digest, page.bytes)));
         }
+
         let fetch = |id: &PageId| self.pages.get(&id.digest).cloned();
         let answer = source.answer(&Query::List(Range::of(name.0.clone()), None), &fetch);
         let entries = answer.map_err(|error| format!("is lost: {error}"))?.entries;
+
         let book = self.books.entry(name).or_insert_with(|| Book {
             content: closing.content,
             entries: entries.clone(),
             is_dropped: false,
         });
-        if (book.content, &book.entries) != (closing.content, &entries) {
+        if book.content != closing.content || book.entries != entries {
             return Err("has changed".into());
         }
+
         for entry in &entries {
             let read = kv::Operation::Get { key: &entry.key }.to_bytes();
             let read = read.expect("a stored key must be within the size limit");
@@ -66,13 +70,21 @@ impl Books {
                 return Err(format!("lets {:?} read as absent", entry.key));
             }
         }
+
         if closing.phase < Phase::Dropping || book.is_dropped {
             return Ok(false);
         }
         book.is_dropped = true;
+
         let confirmed = closing.confirmations.iter();
-        let confirmed = Vec::from_iter(confirmed.filter(|it| signers.is_member(&it.member)));
-        let copies = BTreeSet::from_iter(confirmed.iter().flat_map(|it| &it.location));
+        let confirmed = Vec::from_iter(
+            confirmed.filter(|confirmation| signers.is_member(&confirmation.member)),
+        );
+        let copies = BTreeSet::from_iter(
+            confirmed
+                .iter()
+                .flat_map(|confirmation| &confirmation.location),
+        );
         // No run lasts long enough for a closing to stop waiting for a member.
         let voters = signers.members().len();
         if copies.len() <= faulty_max(voters) || confirmed.len() < voters {
@@ -84,21 +96,26 @@ impl Books {
     /// Returns whether no member has been seen dropping `closing`.
     fn is_waiting(&self, closing: &Closing) -> bool {
         let name = (closing.prefix.clone(), closing.closed_by.height);
-        (self.books.get(&name)).is_none_or(|book| !book.is_dropped)
+        self.books.get(&name).is_none_or(|book| !book.is_dropped)
     }
 }
 
 impl World {
     /// Checks the closings of the member `index`, which has just executed `block`.
     pub(crate) fn judge_closings(&mut self, index: usize, block: &Execute) {
-        let is_judged = self.ground.options.records && !self.oracle.is_faulty(index);
-        let running = self.members[index].running.as_ref().filter(|_| is_judged);
-        let Some(reader) = running.map(|running| running.app.reader()) else {
+        if !self.ground.options.records || self.oracle.is_faulty(index) {
+            return;
+        }
+        let Some(running) = &self.members[index].running else {
             return;
         };
+
+        let reader = running.app.reader();
         let source = Source::of(&*reader).expect("the application must be records");
+
         let all = source.answer(&Query::Closings(Range::of("")), &|_| None);
         let all = all.expect("the records of closings are never dropped");
+
         // Finished closings take turns.
         let turn = (block.height.0 as usize).checked_rem(all.closings.len());
         for (place, closing) in all.closings.iter().enumerate() {
@@ -113,11 +130,13 @@ impl World {
             if !is_due {
                 continue;
             }
+
             match self.books.judge(&*reader, &source, closing, &block.signers) {
                 Ok(true) => self.count("closings dropped"),
                 Ok(false) => {}
                 Err(why) => {
-                    let (prefix, height) = (&closing.prefix, block.height);
+                    let prefix = &closing.prefix;
+                    let height = block.height;
                     let what = format!("{prefix:?} {why} at member {index} in block {height}");
                     self.breaks("closing", what);
                 }

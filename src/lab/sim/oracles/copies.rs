@@ -110,8 +110,11 @@ impl Copies {
         for answer in answers {
             self.busy.remove(&name_of(answer));
         }
-        let busy = answers.iter().filter(|it| it.verdict == Verdict::Busy);
+        let busy = answers
+            .iter()
+            .filter(|answer| answer.verdict == Verdict::Busy);
         self.busy.extend(busy.map(name_of));
+
         if !self.busy.is_empty() || !self.forms.is_empty() {
             batches.for_each(|batch| self.record_batch(height, batch));
         }
@@ -124,14 +127,18 @@ impl Copies {
         for (index, group) in batch.groups.iter().enumerate() {
             let before = &form[..index];
             if self.forms.contains(before) && before.contains(&group.digest) {
-                names(group).for_each(|name| self.tallies.entry(name).or_default().padding += 1);
+                for name in names(group) {
+                    self.tallies.entry(name).or_default().padding += 1;
+                }
             }
         }
+
         let names: BTreeSet<Name> = batch.groups.iter().flat_map(names).collect();
         if names.is_disjoint(&self.busy) {
             self.unfinished.remove(&batch.bytes);
             return;
         }
+
         let unfinished = Unfinished {
             height,
             names,
@@ -144,7 +151,9 @@ impl Copies {
     fn count_one(&mut self, name: Name) -> Option<String> {
         let tally = self.tallies.entry(name).or_default();
         tally.copies += 1;
-        let (groups, retries) = (tally.groups.len().max(1), tally.retries);
+
+        let groups = tally.groups.len().max(1);
+        let retries = tally.retries;
         let count = tally.copies.saturating_sub(tally.padding);
         (count > COPIES_MAX * groups + retries).then(|| {
             format!(

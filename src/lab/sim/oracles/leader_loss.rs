@@ -8,7 +8,7 @@ use consortium_machine::Input;
 use consortium_replica::Command;
 
 use super::ledger::faulty_max;
-use crate::actors::member::Fate;
+use crate::actors::member::{Fate, Member};
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -35,14 +35,19 @@ impl World {
             if !self.bears_a_death() {
                 return;
             }
+
             let seats = self.ground.options.members;
             let blocks = (0..BLOCKS).map(|turn| self.commit_at(turn % seats));
             let slowest = blocks.max().unwrap_or_default();
             let rested = self.now + REST_US;
             self.run_until(rested, |_| false);
-            let Some(leader) = self.leader().filter(|_| self.is_sound()) else {
+            if !self.is_sound() {
+                return;
+            }
+            let Some(leader) = self.leader() else {
                 return;
             };
+
             self.lose_power(leader, &mut rng);
             let took = self.commit_at((leader + 1 + rng.index(seats - 1)) % seats);
             let most = self.healing_us(slowest);
@@ -51,6 +56,7 @@ impl World {
                     format!("no commit for {took} us (limit {most}) after leader {leader} crashed");
                 self.breaks("healing", what);
             }
+
             self.count("leader crashes while no other fault was active");
             self.start(leader);
             self.settle();
@@ -60,12 +66,11 @@ impl World {
     /// Returns whether the committee is fixed, fully healthy and large enough to tolerate a crash.
     fn bears_a_death(&self) -> bool {
         let seats = self.ground.options.members;
-        let healthy = self.members.iter().take(seats);
-        let mut healthy = healthy.map(|one| one.fate == Fate::Healthy && one.running.is_some());
+        let is_healthy = |member: &Member| member.fate == Fate::Healthy && member.running.is_some();
         !self.has_membership_plan
             && !self.ground.options.sample
             && faulty_max(seats) > 0
-            && healthy.all(|h| h)
+            && self.members.iter().take(seats).all(is_healthy)
     }
 
     /// Returns the longest acceptable time from a leader's crash to the next commit, given the
@@ -86,7 +91,10 @@ impl World {
     fn commit_at(&mut self, member: usize) -> u64 {
         let probe = self.clients.probe(self.oracle.height());
         let names = probe.1.transactions.iter();
-        let names: Vec<_> = names.map(|one| (probe.1.client, one.sequence)).collect();
+        let names: Vec<_> = names
+            .map(|transaction| (probe.1.client, transaction.sequence))
+            .collect();
+
         let start = self.now;
         self.input(member, Input::Command(Command::Submit(probe)));
         self.run_until(start + GIVEN_UP_US, |world| {

@@ -155,32 +155,32 @@ impl Oracle {
                 named.at
             ));
         }
-        if body.members == named.listed {
-            Ok(())
-        } else {
-            Err("its member list differs from the announced one".into())
+        if body.members != named.listed {
+            return Err("its member list differs from the announced one".into());
         }
+        Ok(())
     }
 
     /// Records the committee that a new block announces, if any.
     fn name(&mut self, applied: &Applied) {
-        let is_named = applied.effect == Some(Effect::Assembled);
         let Body::Assemble(body) = &applied.block.body else {
             return;
         };
-        let header = &applied.block.header;
-        let frozen = applied
-            .register
-            .as_ref()
-            .and_then(|register| register.frozen());
-        if let Some(frozen) = frozen.filter(|_| is_named) {
-            let named = Named {
-                at: (header.height, applied.digest),
-                committee: body.committee.clone(),
-                listed: frozen.listed.clone(),
-            };
-            self.named.insert(header.view, named);
+        if applied.effect != Some(Effect::Assembled) {
+            return;
         }
+        let register = applied.register.as_ref();
+        let Some(frozen) = register.and_then(|register| register.frozen()) else {
+            return;
+        };
+
+        let header = &applied.block.header;
+        let named = Named {
+            at: (header.height, applied.digest),
+            committee: body.committee.clone(),
+            listed: frozen.listed.clone(),
+        };
+        self.named.insert(header.view, named);
     }
 
     /// Records a submitted group of transactions.
@@ -195,18 +195,24 @@ impl Oracle {
     /// Checks a member's cached responses to resubmitted transactions. Each response must be the
     /// same as if the transaction had been ordered again.
     pub(crate) fn recalled(&mut self, member: usize, answers: &[Answer]) {
-        for answer in answers.iter().filter(|_| !self.faulty[member]) {
+        if self.faulty[member] {
+            return;
+        }
+
+        for answer in answers {
             let name = (answer.client, answer.sequence);
             self.recalled.insert(name);
+
             let first = self.executed.get(&name);
             let is_right = match &answer.verdict {
                 // The reference chain does not have this block yet, because the member has not made
                 // the block durable.
                 Verdict::Repeated(executed) if executed.height > self.height() => true,
                 Verdict::Repeated(executed) => first.is_some_and(|first| is_same(first, executed)),
-                Verdict::Completed(it) => {
+                Verdict::Completed(completed) => {
                     self.late_retries += 1;
-                    it.height > self.height() || first.is_some_and(|first| describes(it, first))
+                    completed.height > self.height()
+                        || first.is_some_and(|first| describes(completed, first))
                 }
                 Verdict::Executed(_) | Verdict::Busy | Verdict::NotListed => false,
                 Verdict::Conflict | Verdict::Expired => true,
@@ -220,7 +226,8 @@ impl Oracle {
 
     /// Checks how often the transactions of a new block have appeared in the chain.
     fn count_copies(&mut self, applied: &Applied, log: &impl Archive) {
-        let (chain, bounds) = (applied.block.header.chain, self.parameters.bounds());
+        let chain = applied.block.header.chain;
+        let bounds = self.parameters.bounds();
         let batches = applied.block.body.batches().filter_map(|batch| {
             let bytes = match batch {
                 BatchRef::Inline(bytes) => bytes.clone(),
@@ -229,6 +236,7 @@ impl Oracle {
             let (batch, _) = CheckedBatch::decode(bytes, &chain, &bounds).ok()?;
             Some(batch)
         });
+
         let height = applied.block.header.height;
         for what in self.copies.count(height, &applied.answers, batches) {
             self.breaks("copies", what);
@@ -292,11 +300,13 @@ impl Oracle {
         if self.faulty[member] {
             return;
         }
+
         self.applied[member] = from;
         self.copies.started(member);
-        blocks
-            .iter()
-            .for_each(|block| self.applied(member, block, log));
+        for block in blocks {
+            self.applied(member, block, log);
+        }
+
         if self.applied[member] < self.kept[member] {
             self.breaks("durability", format!("member {member} lost blocks"));
         }
@@ -319,6 +329,7 @@ impl Oracle {
         if self.faulty[member] {
             return;
         }
+
         let height = applied.block.header.height;
         if height != self.applied[member].next() {
             let last = self.applied[member];
@@ -329,10 +340,11 @@ impl Oracle {
         }
         self.applied[member] = height;
         self.kept[member] = self.kept[member].max(height);
+
         let names = applied
             .answers
             .iter()
-            .map(|a| (a.client, a.sequence))
+            .map(|answer| (answer.client, answer.sequence))
             .collect();
         let canonical = Canonical {
             digest: applied.digest,
@@ -363,6 +375,7 @@ impl Oracle {
                 format!("member {member} applied block {height} before its parent"),
             ),
         }
+
         self.copies.applied(member, height);
     }
 
@@ -380,6 +393,7 @@ impl Oracle {
             let name = (answer.client, answer.sequence);
             self.answered.insert(name, height);
         }
+
         for receipt in &applied.receipts {
             if receipt.sequence != self.receipts || receipt.height != height.0 {
                 let at = receipt.sequence;
@@ -387,6 +401,7 @@ impl Oracle {
             }
             self.receipts = receipt.sequence + 1;
         }
+
         if applied.block.header.receipts.size != self.receipts {
             self.breaks(
                 "receipts",
@@ -399,6 +414,7 @@ impl Oracle {
         let name = (answer.client, answer.sequence);
         let most = height.plus(self.parameters.expiry_blocks_max.into());
         let before = self.executed.get(&name);
+
         match &answer.verdict {
             Verdict::Executed(executed) => {
                 if before.is_some() {
@@ -425,7 +441,11 @@ impl Oracle {
                 }
                 None => Err("the transaction was reported as a duplicate, but was never executed"),
             },
-            Verdict::Completed(it) if before.is_some_and(|first| describes(it, first)) => Ok(()),
+            Verdict::Completed(completed)
+                if before.is_some_and(|first| describes(completed, first)) =>
+            {
+                Ok(())
+            }
             Verdict::Completed(_) => Err("the record of the id differs from the first execution"),
             Verdict::Conflict if before.is_none() => Err(
                 "the transaction was rejected as a conflict, but no transaction with its \
@@ -449,6 +469,7 @@ impl Oracle {
         if self.faulty[member] {
             return;
         }
+
         let known = self.block(height).map(|block| &block.names);
         let reported = known.or_else(|| self.ordered.get(&height));
         match reported {
@@ -482,6 +503,7 @@ impl Oracle {
         if self.faulty[member] {
             return;
         }
+
         let ballot = certificate.ballot;
         let height = ballot.height;
         let is_sample = height.0.is_multiple_of(SAMPLE);
@@ -490,6 +512,7 @@ impl Oracle {
                 format!("member {member} has a certificate of an unknown view at height {height}");
             return self.breaks("certificate", what);
         };
+
         // The oracle computes the quorum itself, so that a bug in the code under test cannot hide.
         let quorum = quorum(view.seats().len());
         let is_good = |certificate: Certificate| certificate.verify(view, &self.verifier).is_ok();
@@ -505,6 +528,7 @@ impl Oracle {
                 format!("the certificate of block {height} lacks a quorum"),
             );
         }
+
         match self.block(height) {
             Some(block) if block.digest == ballot.digest => {}
             _ => self.breaks(

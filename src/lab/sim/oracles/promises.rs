@@ -90,7 +90,9 @@ impl World {
         if self.seat_of(member) != Some(vote.seat) {
             return; // The member is only forwarding another member's vote.
         }
-        let (signer, ballot) = (self.speaker(member), vote.ballot);
+
+        let signer = self.speaker(member);
+        let ballot = vote.ballot;
         match self.promises.signed.entry(vote_key(vote, member)) {
             Entry::Vacant(slot) => {
                 slot.insert(Promise {
@@ -120,6 +122,7 @@ impl World {
         } else {
             return;
         };
+
         let is_own = self.view_at(to).member(vote.seat) == Some(self.members[sender].id);
         if is_own
             && self.seat_of(to).is_some()

@@ -17,14 +17,11 @@ impl World {
         let Body::Checkpoint(body) = disk.block(named)?.body else {
             return None;
         };
+
         let store = &disk.snapshot_store;
-        let mut leaves = store
-            .catalog()
-            .with_manifest(&body.manifest)?
-            .manifest
-            .leaves()
-            .iter();
-        let is_complete = leaves.all(|leaf| store.segment(leaf).is_some());
+        let snapshot = store.catalog().with_manifest(&body.manifest)?;
+        let leaves = snapshot.manifest.leaves();
+        let is_complete = leaves.iter().all(|leaf| store.segment(leaf).is_some());
         (is_complete && disk.floor() <= body.height).then(|| body.taken())
     }
 

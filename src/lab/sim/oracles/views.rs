@@ -41,9 +41,11 @@ impl World {
     ) -> Result<(), String> {
         let opening = view.opening();
         let block = block.ok_or("the block that started this view is missing")?;
-        let (header, Body::Reconfiguration(body)) = (block.header, block.body) else {
+        let header = block.header;
+        let Body::Reconfiguration(body) = block.body else {
             return Err("the block that started this view is not a reconfiguration".into());
         };
+
         let before = view.id().0.checked_sub(1).map(ViewId);
         let before = before.and_then(|id| self.oracle.view_of(id));
         let before = before.ok_or("no member entered the previous view")?;
@@ -53,11 +55,13 @@ impl World {
                 "the view does not match the block that started it: {names:?}"
             ));
         }
+
         let certificate = certificate.ok_or("its certificate is missing")?;
         let ballot = (certificate.ballot.height, certificate.ballot.digest);
         if ballot != (opening.height, opening.digest) {
             return Err("the view's certificate is for a different block".into());
         }
+
         let signers: BTreeSet<_> = certificate.signers.iter().collect();
         let needed = quorum(before.seats().len());
         let verifier = &self.ground.verifier;
@@ -66,6 +70,7 @@ impl World {
                 "the previous committee did not certify this view (signers: {signers:?})"
             ));
         }
+
         self.oracle.judge_answer(before.id(), &body)?;
         self.judge_keys(view, before, &body)
     }
@@ -79,7 +84,9 @@ impl World {
             let listed = listed.find(|listed| MemberId::of(&listed.identity) == *member)?;
             Some((listed.identity, listed.admitted))
         };
-        let (mut fresh, mut carried) = (0, 0);
+
+        let mut fresh = 0;
+        let mut carried = 0;
         for (seat, made) in body.seats.iter().zip(view.seats()) {
             let (identity, admitted) = identity(&seat.member)
                 .ok_or("a committee member is missing from the member list")?;
@@ -90,6 +97,7 @@ impl World {
                     seat.member
                 ));
             }
+
             let Some(proof) = seat.fresh else {
                 carried += usize::from(before.seat_of(&seat.member).is_some());
                 continue;
@@ -106,15 +114,15 @@ impl World {
                 return Err(format!("the key of {} has no valid proof", seat.member));
             }
         }
+
         let most = faulty_max(seats).min(faulty_max(before.seats().len()));
-        if fresh + faulty_max(seats) >= seats && carried <= most {
-            Ok(())
-        } else {
-            Err(format!(
+        if fresh + faulty_max(seats) < seats || carried > most {
+            return Err(format!(
                 "only {fresh} of {seats} consensus keys are new, and {carried} are reused from \
                  the previous view"
-            ))
+            ));
         }
+        Ok(())
     }
 
     /// Checks that any two quorums of `view` share a correct member.
@@ -123,6 +131,7 @@ impl World {
         let seats = members.filter_map(|member| self.membership_plan.index(member));
         let seats: Set = seats.fold(0, |set, index| set | bit(index));
         let faulty = (seats & self.suspects()).count_ones() as usize;
+
         let n = view.seats().len();
         if 2 * quorum(n) <= n + faulty {
             let what = format!(
@@ -166,6 +175,7 @@ impl World {
             | Message::Committee(..)
             | Message::Vacant(_) => return,
         };
+
         let member = &self.members[index];
         let Some(known) = self.oracle.view_of(view) else {
             return self.breaks(
@@ -176,6 +186,7 @@ impl World {
         if known.member(seat) != Some(member.id) {
             return; // The member is only forwarding another member's vote.
         }
+
         if member.ended > view {
             let what = format!(
                 "member {index} signed in view {view} after it had stored the end of that view"

@@ -39,6 +39,7 @@ impl Cluster {
         };
         let setting = Setting::standard(&options, experiment.pace, experiment.resend);
         let (ground, members) = Ground::found(&options, setting);
+
         let boot = |(index, member)| Server::new(index, member, &ground);
         let mut cluster = Self {
             now_ns: START_NS,
@@ -53,8 +54,11 @@ impl Cluster {
                 regency: 0,
             },
         };
+
         cluster.start_members();
-        (0..cluster.groups).for_each(|signer| cluster.submit(signer));
+        for signer in 0..cluster.groups {
+            cluster.submit(signer);
+        }
         cluster
     }
 
@@ -67,6 +71,7 @@ impl Cluster {
     pub(super) fn round(&mut self) -> Result<(), Stalled> {
         let goal = self.shared.tally.latencies_ns.len() + self.groups;
         let deadline_ns = self.now_ns + ROUND_SECONDS_MAX * 1_000_000_000;
+
         while self.shared.tally.latencies_ns.len() < goal {
             let next = self.shared.queue.pop_until(deadline_ns);
             let leader_changes = self.shared.regency;

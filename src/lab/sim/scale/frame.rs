@@ -27,6 +27,7 @@ impl Frame {
         let opened = opened.expect("a frame from a correct member must be valid");
         let signatures = opened.checks().iter().map(Check::name).collect();
         let heard = checker.judge(vec![opened]).remove(0);
+
         Self {
             from,
             heard: heard.expect("a correct member's signatures must be valid"),

@@ -75,6 +75,7 @@ impl Clients {
         let (secret, next) = &mut self.signers[signer];
         let first = *next;
         *next += self.load.batch_signature as u64;
+
         let transactions = (first..*next).map(|sequence| Transaction {
             sequence,
             expiry: Height(ground.genesis.parameters.expiry_blocks_max.into()),

@@ -51,9 +51,11 @@ impl Experiment {
         let mut cluster = Cluster::new(self);
         self.run_rounds(&mut cluster, WARM_UP_DIVISOR, |_| {})?;
         cluster.take_tally();
+
         let length_ns = self.run_rounds(&mut cluster, 1, progress)? as f64;
         let mut tally = cluster.take_tally();
         tally.latencies_ns.sort_unstable();
+
         let groups = tally.latencies_ns.len();
         let committed = groups * self.load.batch_signature;
         let blocks = tally.applied as f64 / self.members as f64;
@@ -87,9 +89,12 @@ impl Experiment {
         divisor: u64,
         mut progress: impl FnMut(f64),
     ) -> Result<u64, Stalled> {
-        let (since_ns, length_ns) = (cluster.now_ns, self.length.0 * 1_000);
+        let since_ns = cluster.now_ns;
+        let length_ns = self.length.0 * 1_000;
         let share = |part: u64, whole: u64| (part * divisor) as f64 / whole as f64;
-        let (mut rounds, mut done) = (0, 0.0);
+
+        let mut rounds = 0;
+        let mut done = 0.0;
         while done < 1.0 {
             cluster.round()?;
             rounds += 1;
@@ -97,6 +102,7 @@ impl Experiment {
             done = by_time.clamp(share(rounds, ROUNDS_MAX), share(rounds, ROUNDS_MIN));
             progress(done.min(1.0));
         }
+
         Ok(cluster.now_ns - since_ns)
     }
 }

@@ -73,6 +73,7 @@ impl Server {
         );
         let mut running = booted.expect("an empty disk must be recoverable").running;
         running.reports_admissions = false;
+
         Self {
             index,
             id: member.id,
@@ -106,6 +107,7 @@ impl Server {
             Task::Frame(_) | Task::Request(_) => 1,
             Task::Timer(..) | Task::Lingered => 2,
         });
+
         for task in tasks {
             match task {
                 Task::Frame(frame) => self.on_frame(&frame, shared),
@@ -118,6 +120,7 @@ impl Server {
                 Task::Timer(..) | Task::Lingered => {}
             }
         }
+
         self.sync(shared);
     }
 
@@ -126,7 +129,9 @@ impl Server {
         let of_overlay = usize::from(frame.purpose == Purpose::Overlay);
         let signatures = self.learn(&frame.signatures) + of_overlay;
         self.charge(Work::Check { signatures }, shared);
-        let (from, message) = (frame.from, frame.heard.clone());
+
+        let from = frame.from;
+        let message = frame.heard.clone();
         self.handle(Input::Message { from, message }, shared);
     }
 
@@ -137,6 +142,7 @@ impl Server {
         self.charge(Work::Receive { bytes }, shared);
         self.charge(Work::Check { signatures: 1 }, shared);
         self.learn(&[signed.check(shared.ground.view.chain()).name()]);
+
         self.open.push((None, request));
         self.handle(Input::Command(Command::Submit(submission)), shared);
     }
@@ -156,10 +162,13 @@ impl Server {
         if self.running.is_writing() {
             return;
         }
+
         let now = self.now();
         if let Some(group) = self.running.barrier.take_group(now) {
             let records = group.records.iter().cloned();
-            let bytes = records.map(|one| log_records::encode(one).1.len()).sum();
+            let bytes = records
+                .map(|record| log_records::encode(record).1.len())
+                .sum();
             self.charge(Work::Sync { bytes }, shared);
             self.running.write(group, &mut self.disk);
             let wait_ns = nanoseconds(shared.costs.sync_wait_us);
@@ -177,6 +186,7 @@ impl Server {
             is_durable,
             "a disk sync must not fail in a scale experiment"
         );
+
         let mut leaving = Vec::new();
         self.running.release(&mut leaving);
         self.carry_out(leaving, shared);
@@ -201,17 +211,20 @@ impl Server {
         let ground = &shared.ground;
         let checker = &ground.frame_checkers[&ground.view.id()];
         let frame = Rc::new(Frame::new(checker, self.id, message));
+
         let count = ground.by_id.len();
         let receivers: Vec<usize> = match to {
             To::One(member) => vec![ground.by_id[&member]],
             // Start with the next member, so that no member is always the last to receive.
             To::Committee | To::Members => (1..count).map(|n| (self.index + n) % count).collect(),
         };
+
         // Charge for signing. If an outgoing frame contains a signature that the member has not
         // seen before, the member must have just created it.
         for _ in 0..self.learn(&frame.signatures) {
             self.charge(Work::Sign, shared);
         }
+
         // The copies of a broadcast share their bytes and one signature. Other messages are signed
         // separately.
         if let Message::Overlay(envelope) = message
@@ -220,7 +233,9 @@ impl Server {
             self.envelope = envelope.clone();
             self.charge(Work::Sign, shared);
         }
-        let (purpose, bytes) = (frame.purpose, frame.bytes);
+
+        let purpose = frame.purpose;
+        let bytes = frame.bytes;
         for receiver in receivers {
             self.charge(Work::Send { purpose, bytes }, shared);
             let task = Task::Frame(Rc::clone(&frame));
@@ -287,11 +302,11 @@ impl Server {
     fn refuse(&mut self, group: &Digest, denied: Denied, shared: &mut Shared) {
         let mut open = self.open.iter();
         let place = open.position(|(_, request)| request.submission.1.digest == *group);
-        let (_, request) = self
-            .open
-            .remove(place.expect("a member must reject only requests that are still pending"));
+        let place = place.expect("a member must reject only requests that are still pending");
+        let (_, request) = self.open.remove(place);
         self.charge(Work::Answer, shared);
         shared.tally.refusals += 1;
+
         let rest_ms = match denied {
             Denied::Busy { retry_after_ms } => retry_after_ms,
             Denied::Expired { .. } | Denied::NotListed | Denied::NotReady { .. } => RETRY_MS,

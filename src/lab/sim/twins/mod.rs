@@ -64,6 +64,7 @@ impl Partition {
             });
             grown = longer.collect();
         }
+
         let whole = |groups: Vec<u8>| {
             groups
                 .try_into()
@@ -80,6 +81,7 @@ impl Partition {
     fn swapped(self, doubled: usize) -> Self {
         let mut groups = self.0;
         groups.swap(doubled, NODES - 1);
+
         let mut names: Vec<u8> = Vec::new();
         for group in &mut groups {
             let name = names.iter().position(|held| held == group);
@@ -89,6 +91,7 @@ impl Partition {
             });
             *group = u8::try_from(name).expect("a network partition must have at most 256 sides");
         }
+
         Self(groups)
     }
 }
@@ -112,16 +115,10 @@ impl Scenario {
     /// Runs the scenario, and returns the first violation as an error.
     fn run(&self) -> Result<(), String> {
         let mut stage = Stage::new(self.doubled);
-        let outcome = self
-            .rounds
-            .iter()
-            .enumerate()
-            .try_for_each(|(round, groups)| {
-                stage.round(round, groups)?;
-                Ok(())
-            });
+        let mut rounds = self.rounds.iter().enumerate();
+        let outcome = rounds.try_for_each(|(round, groups)| stage.round(round, groups));
         let outcome = outcome.and_then(|()| stage.heal());
-        outcome.map_err(|what: String| format!("{self}: {what}"))
+        outcome.map_err(|what| format!("{self}: {what}"))
     }
 }
 
@@ -160,6 +157,7 @@ impl Space {
             usize::try_from(digit)
                 .expect("an index decoded from the scenario number must fit in usize")
         };
+
         let mut rest = number;
         let doubled = digit(&mut rest, stage::SEATS as u64);
         let count = self.partitions.len() as u64;
@@ -178,13 +176,16 @@ pub fn run_twins(rounds: u32, threads: usize, planted: Option<Mutant>) -> TwinsR
         mutants::plant(planted);
         run_chunk(&space, chunk * CHUNK)
     };
-    let (mut scenarios, mut violations) = (0, Vec::new());
+
+    let mut scenarios = 0;
+    let mut violations = Vec::new();
     let chunks = space.len().div_ceil(CHUNK);
     crate::in_parallel(chunks, threads, run, |(count, broken)| {
         scenarios += count;
         violations.extend(broken);
         violations.truncate(VIOLATIONS_MAX);
     });
+
     TwinsReport {
         scenarios,
         rounds: space.rounds,
@@ -196,7 +197,9 @@ pub fn run_twins(rounds: u32, threads: usize, planted: Option<Mutant>) -> TwinsR
 fn run_chunk(space: &Space, first: u64) -> (u64, Vec<String>) {
     let numbers = first..(first + CHUNK).min(space.len());
     let scenarios = numbers.map(|number| space.scenario(number));
-    let (mut count, mut broken) = (0, Vec::new());
+
+    let mut count = 0;
+    let mut broken = Vec::new();
     for scenario in scenarios.filter(Scenario::is_canonical) {
         count += 1;
         broken.extend(scenario.run().err());

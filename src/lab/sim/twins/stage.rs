@@ -79,11 +79,13 @@ impl Stage {
             may_lead: false,
             broken: None,
         };
+
         stage.timeline.advance_to(Time(1));
         for node in 0..NODES {
             stage.input(node, Input::Command(Command::Start));
             stage.input(node, Input::Command(Command::Work(work(Height(0)))));
         }
+
         stage.deliver(&Partition::WHOLE, false);
         stage.may_lead = true;
         stage
@@ -93,18 +95,23 @@ impl Stage {
     pub(super) fn round(&mut self, round: usize, groups: &Partition) -> Result<(), String> {
         self.wires.append(&mut self.accepts);
         self.deliver(groups, false);
+
         for node in 0..NODES {
             // The progress timer must expire twice to start a leader change. The first expiry only
             // asks the other members for their status.
             for _half in 0..2 {
                 let is_progress = |timer: &Timer| matches!(timer, Timer::Progress(_));
                 let progress = self.timeline.timers(node).copied().find(is_progress);
-                match progress.filter(|_| round > 0) {
-                    Some(timer) => self.fire(node, timer),
-                    None => self.lead(node),
+                if round > 0
+                    && let Some(timer) = progress
+                {
+                    self.fire(node, timer);
+                } else {
+                    self.lead(node);
                 }
             }
         }
+
         self.deliver(groups, true);
         self.verdict()
     }
@@ -112,9 +119,11 @@ impl Stage {
     /// Heals the network, and checks that both heights are decided soon.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.wires.append(&mut self.accepts);
+
         let regency = |node: &Node| node.machine.regency().0;
         let most = self.nodes.iter().map(regency).max().unwrap_or_default();
         let most = Regency(most.0 + REGENCIES_MAX);
+
         for _ in 0..STEPS_MAX {
             self.verdict()?;
             if self.is_done() {
@@ -126,11 +135,13 @@ impl Stage {
                     "the run reached regency (leader term) {regency} without a decision"
                 ));
             }
+
             match self.wires.pop_front() {
                 Some(wire) => self.arrive(wire),
                 None => self.next_timer()?,
             }
         }
+
         Err(format!("nothing is decided within {STEPS_MAX} steps"))
     }
 
@@ -196,16 +207,19 @@ impl Stage {
                 }
             }
         }
+
         self.lead(node);
     }
 
     /// Lets a machine propose if it leads. Its payload differs from that of every other machine.
     fn lead(&mut self, node: usize) {
-        let next = self.nodes[node].machine.next_height();
-        let Some((height, _)) = next.filter(|(height, _)| *height <= HEIGHTS && self.may_lead)
-        else {
+        let Some((height, _)) = self.nodes[node].machine.next_height() else {
             return;
         };
+        if height > HEIGHTS || !self.may_lead {
+            return;
+        }
+
         let regency = self.nodes[node].machine.regency().0;
         let bytes = Bytes::from(format!("{node} in {regency} for {height}"));
         let digest = Digest::of(Domain::Proposal, &bytes);
@@ -221,8 +235,11 @@ impl Stage {
                 To::Committee | To::Members => true,
             };
             if is_meant && node.seat != own {
-                let (to, message) = (index, message.clone());
-                self.wires.push_back(Wire { from, to, message });
+                self.wires.push_back(Wire {
+                    from,
+                    to: index,
+                    message: message.clone(),
+                });
             }
         }
     }
@@ -297,6 +314,7 @@ fn machine(view: &View, seat: Seat) -> Ordering {
         decisions: Vec::new(),
         is_fresh: false,
     };
+
     let options = Options {
         window: HEIGHTS.0,
         ahead_max: 1_000,

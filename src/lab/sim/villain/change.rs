@@ -39,6 +39,7 @@ impl StopLiar {
             }],
             _ => data.claims.clone(),
         };
+
         let timeout_us = [0, data.timeout_us, u64::MAX][tools.rng.index(3)];
         (claims, timeout_us)
     }
@@ -49,6 +50,7 @@ impl Misbehaviour for StopLiar {
         let Message::Order(fsm::Message::StopData(data, proofs)) = message else {
             return vec![say(to, message.clone())];
         };
+
         let (claims, timeout_us) = Self::claims(tools, data);
         let base = match tools.rng.below(3) {
             0 => (Height(0), Default::default()),
@@ -60,12 +62,14 @@ impl Misbehaviour for StopLiar {
         };
         let lied = tools.stop_data(data.regency, base, timeout_us, claims);
         let lied = lied.unwrap_or_else(|| data.clone());
+
         let proofs = if tools.rng.per_mille(300) {
             Vec::new()
         } else {
             proofs.clone()
         };
         let lied = Message::Order(fsm::Message::StopData(lied, proofs));
+
         // Also send it to a member that may not be the leader.
         let stray = tools.other();
         vec![say(to, lied.clone()), say(stray, lied)]
@@ -90,8 +94,10 @@ impl Misbehaviour for SyncHider {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let is_sync = matches!(message, Message::Order(fsm::Message::Sync(_)));
         let is_shown = !is_sync || self.shows.is_some_and(|half| half.has(tools.view, to));
-        let said = is_shown.then(|| say(to, message.clone()));
-        said.into_iter().collect()
+        if !is_shown {
+            return Vec::new();
+        }
+        vec![say(to, message.clone())]
     }
 }
 
@@ -115,6 +121,7 @@ impl TwoFacedSync {
     fn second(&self, tools: &mut Toolbox<'_>, sync: &fsm::Sync) -> fsm::Sync {
         let mut set: BTreeMap<Seat, StopData> = BTreeMap::new();
         let mut proofs = sync.proofs.clone();
+
         // Prefer the reports of the members with the highest committee indexes. The correct SYNC
         // uses the lowest indexes, so the two SYNCs will differ.
         for (seat, (data, proved)) in self.claims.iter().rev() {
@@ -123,11 +130,13 @@ impl TwoFacedSync {
                 proofs.extend(proved.iter().cloned());
             }
         }
+
         let own = sync.set.iter().find(|data| data.seat == tools.seat());
         let timeout_us = own.map_or(0, |data| data.timeout_us);
         let none = (Height(0), Default::default());
         let forgotten = tools.stop_data(sync.regency, none, timeout_us, Vec::new());
         set.extend(forgotten.map(|data| (data.seat, data)));
+
         let is_whole = set.len() == sync.set.len();
         if tools.rng.per_mille(100) {
             proofs.clear();

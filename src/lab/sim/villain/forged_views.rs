@@ -32,11 +32,10 @@ impl Pads<'_> {
         match self {
             Pads::Nothing => Vec::new(),
             Pads::Stored(held) => held.signers.iter().zip(held.signatures.clone()).collect(),
-            Pads::Repeated => {
-                let one = one.into_iter();
-                one.flat_map(|one| seats.clone().map(move |seat| (seat, one)))
-                    .collect()
-            }
+            Pads::Repeated => match one {
+                Some(signature) => seats.map(|seat| (seat, signature)).collect(),
+                None => Vec::new(),
+            },
         }
     }
 }
@@ -50,6 +49,7 @@ pub(crate) fn usurpers(setting: &Setting, view: &View) -> Reconfiguration {
     let proof = |n: usize, view: ViewId, assemble: &Digest, kind: u64| {
         KeyProof::make(&chain, view, assemble, &key(1, n), &key(kind, n))
     };
+
     let listed = (0..4).map(|n| Listed {
         identity: key(1, n).public(),
         name: format!("usurper-{n}"),
@@ -61,6 +61,7 @@ pub(crate) fn usurpers(setting: &Setting, view: &View) -> Reconfiguration {
         member: MemberId::of(&key(1, n).public()),
         fresh: Some(proof(n, next, &assemble.1, 3)),
     });
+
     Reconfiguration {
         next,
         assemble,
@@ -77,7 +78,8 @@ pub(crate) fn certify(
     secrets: &[SecretKey],
     pads: &Pads<'_>,
 ) -> Certificate {
-    let (height, digest) = (header.height, header.digest());
+    let height = header.height;
+    let digest = header.digest();
     let mut signed: BTreeMap<_, Signature> = BTreeMap::new();
     for secret in secrets {
         if let Some(mut voter) = Voter::new(view, secret.clone()) {
@@ -87,10 +89,12 @@ pub(crate) fn certify(
             signed.insert(vote.seat, vote.signature);
         }
     }
+
     let one = signed.values().next().copied();
     for (seat, signature) in pads.iter(view, one) {
         signed.entry(seat).or_insert(signature);
     }
+
     Certificate {
         ballot: Ballot {
             kind: Kind::Persist,

@@ -72,6 +72,7 @@ impl KeyHolder {
                 let Some(view) = stage.view else {
                     return Vec::new();
                 };
+
                 let second = Self::second(stage, key);
                 let mut said = Vec::new();
                 for (turn, other) in receivers(view, stage.me, to).into_iter().enumerate() {
@@ -119,6 +120,7 @@ impl Exhumer {
                     | Message::Certificate(_)
                     | Message::Order(fsm::Message::StopData(..) | fsm::Message::Decision(..))
             );
+
         if is_kept {
             self.remembered.push_back((view, message.clone()));
         }
@@ -134,24 +136,24 @@ impl Exhumer {
         if old.is_empty() {
             return None;
         }
+
         let message = old[tools.rng.index(old.len())].clone();
-        let renamed = vote_of(&message)
-            .cloned()
-            .filter(|_| tools.rng.per_mille(500));
-        match renamed {
-            Some(mut vote) => {
-                vote.ballot.view = present;
-                as_message(vote)
-            }
-            None => Some(message),
+        if let Some(mut vote) = vote_of(&message).copied()
+            && tools.rng.per_mille(500)
+        {
+            vote.ballot.view = present;
+            return as_message(vote);
         }
+        Some(message)
     }
 
     /// Returns the same PERSIST vote, signed for a different chain.
     fn foreign(tools: &mut Toolbox<'_>, message: &Message) -> Option<Message> {
         let vote = vote_of(message).filter(|vote| vote.ballot.kind == Kind::Persist)?;
-        let (view, digest) = (tools.view, tools.digest());
+        let view = tools.view;
+        let digest = tools.digest();
         let elsewhere = View::new(view.id(), digest, view.seats().to_vec(), &digest).ok()?;
+
         let mut voter = Voter::new(&elsewhere, tools.secret().clone())?;
         let ballot = &vote.ballot;
         let (_, vote) = voter.persist(ballot.height, ballot.digest).ok()?;
@@ -162,6 +164,7 @@ impl Exhumer {
 impl Misbehaviour for Exhumer {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         self.remember(tools.view.id(), message);
+
         let mut said = vec![say(to, message.clone())];
         if tools.rng.per_mille(200) {
             said.extend(self.old(tools).map(|message| say(to, message)));
@@ -224,15 +227,19 @@ impl Usurper {
                 return Some(Body::Transactions(Vec::new()));
             }
         }
-        let last = self.last.clone();
-        let last = last.filter(|last| last.next == tools.view.id().next());
-        if let Some(mut other) = last.filter(|_| tools.rng.per_mille(500)) {
+
+        if let Some(last) = &self.last
+            && last.next == tools.view.id().next()
+            && tools.rng.per_mille(500)
+        {
+            let mut other = last.clone();
             // Change a member's weight in the member list. This makes the block invalid, because
             // the list must not change after the next committee has been selected.
             let index = tools.rng.index(other.members.len());
             other.members[index].weight += 1;
             return Some(Body::Reconfiguration(other));
         }
+
         if !tools.rng.per_mille(150) {
             return None;
         }
@@ -259,7 +266,9 @@ impl Usurper {
             digest: proposal.digest(),
             bytes: proposal.to_bytes(),
         };
-        let (regency, height) = (vote.ballot.regency, vote.ballot.height);
+
+        let regency = vote.ballot.regency;
+        let height = vote.ballot.height;
         let vote = tools.vote(Kind::Propose, regency, height, payload.digest);
         Some(Message::Order(fsm::Message::Propose(vote, payload)))
     }
@@ -271,6 +280,7 @@ impl Misbehaviour for Usurper {
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return vec![say(to, message.clone())];
         };
+
         let ballot = &vote.ballot;
         let place = (ballot.view, ballot.height, ballot.regency);
         if !self.made.contains_key(&place) {
@@ -280,6 +290,7 @@ impl Misbehaviour for Usurper {
                 self.made.pop_first();
             }
         }
+
         let made = self.made.get(&place).cloned().flatten();
         vec![say(to, made.unwrap_or_else(|| message.clone()))]
     }

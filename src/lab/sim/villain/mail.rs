@@ -36,8 +36,10 @@ impl Selective {
 
 impl Misbehaviour for Selective {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
-        let heard = self.0.has(tools.view, to).then(|| say(to, message.clone()));
-        heard.into_iter().collect()
+        if !self.0.has(tools.view, to) {
+            return Vec::new();
+        }
+        vec![say(to, message.clone())]
     }
 }
 
@@ -68,19 +70,22 @@ pub(super) struct Replayer {
 
 impl Replayer {
     fn remember(&mut self, tools: &mut Toolbox<'_>, message: &Message) {
-        if tools.rng.per_mille(200) {
-            if self.past.len() == REMEMBERED_MAX {
-                let index = tools.rng.index(REMEMBERED_MAX);
-                self.past.swap_remove_back(index);
-            }
-            self.past.push_back(message.clone());
+        if !tools.rng.per_mille(200) {
+            return;
         }
+
+        if self.past.len() == REMEMBERED_MAX {
+            let index = tools.rng.index(REMEMBERED_MAX);
+            self.past.swap_remove_back(index);
+        }
+        self.past.push_back(message.clone());
     }
 }
 
 impl Misbehaviour for Replayer {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         self.remember(tools, message);
+
         let mut said = vec![say(to, message.clone())];
         if tools.rng.per_mille(300) && !self.past.is_empty() {
             let old = self.past[tools.rng.index(self.past.len())].clone();
@@ -113,6 +118,7 @@ impl Misbehaviour for Withholder {
                     let name = payload.digest;
                     batches.push(BatchRef::Named(name));
                 }
+
                 let payload = fsm::Payload {
                     digest: proposal.digest(),
                     bytes: proposal.to_bytes(),

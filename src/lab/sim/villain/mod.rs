@@ -221,6 +221,7 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
         }
         None => 0,
     };
+
     while drawn.len() < count {
         let member = rng.index(options.members);
         let kind = options
@@ -228,15 +229,15 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
             .unwrap_or(VillainKind(KINDS[rng.index(KINDS.len())].0));
         drawn.insert(member, kind);
     }
+
     let mut rng = Rng::new(options.seed, 14);
     let have_views =
         options.rotation_blocks > 0 || options.sample || membership_plan::draw(options).0 > 0;
-    for kind in drawn
-        .values_mut()
-        .filter(|_| options.villain.is_none() && have_views)
-    {
-        if rng.per_mille(VIEW_KINDS_PER_MILLE) {
-            *kind = VillainKind(VIEW_KINDS[rng.index(VIEW_KINDS.len())].0);
+    if options.villain.is_none() && have_views {
+        for kind in drawn.values_mut() {
+            if rng.per_mille(VIEW_KINDS_PER_MILLE) {
+                *kind = VillainKind(VIEW_KINDS[rng.index(VIEW_KINDS.len())].0);
+            }
         }
     }
     drawn
@@ -247,7 +248,8 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
     let mut rng = Rng::new(options.seed, 15);
     let mut drawn = BTreeMap::new();
     for index in options.members..options.members + count {
-        let (is_villain, kind) = (rng.per_mille(250), rng.index(VIEW_KINDS.len()));
+        let is_villain = rng.per_mille(250);
+        let kind = rng.index(VIEW_KINDS.len());
         if is_villain && options.faults.has(Fault::Villains) {
             drawn.insert(index, VillainKind(VIEW_KINDS[kind].0));
         }
@@ -282,6 +284,7 @@ impl Villain for Cloak {
         let Some((view, secret)) = stage.seat() else {
             return Vec::new();
         };
+
         let mut tools = Toolbox::new(stage, view, secret, &mut self.rng);
         match input {
             Input::Message { message, .. } => self
@@ -296,6 +299,7 @@ impl Villain for Cloak {
         let Some((view, secret)) = stage.seat() else {
             return leaving;
         };
+
         let mut tools = Toolbox::new(stage, view, secret, &mut self.rng);
         let mut left = Vec::new();
         for what in leaving {

@@ -47,6 +47,7 @@ impl Garbler {
             body: Body::Transactions(batches),
             carried: None,
         };
+
         let payload = fsm::Payload {
             digest: proposal.digest(),
             bytes: proposal.to_bytes(),
@@ -56,7 +57,8 @@ impl Garbler {
     }
 
     fn garbage(tools: &mut Toolbox<'_>, regency: Regency, near: Height) -> Message {
-        let (height, digest) = (Self::height(tools, near), tools.digest());
+        let height = Self::height(tools, near);
+        let digest = tools.digest();
         match tools.rng.below(9) {
             0 | 1 => Self::proposal(tools, regency, height),
             2 => Self::proposal(tools, regency, near.next()),
@@ -90,8 +92,7 @@ impl Misbehaviour for Garbler {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let mut said = vec![say(to, message.clone())];
         if let Some(vote) = vote_of(message) {
-            let (regency, height) = (vote.ballot.regency, vote.ballot.height);
-            let garbage = Self::garbage(tools, regency, height);
+            let garbage = Self::garbage(tools, vote.ballot.regency, vote.ballot.height);
             said.push(say(to, garbage));
         }
         said
@@ -110,8 +111,10 @@ impl Flooder {
     fn flood(&self, tools: &mut Toolbox<'_>) -> Vec<Message> {
         let (regency, height) = self.place;
         let far = tools.rng.within(1, FAR);
-        let (above, later) = (height.plus(far), Regency(regency.0.saturating_add(far)));
+        let above = height.plus(far);
+        let later = Regency(regency.0.saturating_add(far));
         let digest = tools.digest();
+
         let votes = [
             tools.vote(Kind::Write, regency, above, digest),
             tools.vote(Kind::Accept, later, height.next(), digest),
@@ -120,7 +123,9 @@ impl Flooder {
             tools.vote(Kind::Persist, Regency(0), above, digest),
         ];
         let mut flood: Vec<Message> = votes.into_iter().filter_map(as_message).collect();
-        let (view, seat) = (tools.view.id(), tools.seat());
+
+        let view = tools.view.id();
+        let seat = tools.seat();
         let stop = fsm::Stop {
             view,
             regency: later,
@@ -137,6 +142,7 @@ impl Flooder {
         let none = (Height(0), digest);
         let data = tools.stop_data(later, none, u64::MAX, Vec::new());
         let data = data.expect("a leader-change message that reports no blocks must be valid");
+
         flood.extend([
             Message::Order(fsm::Message::Stop(stop)),
             Message::Order(fsm::Message::Status(status)),
@@ -204,6 +210,7 @@ impl Misbehaviour for Mutator {
                 Err(_) => Leaving::Bytes(To::One(to), message.lane(), bytes.into()),
             });
         }
+
         if !is_mutated || tools.rng.per_mille(500) {
             said.push(say(to, message.clone()));
         }

@@ -51,9 +51,14 @@ pub(super) struct Schemer {
 
 impl Schemer {
     fn plan(&mut self, tools: &mut Toolbox<'_>, regency: Regency) -> Plan {
-        let known = self.plan.filter(|(of, _)| *of == regency);
+        if let Some((planned_for, plan)) = self.plan
+            && planned_for == regency
+        {
+            return plan;
+        }
+
         let plans = [Plan::Truth, Plan::Truth, Plan::Invent, Plan::Forget];
-        let (_, plan) = known.unwrap_or_else(|| (regency, plans[tools.rng.index(4)]));
+        let plan = plans[tools.rng.index(4)];
         self.plan = Some((regency, plan));
         plan
     }
@@ -67,12 +72,14 @@ impl Schemer {
         if let Some(known) = self.seconds.get(&height) {
             return Some(known.clone());
         }
+
         let mut proposal = Proposal::from_bytes(&payload.bytes).ok()?;
         proposal.timestamp_us += 1;
         let second = fsm::Payload {
             digest: proposal.digest(),
             bytes: proposal.to_bytes(),
         };
+
         self.seconds.insert(height, second.clone());
         if self.seconds.len() > SECONDS_MAX {
             self.seconds.pop_first();
@@ -97,6 +104,7 @@ impl Schemer {
             Plan::Invent => claims.collect(),
             Plan::Forget | Plan::Truth => Vec::new(),
         };
+
         let base = (data.base, data.base_digest);
         tools.stop_data(data.regency, base, data.timeout_us, claims)
     }
@@ -107,12 +115,14 @@ impl Schemer {
     fn least(&self, tools: &Toolbox<'_>, sync: &fsm::Sync) -> Option<fsm::Sync> {
         let own = sync.set.iter().find(|data| data.seat == tools.seat())?;
         let own = self.lie(tools, Plan::Forget, own)?;
+
         let others = self.claims.values();
         let mut others: Vec<_> = others
             .filter(|(data, _)| data.regency == sync.regency)
             .collect();
         others.sort_by_key(|(data, _)| data.claims.len());
         others.truncate(sync.set.len() - 1);
+
         let mut set: Vec<StopData> = others.iter().map(|(data, _)| data.clone()).collect();
         set.push(own);
         set.sort_by_key(|data| data.seat);
@@ -169,6 +179,7 @@ impl Schemer {
         let Some(seat) = tools.view.seats().get(vote.seat.index()) else {
             return Vec::new();
         };
+
         let votes = [Kind::Write, Kind::Accept]
             .map(|kind| tools.vote(kind, ballot.regency, ballot.height, ballot.digest));
         let messages = votes.map(|vote| Message::Order(fsm::Message::Vote(vote)));
@@ -184,6 +195,7 @@ impl Misbehaviour for Schemer {
             // Drop the replica's vote, because `on_message` sends this member's votes instead.
             return Vec::new();
         }
+
         let falsified = self.falsify(tools, message).map(Message::Order);
         vec![say(to, falsified.unwrap_or_else(|| message.clone()))]
     }

@@ -197,6 +197,7 @@ impl World {
         let newcomer = self.ground.by_id.get(&who).copied();
         let life = newcomer.map_or(0, |newcomer| self.members[newcomer].life);
         let (habit, name) = self.liars.habit(index, who, life);
+
         let mut leaving = Vec::new();
         for message in answers {
             let SyncMessage::Answer(answer) = message else {
@@ -206,10 +207,12 @@ impl World {
                 let first = self.liars.anchors.entry(index);
                 first.or_insert_with(|| (**anchor).clone());
             }
+
             let lie = self.twist(index, habit, &answer);
             if lie.is_some() {
                 self.count(name);
             }
+
             let message = SyncMessage::Answer(lie.unwrap_or(answer));
             let said = || {
                 let message = Message::Bootstrap(Box::new(message.clone()));
@@ -241,9 +244,8 @@ impl World {
                 match how {
                     Leaves::Wrong => page.leaves.first_mut()?.bytes ^= 1,
                     Leaves::Mixed => {
-                        page = other_snapshot(snapshot_store, manifest)?
-                            .manifest
-                            .page(page.page)?
+                        let other = other_snapshot(snapshot_store, manifest)?;
+                        page = other.manifest.page(page.page)?;
                     }
                 }
                 Some(Answer::Page(*manifest, Box::new(page)))
@@ -261,9 +263,8 @@ impl World {
                 let mut block = block.clone();
                 match how {
                     Block::Old => {
-                        let proof = other_snapshot(snapshot_store, &block.1.manifest)?
-                            .proof
-                            .clone()?;
+                        let other = other_snapshot(snapshot_store, &block.1.manifest)?;
+                        let proof = other.proof.clone()?;
                         *block = (proof.headers.first()?.clone(), proof.body);
                     }
                     Block::Wrong => block.1.manifest.0[0] ^= 1,
@@ -305,13 +306,19 @@ impl World {
                 let Member { id, disk, keys, .. } = &self.members[index];
                 let view = self.oracle.view_of(anchor.vote.view)?;
                 let voter = Voter::new(view, keys.secret(view, id)?.clone())?;
+
                 let least = view.opening().height.next();
                 let certificate = disk.certificate_at_or_after(least)?;
-                let (height, digest) = (certificate.ballot.height, certificate.ballot.digest);
+                let height = certificate.ballot.height;
+                let digest = certificate.ballot.digest;
                 let is_low = height < anchor.vote.height && certificate.ballot.view == view.id();
-                let block = disk.block(height).filter(|_| is_low)?;
+                if !is_low {
+                    return None;
+                }
+
+                twisted.header = disk.block(height)?.header;
                 twisted.vote = voter.vouch_anchor(anchor.vote.nonce, (height, digest));
-                (twisted.header, twisted.certificate) = (block.header, Some(certificate));
+                twisted.certificate = Some(certificate);
             }
         }
         Some(twisted)
@@ -331,10 +338,12 @@ impl World {
                 (member.disk.block(newest)?.header, Some(certificate))
             }
         };
+
         let ends: ViewId = header.view;
         let view = self.oracle.view_of(ends)?;
         let body = usurpers(&self.ground.setting, view);
         header.body = body.root();
+
         let villains = self
             .members
             .iter()
@@ -346,6 +355,7 @@ impl World {
             (_, 1) => Pads::Repeated,
             _ => Pads::Nothing,
         };
+
         Some(Step {
             certificate: certify(view, &header, &secrets, &pads),
             header,
@@ -356,12 +366,9 @@ impl World {
 
 /// Returns the oldest certified snapshot other than the one with this manifest.
 fn other_snapshot<'a>(store: &'a SnapshotStore, manifest: &Digest) -> Option<&'a StoredSnapshot> {
-    let others = store.catalog().certified();
-    Some(
-        others
-            .filter(|one| one.taken.manifest != *manifest)
-            .last()?,
-    )
+    let certified = store.catalog().certified();
+    let others = certified.filter(|snapshot| snapshot.taken.manifest != *manifest);
+    Some(others.last()?.as_ref())
 }
 
 /// Returns a segment with a wrong number or wrong contents.
@@ -376,6 +383,7 @@ fn twist_segment(
     let segment = |snapshot: &StoredSnapshot, number: u32| {
         snapshot_store.segment(snapshot.manifest.leaves().get(number as usize)?)
     };
+
     let mut wrong = bytes.to_vec();
     match how {
         Piece::Wrong => wrong[0] ^= 1,

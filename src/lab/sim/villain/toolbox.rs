@@ -170,6 +170,7 @@ impl<'a> Toolbox<'a> {
                 vote
             }
         };
+
         match message {
             Message::Order(fsm::Message::Propose(vote, payload)) => {
                 Message::Order(fsm::Message::Propose(sign_again(vote), payload))

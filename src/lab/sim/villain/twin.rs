@@ -42,7 +42,9 @@ impl Twin {
     fn input(&mut self, stage: &Stage<'_>, input: Input<Consortium>) -> Vec<Leaving> {
         let mut inputs = VecDeque::from([input]);
         let mut said = Vec::new();
-        while let (Some(input), Some(running)) = (inputs.pop_front(), &mut self.running) {
+        while let Some(input) = inputs.pop_front()
+            && let Some(running) = &mut self.running
+        {
             let mut leaving = Vec::new();
             running.handle(stage.now, input, &mut leaving);
             if let Some(group) = running.barrier.take_last() {
@@ -50,13 +52,15 @@ impl Twin {
                 self.disk.synced(self.disk.written());
                 running.release(&mut leaving);
             }
+
             for what in leaving {
                 match what {
                     Leaving::Send(to, message) => self.say(stage, to, &message, &mut said),
                     Leaving::Emit(Event::Execute(block)) => {
-                        let executed = self.running.as_mut().map(|r| execute(&mut *r.app, &block));
-                        let executed = executed.map(Command::Executed).map(Input::Command);
-                        inputs.extend(executed);
+                        if let Some(running) = &mut self.running {
+                            let executed = execute(&mut *running.app, &block);
+                            inputs.push_back(Input::Command(Command::Executed(executed)));
+                        }
                     }
                     Leaving::Emit(Event::Serve(member, wanted)) => {
                         for answer in serve::answer(&self.disk, &wanted) {
@@ -102,6 +106,7 @@ impl Villain for Twin {
         if !is_heard {
             return Vec::new();
         }
+
         let input = match input {
             Input::Command(command) => Input::Command(command.clone()),
             Input::Timer(timer) => Input::Timer(*timer),
@@ -130,14 +135,16 @@ impl Villain for Twin {
     }
 
     fn wake(&mut self, stage: &Stage<'_>, number: u64) -> Vec<Leaving> {
-        let timer = self.timers.remove(&number);
-        let Some((timer, running)) = timer.zip(self.running.as_mut()) else {
+        let Some(timer) = self.timers.remove(&number) else {
             return Vec::new();
         };
-        if running.take_timer(&timer, number) {
-            self.input(stage, Input::Timer(timer))
-        } else {
-            Vec::new()
+        let Some(running) = &mut self.running else {
+            return Vec::new();
+        };
+        if !running.take_timer(&timer, number) {
+            return Vec::new();
         }
+
+        self.input(stage, Input::Timer(timer))
     }
 }

@@ -55,11 +55,13 @@ impl Equivocator {
             digest: proposal.digest(),
             bytes: proposal.to_bytes(),
         };
+
         if self.seconds.len() == SECONDS_MAX {
             self.seconds.pop_first();
         }
         let place = (vote.ballot.regency, vote.ballot.height);
         self.seconds.insert(place, payload.digest);
+
         let vote = tools.revote(vote, payload.digest);
         Some(Message::Order(fsm::Message::Propose(vote, payload)))
     }
@@ -82,12 +84,20 @@ impl Equivocator {
 
 impl Misbehaviour for Equivocator {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
-        let is_other = self.half.has(tools.view, to);
-        let other = self.other_face(tools, message).filter(|_| is_other);
+        // This also records the second proposal, so it runs for the receivers in both halves.
+        let other_face = self.other_face(tools, message);
         let tells_both = self.is_open && tools.rng.per_mille(500);
-        let first = (other.is_none() || tells_both).then(|| message.clone());
-        let said = other.into_iter().chain(first);
-        said.map(|message| say(to, message)).collect()
+
+        let Some(second) = other_face else {
+            return vec![say(to, message.clone())];
+        };
+        if !self.half.has(tools.view, to) {
+            vec![say(to, message.clone())]
+        } else if tells_both {
+            vec![say(to, second), say(to, message.clone())]
+        } else {
+            vec![say(to, second)]
+        }
     }
 }
 
@@ -117,6 +127,7 @@ impl Misbehaviour for DoubleVoter {
         let Some(second) = second else {
             return vec![say(to, message.clone())];
         };
+
         if self.tells_both {
             vec![say(to, message.clone()), say(to, second)]
         } else if self.half.has(tools.view, to) {
@@ -147,6 +158,7 @@ impl Misbehaviour for Stale {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let back = tools.rng.within(1, 3);
         let old = |regency: Regency| Regency(regency.0.saturating_sub(back));
+
         let stale = match message {
             Message::Order(fsm::Message::Vote(vote)) => {
                 let Ballot {
@@ -181,6 +193,7 @@ impl Misbehaviour for Stale {
             }
             _ => None,
         };
+
         vec![say(to, stale.unwrap_or_else(|| message.clone()))]
     }
 }
@@ -198,6 +211,7 @@ impl Forger {
         let seat = tools.rng.index(tools.view.seats().len());
         let seat = Seat(u16::try_from(seat).expect("a committee index must fit in u16"));
         let in_name = Vote { seat, ..*vote };
+
         // Forge two votes. One has the contents of our vote with another member's signature. The
         // other has the contents of that member's vote with our signature.
         let borrowed = self.heard.map(|heard| Vote {
@@ -211,6 +225,7 @@ impl Forger {
         let votes = [Some(in_name), borrowed, stolen, self.heard];
         let messages = votes.into_iter().flatten().filter_map(as_message);
         let mut messages: Vec<Message> = messages.collect();
+
         // Forge a certificate that repeats our signature for every signer.
         let mut certificate =
             tools.writes(vote.ballot.regency, vote.ballot.height, vote.ballot.digest);
@@ -219,6 +234,7 @@ impl Forger {
         certificate.signers = (0..tools.view.sizes().q).map(|n| Seat(n as u16)).collect();
         certificate.signatures = vec![vote.signature; tools.view.sizes().q];
         messages.push(Message::Certificate(certificate));
+
         let regency = vote.ballot.regency.next();
         let view = tools.view.id();
         let stop = fsm::Stop {
@@ -242,9 +258,11 @@ impl Misbehaviour for Forger {
     }
 
     fn on_message(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
-        let own = tools.seat();
-        let vote = vote_of(message).filter(|vote| vote.seat != own);
-        self.heard = vote.copied().or(self.heard);
+        if let Some(vote) = vote_of(message)
+            && vote.seat != tools.seat()
+        {
+            self.heard = Some(*vote);
+        }
         Vec::new()
     }
 }

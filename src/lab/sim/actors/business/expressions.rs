@@ -10,12 +10,14 @@ use crate::rng::Rng;
 
 /// Returns `rules` with one more random rule. `members` are the names that it may ask for.
 pub(super) fn with_another(rules: &RuleSet, members: &[String], rng: &mut Rng) -> RuleSet {
-    let (first, second) = (condition(2, members, rng), condition(1, members, rng));
+    let first = condition(2, members, rng);
+    let second = condition(1, members, rng);
     let expression = match rng.below(3) {
         0 => format!("old == null || {first}"),
         1 => format!("new == null || {first} || {second}"),
         _ => format!("{first} || !({second})"),
     };
+
     let mut rules = rules.clone();
     let message = format!("rule {}", rules.rules().len());
     let added = rules.add(&message, &expression);
@@ -25,9 +27,11 @@ pub(super) fn with_another(rules: &RuleSet, members: &[String], rng: &mut Rng) -
 
 fn condition(depth: u8, members: &[String], rng: &mut Rng) -> String {
     if depth > 0 && rng.per_mille(400) {
-        let [one, other] = [(); 2].map(|()| condition(depth - 1, members, rng));
+        let one = condition(depth - 1, members, rng);
+        let other = condition(depth - 1, members, rng);
         return format!("({one} {} {other})", ["&&", "||"][rng.index(2)]);
     }
+
     match rng.below(8) {
         0 => format!("signed('{}')", members[rng.index(members.len())]),
         1 => format!("{} != null", other_key(rng)),
@@ -54,7 +58,8 @@ fn number(rng: &mut Rng) -> String {
 }
 
 fn other_key(rng: &mut Rng) -> String {
-    let (function, prefix) = (["get", "after"][rng.index(2)], prefix(rng.index(2)));
+    let function = ["get", "after"][rng.index(2)];
+    let prefix = prefix(rng.index(2));
     format!("{function}('{prefix}' + string(new.n % {KEYS}))")
 }
 
@@ -68,6 +73,7 @@ pub(super) fn value(rng: &mut Rng) -> String {
         3 => (1, 20),
         _ => (rng.below(8), rng.below(4)),
     };
+
     let tags = Vec::from_iter((0..tags).map(|_| rng.below(8)));
     format!(r#"{{"n": {n}, "tags": {tags:?}}}"#)
 }

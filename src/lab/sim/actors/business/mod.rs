@@ -71,7 +71,11 @@ pub(crate) struct Business {
 impl Business {
     pub(crate) fn new(genesis: &Genesis) -> Self {
         Self {
-            members: genesis.founders.iter().map(|f| f.name.clone()).collect(),
+            members: genesis
+                .founders
+                .iter()
+                .map(|founder| founder.name.clone())
+                .collect(),
             spaces: Default::default(),
             agreements: Vec::new(),
             private: PrivateSpace::new(genesis),
@@ -95,6 +99,7 @@ impl Business {
                 answer.unwrap_or_else(|| self.propose(founder, space, rng))
             }
         };
+
         let digest = Digest::of(Domain::Operation, &operation);
         self.intents.insert(digest, intent);
         Some(operation)
@@ -105,7 +110,9 @@ impl Business {
         let Some(intent) = self.intents.get(operation).cloned() else {
             return;
         };
-        let (is_done, text) = (outcome.code == 0, &outcome.bytes[..]);
+
+        let is_done = outcome.code == 0;
+        let text = &outcome.bytes[..];
         let mut result = code_name(outcome.code).unwrap_or("refused");
         let kind = match intent {
             Intent::SetRules(space, next) => {
@@ -119,8 +126,10 @@ impl Business {
             }
             Intent::Write => "write",
             Intent::Propose(proposal) => {
-                let id = str::from_utf8(text).ok().and_then(|it| it.parse().ok());
-                self.agreements.extend(id.map(|id| (id, proposal)));
+                let id = str::from_utf8(text).ok().and_then(|id| id.parse().ok());
+                if let Some(id) = id {
+                    self.agreements.push((id, proposal));
+                }
                 if self.agreements.len() > AGREEMENTS_MAX {
                     self.agreements.remove(0);
                 }
@@ -146,6 +155,7 @@ impl Business {
             }
             Intent::WritePrivate => "write privately",
         };
+
         *self.results.entry((kind, result)).or_default() += 1;
     }
 
@@ -157,6 +167,7 @@ impl Business {
         };
         let mut new = NewSpace::new(prefix(space), access);
         new.rule_set = Some(rules.to_bytes().into());
+
         let number = 1;
         let created = RuledSpace {
             owner,
@@ -182,6 +193,7 @@ impl Business {
         } else {
             expressions::with_another(&known.rules, &self.members, rng)
         };
+
         let mut operation = bytes_of(&Operation::SetRules {
             prefix: prefix(space).into(),
             replaces: known.number,
@@ -190,6 +202,7 @@ impl Business {
         if is_vote {
             operation = Act::MoveApplication(operation).to_bytes().into();
         }
+
         let next = RuledSpace {
             owner: known.owner,
             number: known.number + 1,
@@ -203,6 +216,7 @@ impl Business {
         let others = self.members.iter().cycle().skip(founder + 1);
         let others = others.take(1 + usize::from(rng.per_mille(300)));
         let parties: BTreeSet<Who> = others.cloned().map(Who::Member).collect();
+
         let seconds = [1, 600, 600][rng.index(3)];
         let proposal = Proposal::new(parties, seconds, transaction(space, rng));
         let operation = bytes_of(&Operation::Propose(proposal.clone()));
@@ -213,17 +227,17 @@ impl Business {
     fn answer(&self, founder: usize, rng: &mut Rng) -> Option<(Bytes, Intent)> {
         let party = Who::Member(self.members[founder].clone());
         let open = self.agreements.iter();
-        let open = Vec::from_iter(open.filter(|(_, it)| it.parties.contains(&party)));
+        let open = Vec::from_iter(open.filter(|(_, proposal)| proposal.parties.contains(&party)));
         if open.is_empty() || rng.per_mille(200) {
             return None;
         }
+
         let (id, proposal) = open[rng.index(open.len())];
-        Some(if rng.per_mille(150) {
-            (bytes_of(&Operation::Reject(*id)), Intent::Reject(*id))
-        } else {
-            let accept = Operation::Accept(*id, proposal.transaction.clone());
-            (bytes_of(&accept), Intent::Accept(*id))
-        })
+        if rng.per_mille(150) {
+            return Some((bytes_of(&Operation::Reject(*id)), Intent::Reject(*id)));
+        }
+        let accept = Operation::Accept(*id, proposal.transaction.clone());
+        Some((bytes_of(&accept), Intent::Accept(*id)))
     }
 }
 

@@ -44,11 +44,13 @@ impl PrivateSpace {
     pub(super) fn operation(&self, rng: &mut Rng) -> (Bytes, Intent) {
         let prefix = format!("_private/{}/", self.owner);
         let grants = |epoch| vec![Grant::new(self.key, 0, epoch, [7; GRANT_BYTES])];
+
         let operation = match self.stage {
             0 => {
                 let mut bytes = [0; READING_KEY_BYTES];
                 // The first suite, generation 0, and the base point of X25519.
-                (bytes[0], bytes[5]) = (1, 9);
+                bytes[0] = 1;
+                bytes[5] = 9;
                 let key = ReadingKey::from_bytes(&bytes).expect("the key must be valid");
                 Operation::AnnounceReadingKey(key)
             }
@@ -58,6 +60,7 @@ impl PrivateSpace {
                 let mut confidential = NewConfidential::new(&space, [1; 32]);
                 confidential.readers.insert(self.key, self.owner.clone());
                 confidential.grants = grants(1);
+
                 let access = Rules {
                     writers: [self.owner.clone()].into(),
                     ..Rules::default()
@@ -68,7 +71,8 @@ impl PrivateSpace {
             }
             stage if rng.per_mille(200) => {
                 let mut change = ReaderChange::new(stage - 2);
-                (change.check, change.grants) = (Some([stage as u8; 32]), grants(stage));
+                change.check = Some([stage as u8; 32]);
+                change.grants = grants(stage);
                 Operation::ChangeReaders(prefix.into(), change)
             }
             stage => {
@@ -80,6 +84,7 @@ impl PrivateSpace {
                 return (operation, Intent::WritePrivate);
             }
         };
+
         (bytes_of(&operation), Intent::Private(self.stage + 1))
     }
 }

@@ -27,17 +27,21 @@ impl Readers {
             return false;
         };
         self.learn_views(&certified.steps);
-        let (size, certificate) = (certified.header.receipts.size, certified.certificate);
+
+        let size = certified.header.receipts.size;
+        let certificate = certified.certificate;
         let sequences: Vec<u64> = (self.delivered as u64..size).take(BATCH_MAX).collect();
         if sequences.is_empty() {
             return false;
         }
+
         let is_liar = member == self.liar.member;
         let batch = if is_liar {
             self.false_batch(world, &sequences, &certificate)
         } else {
             self.batch(&sequences, &certificate)
         };
+
         let before = self.delivered;
         match self.verify_and_deliver(world, batch) {
             Ok(()) => {}
@@ -47,6 +51,7 @@ impl Readers {
                 format!("a client rejected a genuine event: {error}"),
             ),
         }
+
         self.delivered > before
     }
 
@@ -67,6 +72,7 @@ impl Readers {
             .expect("the client's verification rules must include a genesis document");
         let known = chain.newest().view.id().0 as usize;
         let new = steps.get(known..).unwrap_or_default();
+
         let walked = chain.walk(new, &Verifier::ed25519());
         walked.expect("a member must store only certified reconfiguration blocks");
         self.rules.learn(chain);
@@ -80,6 +86,7 @@ impl Readers {
         let facts = self
             .checker
             .facts(&batch.evidence.into_proof(), &expected)?;
+
         for (claim, fact) in batch.claims.iter().zip(facts) {
             let checked = self.checker.compare(claim, fact)?;
             self.deliver(world, &checked.event);
@@ -97,6 +104,7 @@ impl Readers {
             );
             world.breaks("events", what);
         }
+
         self.delivered += 1;
         world.count("events delivered");
     }

@@ -55,6 +55,7 @@ impl History {
         if header.height.0 != self.headers.len() as u64 {
             return;
         }
+
         self.headers.push(header.clone());
         let mut receipts = applied.receipts.iter();
         for answer in &applied.answers {
@@ -67,6 +68,7 @@ impl History {
             let (_, group) = &self.groups[&receipt.group];
             let operation = group.transactions[receipt.index as usize].operation.clone();
             let outcome = &executed.outcome;
+
             let event = api::Event {
                 sequence: receipt.sequence,
                 height: header.height,
@@ -80,6 +82,7 @@ impl History {
             };
             let keys = operation_keys(&operation, |bytes| self.application.keys(bytes));
             let event = DetailedEvent::new(event, header.timestamp_us, None, &keys);
+
             self.tree.append(receipt.leaf());
             self.events.push((receipt.clone(), event));
             if outcome.code == 0 {
@@ -96,6 +99,7 @@ impl History {
             Ok(Operation::Delete { key }) => (key, None),
             Ok(Operation::Get { .. } | Operation::Raw { .. }) | Err(_) => return,
         };
+
         let versions = self.values.entry(key.to_vec()).or_default();
         versions.insert(height, value);
     }
@@ -111,10 +115,13 @@ impl History {
     pub(super) fn evidence(&self, sequences: &[u64], certificate: &Certificate) -> Evidence {
         let receipt = |sequence: &u64| self.events[*sequence as usize].0.clone();
         let receipts: Vec<Receipt> = sequences.iter().map(receipt).collect();
-        let (first, last) = (receipts[0].height - 1, certificate.ballot.height.0);
+
+        let first = receipts[0].height - 1;
+        let last = certificate.ballot.height.0;
         let headers = self.headers[first as usize..=last as usize].to_vec();
         let size = self.headers[last as usize].receipts.size;
         let path = self.tree.inclusion_of(sequences, size);
+
         let group =
             |receipt: &Receipt| (receipt.group, self.groups[&receipt.group].0.bytes.clone());
         Evidence {
@@ -139,7 +146,8 @@ pub(super) struct Evidence {
 impl Evidence {
     pub(super) fn into_proof(self) -> EventProof {
         let encode = |receipt: &Receipt| Bytes::copy_from_slice(&receipt.to_bytes());
-        let (receipts, groups) = (self.receipts.iter().map(encode), self.groups.into_values());
+        let receipts = self.receipts.iter().map(encode);
+        let groups = self.groups.into_values();
         EventProof::new(self.headers, self.certificate, receipts, self.path, groups)
     }
 }
@@ -147,7 +155,6 @@ impl Evidence {
 pub(super) fn empty_application(genesis: &Genesis) -> Box<dyn Application> {
     let registry = Registry::standard().expect("the applications must have distinct names");
     let plugin = registry.get(genesis.parameters.application_name());
-    (plugin
-        .expect("the simulated application must be registered")
-        .make)()
+    let plugin = plugin.expect("the simulated application must be registered");
+    (plugin.make)()
 }

@@ -106,11 +106,13 @@ impl Liar {
         let mut response = world.respond(self.member, key)?;
         let first = self.first.entry(key.to_vec());
         let first = first.or_insert_with(|| response.clone());
+
         match lie {
             ValueLie::Stale => return Some(first.clone()),
             ValueLie::Omitted => return world.respond(self.member, b"never written"),
             ValueLie::InventedState | ValueLie::InventedPath => {}
         }
+
         let mut application = empty_application(&world.ground.genesis);
         let executed = application.execute(&Block {
             height: 1,
@@ -118,8 +120,10 @@ impl Liar {
             operations: &[&invented_put(key)],
             sealed: true,
         });
-        let (proof, root) = (&mut response.proof, executed.state_root?);
+        let proof = &mut response.proof;
+        let root = executed.state_root?;
         proof.map = application.prove(key, &root).ok()?.into();
+
         if matches!(lie, ValueLie::InventedState) {
             proof.header.state = Some(root);
             let view = world.oracle.view_of(proof.header.view)?;
@@ -127,6 +131,7 @@ impl Liar {
             let pads = Pads::Stored(&proof.certificate);
             proof.certificate = certify(view, &proof.header, &keys, &pads);
         }
+
         response.value = Some(Bytes::from_static(INVENTED));
         Some(response)
     }
@@ -156,9 +161,13 @@ impl Readers {
         certificate: &Certificate,
     ) -> Option<Batch> {
         let mut batch = self.batch(sequences, certificate);
-        let (index, is_consistent) = (self.rng.index(sequences.len()), self.rng.per_mille(500));
-        let (claim, evidence) = (&mut batch.claims[index], &mut batch.evidence);
-        let (receipt, operation) = (&mut evidence.receipts[index], invented_put(INVENTED));
+        let index = self.rng.index(sequences.len());
+        let is_consistent = self.rng.per_mille(500);
+        let claim = &mut batch.claims[index];
+        let evidence = &mut batch.evidence;
+        let receipt = &mut evidence.receipts[index];
+        let operation = invented_put(INVENTED);
+
         match lie {
             EventLie::Invented | EventLie::Operation => {
                 claim.event.operation = operation_json(&operation, |bytes| {
@@ -170,7 +179,8 @@ impl Readers {
                         expiry: claim.event.height,
                         operation: operation.into(),
                     }]);
-                    (receipt.group, receipt.index) = (Digest::of(Domain::Group, &group), 0);
+                    receipt.group = Digest::of(Domain::Group, &group);
+                    receipt.index = 0;
                     evidence.groups.insert(receipt.group, group.into());
                 }
             }
@@ -182,13 +192,18 @@ impl Readers {
             }
             EventLie::Time => {
                 claim.time = Some(time::write(1));
-                let mut headers = evidence.headers.iter_mut().filter(|_| is_consistent);
-                if let Some(header) = headers.find(|it| it.height == claim.event.height) {
+                let mut headers = evidence.headers.iter_mut();
+                if is_consistent
+                    && let Some(header) = headers.find(|header| header.height == claim.event.height)
+                {
                     header.timestamp_us = 1;
                 }
             }
             EventLie::Omitted => {
-                let rest = Some(&sequences[1..]).filter(|rest| !rest.is_empty())?;
+                let rest = &sequences[1..];
+                if rest.is_empty() {
+                    return None;
+                }
                 batch = self.batch(rest, certificate);
                 for claim in &mut batch.claims {
                     claim.event.sequence -= u64::from(is_consistent);
@@ -196,6 +211,7 @@ impl Readers {
             }
             EventLie::Stale => batch = self.batch(&[sequences[0].checked_sub(1)?], certificate),
         }
+
         Some(batch)
     }
 }

@@ -85,11 +85,14 @@ impl World {
         let Some(mut readers) = self.readers.take() else {
             return;
         };
+
         let key = super::clients::key(&mut readers.rng);
         readers.read(self, &key);
+
         let is_liar = readers.rng.per_mille(500);
         let any = readers.rng.index(self.ground.options.members);
         readers.follow(self, if is_liar { readers.liar.member } else { any });
+
         if !self.is_calm {
             self.later(readers.rng.delay(EVERY_US), Happening::Read);
         }
@@ -102,10 +105,13 @@ impl World {
         let Some(mut readers) = self.readers.take() else {
             return;
         };
+
         for member in 0..self.members.len() {
             while !self.oracle.is_faulty(member) && readers.follow(self, member) {}
         }
-        let (delivered, total) = (readers.delivered, readers.history.events.len());
+
+        let delivered = readers.delivered;
+        let total = readers.history.events.len();
         if delivered != total && self.is_sound() {
             let what = format!("the event subscriber received only {delivered} of {total} events");
             self.breaks("events", what);
@@ -117,15 +123,17 @@ impl World {
     /// unavailable or has no certified block.
     fn certified_at(&self, member: usize) -> Option<Certified<'_>> {
         let member = &self.members[member];
-        let running = member
-            .running
-            .as_ref()
-            .filter(|_| member.paused.is_none())?;
+        if member.paused.is_some() {
+            return None;
+        }
+        let running = member.running.as_ref()?;
+
         let certificate = running.replica.certificate()?.clone();
         let header = member.disk.block(certificate.ballot.height)?.header;
         let steps = member.disk.snapshot_store.steps();
         let steps = steps.filter(|step| step.body.next <= header.view);
         let steps: Vec<Step> = steps.cloned().collect();
+
         // A member can know a certificate before the oracles have seen its block being applied.
         let is_applied = self.oracle.is_block(header.height, &header.digest());
         (is_applied && steps.len() as u64 == header.view.0).then_some(Certified {

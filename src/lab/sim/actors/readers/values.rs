@@ -20,9 +20,11 @@ impl World {
     /// Returns the true response of `member`, or `None` if it cannot prove anything right now.
     pub(super) fn respond(&self, member: usize, key: &[u8]) -> Option<Response> {
         let certified = self.certified_at(member)?;
-        let (application, root) = (&certified.running.app, certified.header.state?);
+        let application = &certified.running.app;
+        let root = certified.header.state?;
         let map = application.prove(key, &root).ok()?;
         let value = application.verify(&root, key, &map);
+
         Some(Response {
             value: value.expect("an application must accept its own proofs"),
             proof: StateProof {
@@ -43,7 +45,9 @@ impl Readers {
         let first = self.rng.index(listed);
         let others = (0..listed).map(|turn| (first + turn) % listed);
         let others = others.filter(|member| !world.oracle.is_faulty(*member));
-        let honest: Vec<Response> = others.filter_map(|it| world.respond(it, key)).collect();
+        let honest: Vec<Response> = others
+            .filter_map(|member| world.respond(member, key))
+            .collect();
         let lie = self.liar.any_value(world, key, &mut self.rng);
 
         let verify = |response: &Response| {
@@ -66,6 +70,7 @@ impl Readers {
                 ),
             }
         }
+
         if let Some(read) = freshest.into_newest() {
             self.judge_read(world, key, read.height, read.value.as_ref(), &honest);
             self.known = self.known.max(read.height);
@@ -91,6 +96,7 @@ impl Readers {
             let what = format!("a client accepted a false value of {key:?} at height {height}");
             world.breaks("read", what);
         }
+
         let heights = honest.iter().map(|response| response.proof.header.height);
         let oldest = heights.clone().min().unwrap_or_default();
         let least = oldest.max(self.known.min(heights.max().unwrap_or_default()));

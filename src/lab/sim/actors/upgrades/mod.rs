@@ -86,8 +86,11 @@ impl World {
         if !self.ground.options.upgrade {
             return;
         }
-        let (plan, founders) = (&mut self.upgrade_plan, self.ground.options.members);
-        let (first, late) = (plan.rng.index(founders), faulty_max(founders));
+
+        let plan = &mut self.upgrade_plan;
+        let founders = self.ground.options.members;
+        let first = plan.rng.index(founders);
+        let late = faulty_max(founders);
         for (index, member) in self.members.iter().enumerate() {
             let is_late = if index < founders {
                 (index + first) % founders < late
@@ -104,6 +107,7 @@ impl World {
                 plan.waiting.insert(index, Install::AtHeight(height));
             }
         }
+
         self.later(LOOK_US, Happening::Upgrade);
     }
 
@@ -112,6 +116,7 @@ impl World {
         if self.is_calm {
             return;
         }
+
         let is_outdated = self.upgrade_plan.outdated_since().is_some();
         for (index, install) in self.upgrade_plan.waiting.clone() {
             let is_due = match install {
@@ -127,11 +132,13 @@ impl World {
                 self.install(index);
             }
         }
+
         for index in 0..self.newcomer_group.present {
             if let Some((operation, is_valid_switch)) = self.upgrade_operation(index) {
                 self.submit_upgrade(index, &operation, is_valid_switch);
             }
         }
+
         self.later(LOOK_US, Happening::Upgrade);
     }
 
@@ -145,6 +152,7 @@ impl World {
         if !options.upgrade || options.seed.is_multiple_of(2) || is_due || self.is_calm {
             return false;
         }
+
         self.later(LOOK_US, Happening::NewcomerGroup);
         true
     }
@@ -160,10 +168,12 @@ impl World {
         self.upgrade_plan.waiting.remove(&index);
         let member = &self.members[index];
         self.ground.programs.insert(member.id, NEWEST);
+
         let running = member.running.as_ref();
-        if running.is_some_and(|it| it.replica.ledger().is_paused()) {
+        if running.is_some_and(|running| running.replica.ledger().is_paused()) {
             self.count("paused members upgraded");
         }
+
         if index < self.newcomer_group.present {
             self.restart(index, 1_000);
             self.later(2_000, Happening::Start(index));
@@ -173,16 +183,19 @@ impl World {
     /// Returns the operation that a member or its operator submits now, and whether it is a valid
     /// switch. An operator sometimes tries a switch early, or with a forged consent.
     fn upgrade_operation(&mut self, index: usize) -> Option<(Operation, bool)> {
-        let (member, rng) = (&mut self.members[index], &mut self.upgrade_plan.rng);
+        let member = &mut self.members[index];
+        let rng = &mut self.upgrade_plan.rng;
         let running = member.running.as_mut()?;
         let ledger = running.replica.ledger();
         let upgrade = Upgrader::step(ledger, ledger.supported())?;
+
         let now = member.clock.read(self.now);
         let mut consents = ledger.consents().to(upgrade.to, ledger.register());
         let mut is_valid = ledger.has_enough_consents(&consents);
         if let Some(operation) = running.upgrader.poll(now, ledger, upgrade) {
             return Some((operation, is_valid));
         }
+
         if !rng.per_mille(if is_valid { 100 } else { 50 }) {
             return None;
         }
@@ -194,17 +207,22 @@ impl World {
                 consents.entry(*id).or_insert(signature);
             }
         }
+
         Some((Payload::Switch(upgrade, consents).to_operation(), is_valid))
     }
 
     fn submit_upgrade(&mut self, index: usize, operation: &Operation, is_valid_switch: bool) {
-        let (identity, genesis) = (&self.members[index].identity, &self.ground.genesis);
-        let (height, sequence) = (self.oracle.height(), self.upgrade_plan.rng.next());
+        let identity = &self.members[index].identity;
+        let genesis = &self.ground.genesis;
+        let height = self.oracle.height();
+        let sequence = self.upgrade_plan.rng.next();
         let transaction = Attempts::new(&genesis.parameters, 0).begin(height, sequence, operation);
+
         if is_valid_switch {
             let switches = &mut self.upgrade_plan.switches;
             switches.insert((identity.public(), sequence));
         }
+
         let submission = super::clients::signed(&genesis.chain(), identity, vec![transaction]);
         self.command_later(1, index, Command::Submit(submission));
     }
@@ -223,6 +241,7 @@ impl World {
         if !self.ground.options.faults.has(Fault::Crash) || !rng.per_mille(200) {
             return;
         }
+
         let setting = &self.ground.setting;
         let after = rng.below(setting.execute_us + 3 * setting.sync_us);
         let victims = if rng.per_mille(300) {
@@ -230,6 +249,7 @@ impl World {
         } else {
             index..index + 1
         };
+
         self.count("crashes at a switch");
         for victim in victims {
             self.later(after, Happening::CrashLoop(victim, 0));
@@ -239,8 +259,10 @@ impl World {
     /// Checks that a block with a switch gets a certificate of its own, because a member that
     /// pauses there could not verify a later one. Only a sealed header has a state root.
     pub(crate) fn check_switch_is_sealed(&mut self, applied: &Applied) {
-        let (header, register) = (&applied.block.header, applied.register.as_ref());
-        let has_switch = register.is_some_and(|it| it.rules_since() == header.height.next());
+        let header = &applied.block.header;
+        let register = applied.register.as_ref();
+        let has_switch =
+            register.is_some_and(|register| register.rules_since() == header.height.next());
         if has_switch && header.state.is_none() {
             let what = format!("block {} has a switch, but is not sealed", header.height);
             self.breaks("upgrade", what);
@@ -253,6 +275,7 @@ impl World {
             return;
         }
         self.crash_at_switch(index);
+
         let plan = &mut self.upgrade_plan;
         let mut earlier = plan.history.iter();
         if earlier.any(|(height, other)| (*height == since) != (*other == rules)) {
@@ -262,6 +285,7 @@ impl World {
         if plan.history.insert(since, rules).is_some() {
             return;
         }
+
         self.count("upgrades");
         let Some(running) = &self.members[index].running else {
             return;

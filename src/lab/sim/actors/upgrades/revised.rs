@@ -19,7 +19,9 @@ pub(crate) struct Revised(pub(crate) Box<dyn Application>);
 
 impl Application for Revised {
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
-        let (mut executed, rules) = (self.0.execute_signed(block, signers), signers.rules());
+        let mut executed = self.0.execute_signed(block, signers);
+        let rules = signers.rules();
+
         let suffix = [rules.format(), rules.revision().to_le_bytes()[0]];
         for result in &mut executed.results {
             if rules.format() > GENESIS_VERSION && result.bytes.len() <= CHANGED_BYTES_MAX {
