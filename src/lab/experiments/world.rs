@@ -5,9 +5,11 @@
 //! that itself, because telling every member about every link would take quadratic time.
 //!
 //! Invariants:
-//! - The same seed produces the same steps.
-//! - A timer that is armed again fires only once.
-//! - Timers that were armed before a crash never fire after a restart.
+//! - The same seed produces the same steps. Tested by
+//!   `every_experiment_runs_in_the_smallest_world_and_repeats_with_its_seed`.
+//! - A timer that is armed again fires only once. Tested by
+//!   `a_timer_fires_once_when_it_was_last_armed_for_unless_it_is_cancelled`.
+//! - Timers that were armed before a crash never fire after a restart. Enforced by `crash`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

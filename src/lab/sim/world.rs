@@ -5,8 +5,8 @@
 //! of the simulator add their behaviour in further `impl World` blocks.
 //!
 //! Invariants:
-//! - The next event depends only on the options and the seed.
-//! - Virtual time never decreases.
+//! - The next event depends only on the options and the seed. Tested by `one_seed_is_one_history`.
+//! - Virtual time never decreases. Asserted in `step`.
 
 use std::collections::{BTreeMap, HashSet};
 

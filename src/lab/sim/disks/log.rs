@@ -5,8 +5,11 @@
 //! records. It only raises the height up to which blocks can no longer be read.
 //!
 //! Invariants:
-//! - A record is durable only after a sync that covers it has completed.
+//! - While the member runs, a record counts as durable only after a sync that covers it has
+//!   succeeded. Records that survive a shutdown or a power loss are durable too.
+//!   Enforced by `synced`.
 //! - After a restart, the durable records are read back in order, or the damage is detected.
+//!   Enforced by `open`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

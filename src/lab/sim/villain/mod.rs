@@ -4,9 +4,12 @@
 //! inputs, and drops, changes or adds to its outputs. Each [`VillainKind`] is one strategy.
 //!
 //! Invariants:
-//! - A Byzantine member signs only with its own keys.
-//! - Each strategy has its own random stream.
-//! - At most f members of a committee are Byzantine.
+//! - A strategy that rewrites single messages can sign only with its own member's consensus key.
+//!   Enforced by `Toolbox`.
+//! - The strategy of each Byzantine member has its own random stream. Enforced by `cast`.
+//! - At most f founders are Byzantine. Tested by `at_most_f_members_are_villains_and_often_none`.
+//! - A membership change starts only if no resulting committee has more than f Byzantine members.
+//!   Enforced by `begin_act`.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
