@@ -5,9 +5,11 @@
 //! that itself, because telling every member about every link would take quadratic time.
 //!
 //! Invariants:
-//! - The same seed produces the same steps.
-//! - A timer that is armed again fires only once.
-//! - Timers that were armed before a crash never fire after a restart.
+//! - The same seed produces the same steps. Tested by
+//!   `every_experiment_runs_in_the_smallest_world_and_repeats_with_its_seed`.
+//! - A timer that is armed again fires only once. Tested by
+//!   `a_timer_fires_once_when_it_was_last_armed_for_unless_it_is_cancelled`.
+//! - Timers that were armed before a crash never fire after a restart. Enforced by `crash`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -134,6 +136,7 @@ impl<O: Overlay> World<O> {
             self.timeline.now(),
             &mut outputs,
         );
+
         for output in &outputs {
             self.carry_out(member, output);
         }
@@ -187,6 +190,7 @@ impl<O: Overlay> World<O> {
                     OverlayInput::Message { from, bytes }
                 }
             };
+
             self.input(member, input);
             watch(Step {
                 now: self.now(),
@@ -195,6 +199,7 @@ impl<O: Overlay> World<O> {
                 outputs: &self.outputs,
             });
         }
+
         self.timeline.advance_to(until);
     }
 
@@ -232,6 +237,7 @@ impl<O: Overlay> World<O> {
         if (links.is_cut)(from, to) || (loss > 0.0 && self.rng.random_bool(loss)) {
             return;
         }
+
         let delays = links.delay_us.clone();
         let delay_us = if is_datagram {
             self.rng.random_range(delays)
@@ -239,6 +245,7 @@ impl<O: Overlay> World<O> {
             let pair = (from.min(to) as u64) << 32 | from.max(to) as u64;
             Xoshiro256PlusPlus::seed_from_u64(self.seed ^ pair).random_range(delays)
         };
+
         let after = Span(self.stall(from).0 + delay_us);
         let message = Message {
             from: from as Place,
