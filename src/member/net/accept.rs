@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - A peer has at most one incoming connection per lane (class of traffic). A newer one replaces
-//!   the older one.
-//! - A connection is read no faster than the owner consumes its payloads.
+//!   the older one. Tested by `the_newest_connection_of_a_peer_and_lane_wins`.
+//! - A connection is read no faster than the owner consumes its payloads. Tested by
+//!   `a_host_that_takes_nothing_holds_a_bounded_amount`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepts connections until the network stops.
 pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let mut stop = shared.stop.subscribe();
+
     let list = Arc::downgrade(&shared);
     // The reference is weak so that the TLS configuration does not keep the network alive.
     let allowed = move |key: &_| {
@@ -44,6 +46,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             .is_some_and(|shared| shared.peer_list().by_key(key).is_some())
     };
     let acceptor = TlsAcceptor::from(shared.identity.server(allowed));
+
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     loop {
         let accepted = tokio::select! {
@@ -54,6 +57,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+
         handshakes.retain(|handshake| !handshake.is_finished());
         // All peers may dial at once, for example when founders start together. If they displaced
         // each other, each retry would abort another handshake, and none might ever finish.
@@ -64,6 +68,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             oldest.abort();
             shared.refuse(Refusal::Crowded);
         }
+
         let handshake = tokio::spawn(run_handshake(shared.clone(), acceptor.clone(), socket));
         handshakes.push_back(handshake.abort_handle());
     }
@@ -72,6 +77,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
 async fn run_handshake(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpStream) {
     // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
+
     let authenticated = timeout(
         shared.limits.handshake_timeout,
         authenticate(&shared, &acceptor, socket),
@@ -98,18 +104,22 @@ async fn authenticate(
     let reason = |error| tls::reason(&error);
     let mut stream = acceptor.accept(socket).await.map_err(reason)?;
     let session = stream.get_ref().1;
+
     // TLS accepts a client that offers no ALPN protocol, so we have to reject it here.
     let negotiated = shared.identity.negotiated(session.alpn_protocol());
     let negotiated = negotiated.ok_or(Refusal::WrongChain)?;
     let key = tls::presented_key(session.peer_certificates()).ok_or(Refusal::Malformed)?;
+
     let link = shared.peer_list().by_key(&key).cloned();
     let link = link.ok_or(Refusal::StrangerKey)?;
+
     if negotiated.has_notices {
         let mut head = [0; HEADER_BYTES];
         stream.read_exact(&mut head).await.map_err(reason)?;
         let Ok((Kind::ProcessId, NUMBER_BYTES)) = parse(head, negotiated.lane) else {
             return Err(Refusal::Malformed);
         };
+
         let process_id = stream.read_u64_le().await.map_err(reason)?;
         if !lock(&link.processes).admit(process_id, shared.is_reading(&link)) {
             let refusal = header(Kind::Twin, negotiated.lane, 0);
@@ -118,6 +128,7 @@ async fn authenticate(
             return Err(Refusal::Twin);
         }
     }
+
     Ok(Authenticated {
         stream,
         link,
@@ -136,9 +147,11 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
     let Negotiated {
         lane, has_notices, ..
     } = negotiated;
+
     // Report the new connection before taking the lock below. `Open::new` runs the caller's event
     // callback, which may change the peer list, and changing the list needs the same lock.
     let open = Open::new(shared, &link, negotiated, Direction::In);
+
     let mut inbound = lock(&shared.inbound);
     // Check that the peer was not removed from the peer list during the handshake. If it is removed
     // after this check, the removal waits for the lock that we hold, and then finds and aborts our
@@ -147,16 +160,25 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         Some(now) if Arc::ptr_eq(now, &link) => {}
         Some(_) | None => return Err(Refusal::StrangerKey),
     }
+
     if lane == Lane::Votes {
         link.demand.on_connection();
     }
     link.retry();
+
     let mut token = None;
-    if let (Some(datagrams), Lane::Votes) = (&shared.datagrams, lane) {
-        let secret = Secret::of(stream.get_ref().1).filter(|_| negotiated.has_datagrams);
+    if lane == Lane::Votes
+        && let Some(datagrams) = &shared.datagrams
+    {
+        let secret = if negotiated.has_datagrams {
+            Secret::of(stream.get_ref().1)
+        } else {
+            None
+        };
         token = secret.as_ref().map(|secret| secret.token);
         datagrams.admit(&link, secret);
     }
+
     let reader = Reader {
         shared: shared.clone(),
         link: link.clone(),
@@ -168,6 +190,7 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         stop: shared.stop.subscribe(),
         _open: open,
     };
+
     let task = tokio::spawn(reader.run(stream)).abort_handle();
     if let Some(older) = inbound.insert((link.id, lane), task) {
         older.abort();
@@ -200,6 +223,7 @@ impl Reader {
             ended = self.read(stream) => ended,
             () = stopped(&mut stop) => return,
         };
+
         if ended != FrameError::Ended {
             add(&self.link.lane(self.lane).counters.faults, 1);
             self.shared.changed.send_replace(());
@@ -211,6 +235,7 @@ impl Reader {
         if let Err(error) = self.send_empty(&mut frames, Kind::Welcome).await {
             return error;
         }
+
         loop {
             if let Err(error) = self.next(&mut frames).await {
                 return error;
@@ -223,13 +248,15 @@ impl Reader {
         if self.lane == Lane::Votes {
             self.link.demand.on_frame(matches!(kind, Kind::Payload));
         }
+
         match kind {
             Kind::Payload => {
-                let at = self.link.lane(self.lane);
+                let counters = &self.link.lane(self.lane).counters;
                 let credit = self.reserve_memory(frames, length).await?;
                 let payload = frames.payload(length).await?;
-                add(&at.counters.received, 1);
-                add(&at.counters.received_bytes, length as u64);
+
+                add(&counters.received, 1);
+                add(&counters.received_bytes, length as u64);
                 (self.shared.deliver)(Inbound {
                     from: self.link.id,
                     lane: self.lane,
@@ -268,10 +295,11 @@ impl Reader {
         let charge = u32::try_from(length + FRAME_CHARGE_BYTES)
             .expect("a payload's length must fit into 32 bits after the size check");
         let credits = self.link.lane(self.lane).credits.clone();
-        let mut asked = std::pin::pin!(credits.acquire_many_owned(charge));
+        let mut acquire = std::pin::pin!(credits.acquire_many_owned(charge));
+
         loop {
-            if let Ok(given) = timeout(self.shared.limits.ping_interval, &mut asked).await {
-                return Ok(given.expect("a peer's semaphore must never be closed"));
+            if let Ok(credit) = timeout(self.shared.limits.ping_interval, &mut acquire).await {
+                return Ok(credit.expect("a peer's semaphore must never be closed"));
             }
             self.send_empty(frames, Kind::Pong).await?;
         }
@@ -282,6 +310,7 @@ impl Reader {
     /// another process is using its identity key.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
+
         if self.closes_unneeded && self.link.demand.tell() {
             bytes.extend(header(Kind::Unneeded, self.lane, 0));
         }
@@ -292,16 +321,21 @@ impl Reader {
                 bytes.extend(header(Kind::Twin, self.lane, 0));
             }
         }
-        if let (Some(datagrams), Some(token)) = (&self.shared.datagrams, &self.token) {
+
+        if let Some(datagrams) = &self.shared.datagrams
+            && let Some(token) = &self.token
+        {
             let receipt = datagrams.receipt(token);
             bytes.extend(header(Kind::Receipt, self.lane, receipt.len()));
             bytes.extend(receipt);
         }
+
         if self.has_reports {
             let report = self.shared.own_report();
             bytes.extend(header(Kind::Report, self.lane, report.len()));
             bytes.extend(report);
         }
+
         self.write(frames, &bytes).await
     }
 
@@ -322,6 +356,7 @@ impl Reader {
             frames.stream().write_all(bytes).await?;
             frames.stream().flush().await
         };
+
         match timeout(self.shared.limits.silence_max, answer).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(FrameError::Ended),

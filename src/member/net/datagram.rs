@@ -8,8 +8,9 @@
 //!
 //! Invariants:
 //! - Only the dialer of a connection encrypts with that connection's secret. Knowing the keyring is
-//!   therefore not enough to impersonate a member.
+//!   therefore not enough to impersonate a member. Tested by `the_keyring_gives_no_authority`.
 //! - No nonce is used twice with the same cipher key, however long a keyring key stays in use.
+//!   Enforced by `Path`, which owns the secret and its only counter.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
@@ -61,6 +62,7 @@ impl Secret {
         for part in [&self.token, &counter.to_le_bytes(), payload] {
             datagram.extend_from_slice(part);
         }
+
         let (head, body) = datagram.split_at_mut(HEAD_BYTES);
         let cipher = self.cipher(key);
         let tag = cipher.seal_in_place_separate_tag(nonce(counter), Aad::from(&*head), body);
@@ -73,7 +75,9 @@ impl Secret {
     pub(super) fn open(&self, key: &Key, datagram: &[u8]) -> Option<Vec<u8>> {
         let (_, counter) = head(datagram)?;
         let (head, body) = datagram.split_at(HEAD_BYTES);
-        let (cipher, mut body) = (self.cipher(key), body.to_vec());
+
+        let cipher = self.cipher(key);
+        let mut body = body.to_vec();
         let opened = cipher.open_in_place(nonce(counter), Aad::from(head), &mut body);
         let length = opened.ok()?.len();
         body.truncate(length);
@@ -124,6 +128,7 @@ impl Window {
             self.is_fresh(counter),
             "a datagram counter must be recorded only once"
         );
+
         let ahead = u32::try_from(counter.saturating_sub(self.newest)).unwrap_or(u32::MAX);
         self.newest = self.newest.max(counter);
         self.seen = self.seen.checked_shl(ahead).unwrap_or(0) | 1 << (self.newest - counter);

@@ -73,6 +73,8 @@ impl Path {
         } else if self.sent_at_ping > self.judged {
             self.strikes = STRIKES_MAX.min(self.strikes + 1);
         }
-        (self.taken, self.judged) = (taken, self.sent_at_ping);
+
+        self.taken = taken;
+        self.judged = self.sent_at_ping;
     }
 }

@@ -134,6 +134,7 @@ pub(super) fn open(
     options: &OverlayOptions,
 ) -> Option<(Datagrams, tokio::net::UdpSocket)> {
     let keyring = options.name.and(options.keyring.as_ref())?;
+
     let bound = UdpSocket::bind(address).and_then(|socket| {
         socket.set_nonblocking(true)?;
         let reader = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
@@ -143,6 +144,7 @@ pub(super) fn open(
         tracing::warn!(%address, %error, "cannot open a UDP socket; the overlay will use TCP");
     };
     let (socket, reader) = bound.inspect_err(warn).ok()?;
+
     let datagrams = Datagrams {
         socket,
         loss_percent: options.loss_percent,
@@ -166,6 +168,7 @@ impl Datagrams {
                 ..CountedKey::default()
             }),
         };
+
         *held = match keyring.keys() {
             [] => Arc::new([Arc::default()]),
             keys => keys.iter().map(counted).collect(),
@@ -180,6 +183,7 @@ impl Datagrams {
         let Some(path) = path.as_mut().filter(|path| fits && path.is_open()) else {
             return false;
         };
+
         self.send_on(path, &[&[PAYLOAD_TAG], payload].concat());
         true
     }
@@ -194,21 +198,25 @@ impl Datagrams {
     }
 
     fn send_on(&self, path: &mut Path, payload: &[u8]) {
-        let (first, counter) = (Arc::clone(&lock(&self.keys)[0]), path.count());
+        let first = Arc::clone(&lock(&self.keys)[0]);
+        let counter = path.count();
         let datagram = path.secret.seal(&first.key, counter, payload);
         add(&first.sealed, 1);
+
         // Use the authentication tag as a source of randomness to decide whether to simulate the
         // loss of this datagram.
-        let thrown = datagram
+        let random = datagram
             .last_chunk()
             .map_or(0, |tag| u32::from_le_bytes(*tag));
-        if thrown % 100 < self.loss_percent.into() {
+        if random % 100 < self.loss_percent.into() {
             return self.count(Fate::Lost);
         }
-        self.count(match self.socket.send_to(&datagram, path.address) {
+
+        let fate = match self.socket.send_to(&datagram, path.address) {
             Ok(_) => Fate::Sent,
             Err(_) => Fate::Unsent,
-        });
+        };
+        self.count(fate);
     }
 
     /// Replaces the secret with which this peer's datagrams are authenticated. If `secret` is
@@ -216,6 +224,7 @@ impl Datagrams {
     pub(super) fn admit(&self, link: &Arc<Link>, secret: Option<Secret>) {
         self.forget(link.id);
         let Some(secret) = secret else { return };
+
         let state = ReceiveState {
             link: Arc::clone(link),
             secret,
@@ -236,6 +245,7 @@ impl Datagrams {
             .get(token)
             .map_or(0, |state| state.taken);
         let mut receipt = taken.to_le_bytes().to_vec();
+
         let keys = lock(&self.keys);
         receipt.extend(keys.iter().filter_map(|key| key.id).flat_map(|id| id.0));
         receipt
@@ -244,22 +254,27 @@ impl Datagrams {
     /// Authenticates and decrypts a datagram. Returns `None` for a probe.
     fn take(&self, datagram: &[u8]) -> Result<Option<Inbound>, Fate> {
         let (token, counter) = head(datagram).ok_or(Fate::Malformed)?;
+
         let keys = Arc::clone(&lock(&self.keys));
         let mut receive_states = lock(&self.receive_states);
         let state = receive_states.get_mut(&token).ok_or(Fate::Stranger)?;
         if !state.window.is_fresh(counter) {
             return Err(Fate::Repeated);
         }
+
         let open = |key: &Arc<CountedKey>| {
-            let opened = state.secret.open(&key.key, datagram);
-            opened.inspect(|_| add(&key.opened, 1))
+            let opened = state.secret.open(&key.key, datagram)?;
+            add(&key.opened, 1);
+            Some(opened)
         };
         let opened = keys.iter().find_map(open).ok_or(Fate::Unreadable)?;
+
         state.window.mark(counter);
         state.taken += 1;
         if opened.first() != Some(&PAYLOAD_TAG) {
             return Ok(None);
         }
+
         let charge = u32::try_from(datagram.len() + FRAME_CHARGE_BYTES);
         let charge = charge.expect("a datagram's length must fit into 32 bits");
         let credits = Arc::clone(&state.link.lane(Lane::Votes).credits);
@@ -293,6 +308,7 @@ pub(super) async fn receive(shared: Arc<Shared>, socket: tokio::net::UdpSocket) 
     let Some(datagrams) = &shared.datagrams else {
         return;
     };
+
     // The operating system truncates a datagram to the buffer's size. The extra byte lets us detect
     // one that is too long.
     let mut buffer = [0; OVERHEAD_BYTES + PAYLOAD_BYTES_MAX + 1];
@@ -305,10 +321,13 @@ pub(super) async fn receive(shared: Arc<Shared>, socket: tokio::net::UdpSocket) 
             tokio::time::sleep(ERROR_PAUSE).await;
             continue;
         };
+
         match datagrams.take(&buffer[..length]) {
             Ok(inbound) => {
                 datagrams.count(Fate::Received);
-                inbound.into_iter().for_each(&shared.deliver);
+                if let Some(inbound) = inbound {
+                    (shared.deliver)(inbound);
+                }
             }
             Err(fate) => datagrams.count(fate),
         }

@@ -65,11 +65,14 @@ impl Demand {
     /// Records whether our host needs the link.
     pub(super) fn set_needed(&self, is_needed: bool) {
         let mut state = lock(&self.state);
-        state.needed_since = is_needed.then(|| state.needed_since.unwrap_or_else(Moment::now));
-        if is_needed {
-            state.has_told = false;
-            self.activate(&mut state);
+        if !is_needed {
+            state.needed_since = None;
+            return;
         }
+
+        state.needed_since.get_or_insert_with(Moment::now);
+        state.has_told = false;
+        self.activate(&mut state);
     }
 
     /// Returns since when our host has needed the link, or `None` if it does not.
@@ -80,19 +83,22 @@ impl Demand {
     /// Records that the peer has connected to us.
     pub(super) fn on_connection(&self) {
         let mut state = lock(&self.state);
-        (state.has_told, state.was_told) = (false, false);
+        state.has_told = false;
+        state.was_told = false;
         self.activate(&mut state);
     }
 
     /// Records a frame from the peer. A payload reopens a closed link at once, because it may need
     /// a response.
     pub(super) fn on_frame(&self, is_payload: bool) {
-        if !self.is_active() {
-            let mut state = lock(&self.state);
-            state.late_pings += 1;
-            if is_payload || state.late_pings >= PINGS_TO_REOPEN {
-                self.activate(&mut state);
-            }
+        if self.is_active() {
+            return;
+        }
+
+        let mut state = lock(&self.state);
+        state.late_pings += 1;
+        if is_payload || state.late_pings >= PINGS_TO_REOPEN {
+            self.activate(&mut state);
         }
     }
 

@@ -59,7 +59,9 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
         link: &link,
         lane,
     };
-    let (at, mut is_slow) = (link.lane(lane), false);
+
+    let link_lane = link.lane(lane);
+    let mut is_slow = false;
     loop {
         if !link.demand.is_active() {
             tokio::select! {
@@ -67,26 +69,30 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
                 () = stopped(&mut stop) => return,
             }
         }
+
         let was_slow = is_slow;
         let opened = tokio::select! {
             opened = shared.dial_turns.run(&mut is_slow, dialer.open()) => opened,
             // The peer has connected to us or changed its address, so it is probably reachable.
             // Move it out of the queue for unresponsive peers.
-            () = at.retry.notified(), if was_slow => {
+            () = link_lane.retry.notified(), if was_slow => {
                 is_slow = false;
                 continue;
             }
             () = stopped(&mut stop) => return,
         };
+
         match opened {
             Ok((stream, negotiated)) => {
                 if lane == Lane::Votes {
                     *lock(&link.path) = path(&stream, negotiated);
                     let mut reports = lock(&link.reports);
-                    (reports.keys, reports.report) = (None, None);
+                    reports.keys = None;
+                    reports.report = None;
                 }
+
                 backoff.reset();
-                add(&at.counters.connects, 1);
+                add(&link_lane.counters.connects, 1);
                 let _open = Open::new(&shared, &link, negotiated, Direction::Out);
                 let notices = NoticeReader::new(lane, negotiated.has_notices);
                 Writer::new(stream, &shared, &link, notices)
@@ -94,19 +100,21 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
                     .await;
             }
             Err(reason) => {
-                add(&at.counters.failures, 1);
+                add(&link_lane.counters.failures, 1);
                 shared.failed.count(reason);
                 shared.changed.send_replace(());
             }
         }
+
         if lane == Lane::Votes {
             link.demand.on_failure(shared.is_reading(&link));
             shared.changed.send_replace(());
         }
+
         tokio::select! {
             () = link.demand.until(false) => {}
             () = sleep(backoff.next()) => {}
-            () = at.retry.notified() => is_slow = false,
+            () = link_lane.retry.notified() => is_slow = false,
             () = stopped(&mut stop) => return,
         }
     }
@@ -114,7 +122,11 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
 
 /// Creates the UDP path for a new connection, if both ends support datagrams.
 fn path(stream: &TlsStream<TcpStream>, negotiated: Negotiated) -> Option<Path> {
-    let (socket, session) = negotiated.has_datagrams.then(|| stream.get_ref())?;
+    if !negotiated.has_datagrams {
+        return None;
+    }
+
+    let (socket, session) = stream.get_ref();
     Some(Path::new(Secret::of(session)?, socket.peer_addr().ok()?))
 }
 
@@ -133,9 +145,13 @@ impl Dialer<'_> {
     /// Tries the peer's addresses until one authenticates as the peer. Returns the connection and
     /// the negotiated features.
     async fn open(&mut self) -> Result<(TlsStream<TcpStream>, Negotiated), Refusal> {
-        let (address, limit) = (self.link.address(), self.shared.limits.handshake_timeout);
-        let (link, connector) = (self.link, &self.connector);
-        let (resolver, last) = (&mut self.resolver, &mut self.last);
+        let address = self.link.address();
+        let limit = self.shared.limits.handshake_timeout;
+        let link = self.link;
+        let connector = &self.connector;
+        let resolver = &mut self.resolver;
+        let last = &mut self.last;
+
         let looking = async {
             let found = resolver.find(&address).await;
             let error = found.as_ref().err().map(ToString::to_string);
@@ -143,25 +159,27 @@ impl Dialer<'_> {
             found
         };
         let mut race = Race::new(*last, looking, limit);
-        let mut why = Refusal::Unreachable;
-        while let Some((at, socket)) = race.next().await {
+
+        let mut refusal = Refusal::Unreachable;
+        while let Some((connected_to, socket)) = race.next().await {
             let attempt = handshake(self.shared, link, self.lane, connector, socket);
             match timeout(limit, attempt).await {
                 Ok(Ok(open)) => {
-                    *last = Some(at);
+                    *last = Some(connected_to);
                     return Ok(open);
                 }
                 // The DNS records may include stale addresses, so try the next address.
-                Ok(Err(reason)) => why = reason,
-                Err(_) => why = Refusal::Timeout,
+                Ok(Err(reason)) => refusal = reason,
+                Err(_) => refusal = Refusal::Timeout,
             }
         }
+
         // No address worked. If the name lookup succeeded, forget the address that worked last
         // time. If the lookup failed, keep that address, because it is still our best guess.
         if lock(&link.reports).unknown.is_none() {
             *last = None;
         }
-        Err(why)
+        Err(refusal)
     }
 }
 
@@ -179,20 +197,24 @@ async fn handshake(
     let reason = |error| tls::reason(&error);
     // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
+
     let mut stream = connector
         .connect(tls::any_name(), socket)
         .await
         .map_err(reason)?;
+
     let negotiated = shared
         .identity
         .negotiated(stream.get_ref().1.alpn_protocol());
     let negotiated = negotiated.filter(|negotiated| negotiated.lane == lane);
     let negotiated = negotiated.ok_or(Refusal::WrongChain)?;
+
     if negotiated.has_notices {
         let process_id = number_frame(Kind::ProcessId, lane, shared.process_id);
         stream.write_all(&process_id).await.map_err(reason)?;
         stream.flush().await.map_err(reason)?;
     }
+
     let mut bytes = [0; HEADER_BYTES];
     stream.read_exact(&mut bytes).await.map_err(reason)?;
     match parse(bytes, lane) {
@@ -251,6 +273,7 @@ impl<'a> Writer<'a> {
     ) -> Self {
         let stream = Outgoing::new(stream);
         *lock(&link.lane(notices.lane()).outgoing) = Arc::downgrade(&stream);
+
         Self {
             stream,
             shared,
@@ -275,9 +298,11 @@ impl<'a> Writer<'a> {
         // an idle process wakes up only once per interval.
         let mut ticks = interval_at(self.shared.started, self.ping_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
         let mut buffer = [0; NOTICE_BUFFER_BYTES];
-        let at = self.link.lane(self.lane);
+        let link_lane = self.link.lane(self.lane);
         let mut unneeded = std::pin::pin!(self.link.demand.until(false));
+
         loop {
             if self.write_until_empty().await.is_err() {
                 return Closed::Lost;
@@ -285,16 +310,18 @@ impl<'a> Writer<'a> {
             if self.stream.has_unflushed() && self.flush().await.is_err() {
                 return Closed::Lost;
             }
+
             self.stream.set_idle(true);
             let woken = tokio::select! {
                 biased;
                 read = self.stream.read(&mut buffer) => Woken::Read(read.unwrap_or(0)),
                 _ = ticks.tick() => Woken::Tick,
-                () = at.filled.notified() => Woken::Filled,
+                () = link_lane.filled.notified() => Woken::Filled,
                 () = stopped(stop) => Woken::Stopped,
                 () = &mut unneeded => Woken::Stopped,
             };
             self.stream.set_idle(false);
+
             match woken {
                 Woken::Read(0) => return Closed::Lost,
                 // Any byte shows that the peer is alive, whatever it contains.
@@ -321,6 +348,7 @@ impl<'a> Writer<'a> {
             if self.lane != Lane::Votes {
                 continue;
             }
+
             let mut buffer = [0; NOTICE_BUFFER_BYTES];
             match self.stream.read_if_ready(&mut buffer).await {
                 None => {}
@@ -330,6 +358,7 @@ impl<'a> Writer<'a> {
                     self.on_notice_bytes(&buffer[..count]);
                 }
             }
+
             if Instant::now() >= ping_due_at {
                 ping_due_at = Instant::now() + self.ping_interval();
                 // A ping waits behind our payloads, so it must not time out while the peer reads.
@@ -358,6 +387,7 @@ impl<'a> Writer<'a> {
         let mut reports = lock(&self.link.reports);
         reports.contact.on_heard(Moment::now());
         self.notices.take(read, now_us, &mut reports);
+
         if let Some(taken) = reports.taken.take()
             && let Some(path) = &mut *lock(&self.link.path)
         {
@@ -366,19 +396,25 @@ impl<'a> Writer<'a> {
         if let Some(is_unneeded) = reports.is_unneeded.take() {
             self.link.demand.on_pong(is_unneeded);
         }
+
         drop(reports);
         self.shared.changed.send_replace(());
     }
 
     /// Writes one batch of queued payloads, and returns how many it contained.
     async fn write_waiting(&mut self) -> Result<u64, Lost> {
-        let (mut count, mut bytes, mut large) = (0, 0, None);
-        let (gathered, lane) = (&mut self.gathered, self.lane);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut large = None;
+        let gathered = &mut self.gathered;
+        let lane = self.lane;
         gathered.clear();
-        let at = self.link.lane(lane);
-        at.drain(|payload: Bytes| {
+
+        let link_lane = self.link.lane(lane);
+        link_lane.drain(|payload: Bytes| {
             count += 1;
             bytes += payload.len() as u64;
+
             gathered.extend_from_slice(&header(Kind::Payload, lane, payload.len()));
             if payload.len() > COPY_BYTES_MAX {
                 large = Some(payload);
@@ -390,12 +426,14 @@ impl<'a> Writer<'a> {
         if count == 0 {
             return Ok(0);
         }
+
         let written = self.write_batch(large).await;
-        let counters = &at.counters;
+        let counters = &link_lane.counters;
         if written.is_err() {
             add(&counters.dropped, count);
             return Err(Lost);
         }
+
         add(&counters.sent, count);
         add(&counters.sent_bytes, bytes);
         Ok(count)
@@ -405,6 +443,7 @@ impl<'a> Writer<'a> {
         let gathered = std::mem::take(&mut self.gathered);
         self.write(&gathered).await?;
         self.gathered = gathered;
+
         if let Some(payload) = large {
             self.write(&payload).await?;
         }
@@ -413,21 +452,24 @@ impl<'a> Writer<'a> {
 
     /// Sends a ping unless one is outstanding. Fails if the outstanding ping has timed out.
     async fn send_ping(&mut self) -> Result<(), Lost> {
-        match self.ping_sent_at {
-            Some(ping_sent_at) if ping_sent_at.elapsed() > self.silence_max => Err(Lost),
-            Some(_) => Ok(()),
-            None => {
-                self.ping_sent_at = Some(Instant::now());
-                self.notices.pinged();
-                if let (Some(datagrams), Lane::Votes) = (&self.shared.datagrams, self.lane)
-                    && let Some(path) = &mut *lock(&self.link.path)
-                {
-                    datagrams.before_ping(path);
-                }
-                self.write(&header(Kind::Ping, self.lane, 0)).await?;
-                self.flush().await
+        if let Some(ping_sent_at) = self.ping_sent_at {
+            if ping_sent_at.elapsed() > self.silence_max {
+                return Err(Lost);
             }
+            return Ok(());
         }
+
+        self.ping_sent_at = Some(Instant::now());
+        self.notices.pinged();
+        if self.lane == Lane::Votes
+            && let Some(datagrams) = &self.shared.datagrams
+            && let Some(path) = &mut *lock(&self.link.path)
+        {
+            datagrams.before_ping(path);
+        }
+
+        self.write(&header(Kind::Ping, self.lane, 0)).await?;
+        self.flush().await
     }
 
     /// Writes all of `bytes`. Fails if the peer neither reads nor sends within the idle timeout.
@@ -492,6 +534,7 @@ impl JitteredBackoff {
             .update(shared.identity.public().as_bytes())
             .update(peer.as_bytes())
             .update(lane.name().as_bytes());
+
         Self {
             seed: hasher.finish(),
             backoff: Backoff::new(shared.limits.backoff_min, shared.limits.backoff_max),
@@ -508,10 +551,12 @@ impl JitteredBackoff {
     pub(super) fn next(&mut self) -> Duration {
         let step = self.backoff.next_delay();
         self.waits += 1;
+
         let drawn = Digest::of(
             Domain::Audit,
             &[self.seed.as_bytes().as_slice(), &self.waits.to_le_bytes()].concat(),
         );
-        step / 2 + (step / 2).mul_f64(f64::from(drawn.0[0]) / 255.0)
+        let fraction = f64::from(drawn.0[0]) / 255.0;
+        step / 2 + (step / 2).mul_f64(fraction)
     }
 }

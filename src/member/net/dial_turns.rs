@@ -47,9 +47,12 @@ impl DialTurns {
             .acquire()
             .await
             .expect("the dial semaphores must never be closed");
-        let (mut attempt, start) = (pin!(attempt), Instant::now());
+
+        let mut attempt = pin!(attempt);
+        let start = Instant::now();
         let done = timeout(turn_max, &mut attempt).await;
         drop(turn);
+
         *is_slow = start.elapsed() >= TURN_MAX;
         match done {
             Ok(done) => done,

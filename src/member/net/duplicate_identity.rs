@@ -51,6 +51,7 @@ impl Processes {
         if self.present == Some(process_id) {
             return true;
         }
+
         let position = |process_id| self.seen.iter().position(|seen| *seen == process_id);
         match (position(process_id), self.present.and_then(position)) {
             (Some(ours), Some(theirs)) if self.returns >= RETURNS_MIN && is_connected => {
@@ -68,6 +69,7 @@ impl Processes {
                 }
             }
         }
+
         self.present = Some(process_id);
         true
     }

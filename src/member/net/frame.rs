@@ -128,6 +128,7 @@ pub(super) enum FrameError {
 pub(super) fn header(kind: Kind, lane: Lane, length: usize) -> [u8; HEADER_BYTES] {
     let length = u32::try_from(length)
         .expect("a payload's length must fit into 32 bits after the size check");
+
     let mut bytes = [0; HEADER_BYTES];
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     bytes[4] = kind.byte(lane);
@@ -151,6 +152,7 @@ pub(super) fn parse(bytes: [u8; HEADER_BYTES], lane: Lane) -> Result<(Kind, usiz
         .into_iter()
         .find(|kind| kind.byte(lane) == byte)
         .ok_or(FrameError::Kind { kind: byte })?;
+
     let max = kind.payload_bytes_max(lane);
     if length > max {
         return Err(FrameError::TooLong { length, max });
@@ -196,6 +198,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             length <= self.lane.frame_bytes_max(),
             "the payload length must have been checked when the frame header was read"
         );
+
         if length <= GATHER_BYTES {
             self.gather(length).await?;
             // Copy, so that a small payload does not keep the whole read buffer allocated.
@@ -203,10 +206,12 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             self.ahead.advance(length);
             return Ok(payload);
         }
+
         let mut payload = BytesMut::with_capacity(length);
         let have = self.ahead.len().min(length);
         payload.extend_from_slice(&self.ahead[..have]);
         self.ahead.advance(have);
+
         while payload.len() < length {
             let missing = (length - payload.len()) as u64;
             let mut rest = (&mut self.stream).take(missing);

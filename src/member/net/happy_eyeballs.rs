@@ -5,8 +5,9 @@
 //! other end.
 //!
 //! Invariants:
-//! - No address is tried twice, and at most [`ADDRESSES_MAX`] are tried.
-//! - An unresponsive address delays the next one by at most [`ATTEMPT_DELAY`].
+//! - No address is tried twice, and at most [`ADDRESSES_MAX`] are tried. Enforced by `Race`.
+//! - An address that does not respond to the TCP handshake delays the next one by at most
+//!   [`ATTEMPT_DELAY`]. Enforced by `Race`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -63,7 +64,9 @@ impl<'a> Race<'a> {
             if self.running.is_empty() || self.next_at <= Instant::now() {
                 self.begin();
             }
-            let (looks, waits) = (self.looking.is_some(), !self.waiting.is_empty());
+
+            let is_looking = self.looking.is_some();
+            let has_waiting = !self.waiting.is_empty();
             let looking = async {
                 match &mut self.looking {
                     Some(looking) => looking.await,
@@ -72,13 +75,13 @@ impl<'a> Race<'a> {
             };
             tokio::select! {
                 Some(ended) = self.running.join_next() => {
-                    if let Ok(Some(stands)) = ended {
-                        return Some(stands);
+                    if let Ok(Some(connection)) = ended {
+                        return Some(connection);
                     }
                     self.next_at = Instant::now(); // The attempt failed, so start the next one now.
                 }
-                () = sleep_until(self.next_at), if waits => {}
-                found = looking, if looks => {
+                () = sleep_until(self.next_at), if has_waiting => {}
+                found = looking, if is_looking => {
                     self.looking = None;
                     self.add(interleaved(found.unwrap_or_default()));
                 }
@@ -100,6 +103,7 @@ impl<'a> Race<'a> {
         let Some(address) = self.waiting.pop_front() else {
             return;
         };
+
         let limit = self.limit;
         self.running.spawn(async move {
             let connected = timeout(limit, TcpStream::connect(address)).await;
@@ -112,12 +116,13 @@ impl<'a> Race<'a> {
 /// Alternates between IPv4 and IPv6 addresses, starting with the family of the first one. If one
 /// family is unreachable, the second attempt then uses the other.
 fn interleaved(found: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let leads = found.first().is_some_and(SocketAddr::is_ipv6);
+    let starts_with_ipv6 = found.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) = found
         .into_iter()
-        .partition(|address| address.is_ipv6() == leads);
+        .partition(|address| address.is_ipv6() == starts_with_ipv6);
+
     let longest = first.len().max(second.len());
-    let pairs = (0..longest).flat_map(|at| [first.get(at), second.get(at)]);
+    let pairs = (0..longest).flat_map(|index| [first.get(index), second.get(index)]);
     pairs.flatten().copied().collect()
 }
 

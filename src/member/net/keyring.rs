@@ -88,11 +88,11 @@ impl Keyring {
         for word in text.split_whitespace() {
             keyring = keyring.with(word.parse()?)?;
         }
+
         if keyring.0.is_empty() {
-            Err(KeyringError::Empty)
-        } else {
-            Ok(keyring)
+            return Err(KeyringError::Empty);
         }
+        Ok(keyring)
     }
 
     /// Returns the secret keys in the format that [`Keyring::parse`] reads.
@@ -123,11 +123,11 @@ impl Keyring {
         if !keys.contains(&key) {
             keys.push(key);
         }
+
         if keys.len() > KEYS_MAX {
-            Err(KeyringError::Full)
-        } else {
-            Ok(Self(keys))
+            return Err(KeyringError::Full);
         }
+        Ok(Self(keys))
     }
 
     /// Returns a keyring in which the key `id` is first. Fails if that key is not installed.

@@ -16,9 +16,11 @@
 //! number. They are encrypted with a secret from the TLS connection that carries votes.
 //!
 //! Invariants:
-//! - A key that is not on the peer list gets no further than the handshake.
-//! - Every queue is bounded.
-//! - A vote never queues behind bulk data.
+//! - A key that is not on the peer list gets no further than the handshake. Tested by
+//!   `a_listener_refuses_a_strangers_key`.
+//! - Every queue is bounded. Enforced by `Queue` for sending, and by `reserve_memory` for
+//!   receiving.
+//! - A vote never queues behind bulk data. Tested by `a_bulk_flood_does_not_hold_up_a_vote`.
 
 mod accept;
 mod datagram;
@@ -214,12 +216,14 @@ impl Net {
         check(&options.limits)?;
         let identity = tls::Identity::new(&options.identity, options.chain)?;
         let (listener, local) = listen(options.listen)?;
+
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(options.limits.threads)
             .thread_name("net")
             .enable_all()
             .build()
             .map_err(|source| NetError::Threads { source })?;
+
         let inside = runtime.enter();
         let (datagrams, reader) = datagram_socket::open(local, &overlay).unzip();
         let listener = tokio::net::TcpListener::from_std(listener);
@@ -228,6 +232,7 @@ impl Net {
             source,
         })?;
         drop(inside);
+
         let identity = identity.offering(overlay.name, datagrams.is_some());
         let is_on_demand = system.is_on_demand;
         let shared = Arc::new(Shared {
@@ -254,6 +259,7 @@ impl Net {
             stop: watch::Sender::new(false),
             changed: watch::Sender::new(()),
         });
+
         let net = Net {
             shared,
             handle: runtime.handle().clone(),
@@ -261,6 +267,7 @@ impl Net {
             local,
         };
         net.replace_peers(options.peers, Vec::new(), !is_on_demand);
+
         // Start accepting connections only after the peer list is set. Otherwise the first peers
         // would be rejected as unknown.
         net.handle
@@ -282,11 +289,15 @@ impl Net {
     /// accepted it.
     pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) -> usize {
         let peer_list = self.shared.peer_list();
-        let took = to.iter().filter(|id| {
-            let sent = self.shared.send(&peer_list, **id, lane, payload.clone());
-            matches!(sent, Sent::Queued | Sent::Displaced)
-        });
-        took.count()
+
+        let mut accepted = 0;
+        for id in to {
+            let sent = self.shared.send(&peer_list, *id, lane, payload.clone());
+            if matches!(sent, Sent::Queued | Sent::Displaced) {
+                accepted += 1;
+            }
+        }
+        accepted
     }
 
     /// Replaces the peer list, dialing new peers and disconnecting removed ones.
@@ -310,6 +321,7 @@ impl Net {
     fn replace_peers(&self, peers: Vec<Peer>, restricted: Vec<Peer>, are_needed: bool) {
         let _one_at_a_time = lock(&self.shared.changes);
         let old = self.shared.peer_list();
+
         let mut peer_list = PeerList::default();
         let mut fresh = Vec::new();
         let full_count = peers.len();
@@ -318,6 +330,7 @@ impl Net {
             if peer.key == self.shared.identity.public() || peer_list.links.contains_key(&peer.id) {
                 continue;
             }
+
             let kept = old.links.get(&peer.id).filter(|link| link.key == peer.key);
             // A removed peer that is admitted again gets a new link, so that an `Up` event is
             // reported for it.
@@ -329,26 +342,24 @@ impl Net {
                 }
                 None => Arc::new(Link::new(&peer, &self.shared.limits, are_needed)),
             };
+
             if is_restricted {
                 link.restrict();
             }
             if kept.is_none() {
                 fresh.push(link.clone());
             }
+
             peer_list.keys.insert(link.key, link.id);
             peer_list.links.insert(link.id, link);
         }
-        let gone: Vec<Arc<Link>> = old
-            .links
-            .values()
-            .filter(|link| {
-                peer_list
-                    .links
-                    .get(&link.id)
-                    .is_none_or(|now| !Arc::ptr_eq(now, link))
-            })
-            .cloned()
-            .collect();
+
+        let is_gone = |link: &&Arc<Link>| {
+            let now = peer_list.links.get(&link.id);
+            now.is_none_or(|now| !Arc::ptr_eq(now, link))
+        };
+        let gone: Vec<Arc<Link>> = old.links.values().filter(is_gone).cloned().collect();
+
         // Publish the new peer list before disconnecting the removed peers. A removed peer may be
         // finishing a handshake right now. That handshake looks the peer up while holding the
         // `inbound` lock, so either it sees the new list and fails, or its connection is aborted
@@ -361,6 +372,7 @@ impl Net {
         for link in gone {
             self.shared.disconnect(&link);
         }
+
         // Only a few connection attempts run at once, so start the connections for votes before
         // those for bulk data.
         for lane in Lane::ALL {
@@ -375,8 +387,9 @@ impl Net {
     #[doc(hidden)]
     pub fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
-        let link = peer_list.links.get(&to);
-        if let Some(link) = link.filter(|_| payload.len() <= lane.frame_bytes_max()) {
+        if let Some(link) = peer_list.links.get(&to)
+            && payload.len() <= lane.frame_bytes_max()
+        {
             link.lane(lane).push(lane, payload);
         }
     }
@@ -451,6 +464,7 @@ impl Net {
         let Some(runtime) = lock(&self.runtime).take() else {
             return;
         };
+
         let shared = &self.shared;
         // Use a separate thread, because Tokio forbids blocking on a runtime from within another.
         std::thread::scope(|scope| {
@@ -568,6 +582,7 @@ impl Shared {
         if payload.len() > lane.frame_bytes_max() {
             return Sent::TooLarge;
         }
+
         match peer_list.get(&to) {
             Some(link) if !link.demand.is_active() => Sent::Full,
             Some(link) => link.lane(lane).push(lane, payload),
@@ -591,10 +606,12 @@ impl Shared {
 
     fn disconnect(&self, link: &Link) {
         link.abort();
+
         let mut inbound = lock(&self.inbound);
         if let Some(datagrams) = &self.datagrams {
             datagrams.forget(link.id);
         }
+
         for lane in Lane::ALL {
             if let Some(reader) = inbound.remove(&(link.id, lane)) {
                 reader.abort();

@@ -100,7 +100,10 @@ impl LinkLane {
     /// Removes and returns all queued payloads, unless their frames exceed `bytes_max`.
     pub(super) fn take_all(&self, bytes_max: usize) -> Option<Vec<Bytes>> {
         let mut queue = lock(&self.queue);
-        (queue.bytes() <= bytes_max).then(|| std::iter::from_fn(|| queue.pop()).collect())
+        if queue.bytes() > bytes_max {
+            return None;
+        }
+        Some(std::iter::from_fn(|| queue.pop()).collect())
     }
 
     /// Passes queued payloads in order to the closure `take` until it returns false or none remain.
@@ -226,12 +229,13 @@ impl Open {
         negotiated: Negotiated,
         direction: Direction,
     ) -> Self {
-        let (lane, shares) = (negotiated.lane, negotiated.shares_overlay);
-        link.shares_overlay.store(shares, Ordering::Release);
+        link.shares_overlay
+            .store(negotiated.shares_overlay, Ordering::Release);
+
         let open = Self {
             shared: shared.clone(),
             link: link.clone(),
-            lane,
+            lane: negotiated.lane,
             direction,
         };
         open.update_count(|count| count + 1);
@@ -247,10 +251,12 @@ impl Open {
                 Direction::Out => open.outgoing = step(open.outgoing),
                 Direction::In => open.incoming = step(open.incoming),
             }
+
             let is_connected = open.outgoing > 0 || open.incoming > 0;
             self.link
                 .is_connected
                 .store(is_connected, Ordering::Release);
+
             let up = open.outgoing > 0 && open.incoming > 0;
             if self.link.is_up() != up {
                 // Record the time first, so that whoever sees the link closed also sees since when.
@@ -262,11 +268,14 @@ impl Open {
                     reports.contact.on_lost(Moment::now(), ping_interval);
                 }
                 drop(reports);
+
                 self.link.up.store(up, Ordering::Release);
                 let id = self.link.id;
-                (self.shared.notice)(if up { Event::Up(id) } else { Event::Down(id) });
+                let event = if up { Event::Up(id) } else { Event::Down(id) };
+                (self.shared.notice)(event);
             }
         }
+
         self.shared.changed.send_replace(());
     }
 }

@@ -81,13 +81,12 @@ pub(super) struct NoticeReader {
 
 impl NoticeReader {
     pub(super) fn new(lane: Lane, has_notices: bool) -> Self {
-        let (bytes, pings) = (Vec::new(), VecDeque::new());
         Self {
             lane,
             has_notices,
-            bytes,
+            bytes: Vec::new(),
             is_unneeded: false,
-            pings,
+            pings: VecDeque::new(),
         }
     }
 
@@ -114,6 +113,7 @@ impl NoticeReader {
         if !self.has_notices {
             return;
         }
+
         self.bytes.extend_from_slice(read);
         while let Some((head, rest)) = self.bytes.split_first_chunk::<HEADER_BYTES>() {
             let Ok((kind, length)) = parse(*head, self.lane) else {
@@ -123,15 +123,19 @@ impl NoticeReader {
             let Some(payload) = rest.get(..length) else {
                 return; // The frame is incomplete.
             };
+
             match (kind, <[u8; NUMBER_BYTES]>::try_from(payload)) {
                 (Kind::Clock, Ok(word)) => {
                     if self.lane == Lane::Votes {
                         reports.is_unneeded = Some(std::mem::take(&mut self.is_unneeded));
                     }
-                    let shown = u64::from_le_bytes(word);
-                    let round_trip = self.pings.pop_front().map(|at| at.elapsed());
-                    if let Some(took) = round_trip.filter(|took| *took <= ROUND_TRIP_MAX) {
-                        reports.ahead_us = Some(ahead_us(shown, now_us, took));
+
+                    let shown_us = u64::from_le_bytes(word);
+                    let round_trip = self.pings.pop_front().map(|sent_at| sent_at.elapsed());
+                    if let Some(round_trip) = round_trip
+                        && round_trip <= ROUND_TRIP_MAX
+                    {
+                        reports.ahead_us = Some(ahead_us(shown_us, now_us, round_trip));
                     }
                 }
                 (Kind::Twin, _) => reports.warn(),
@@ -148,6 +152,7 @@ impl NoticeReader {
                     return;
                 }
             }
+
             self.bytes.drain(..HEADER_BYTES + length);
         }
     }

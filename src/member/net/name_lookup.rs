@@ -45,16 +45,19 @@ impl Resolver {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }
+
         // A lookup that finished while nobody was waiting may be stale, so it is not reused.
         self.pending
             .take_if(|pending| pending.name != name || pending.task.is_finished());
         let pending = self.pending.get_or_insert_with(|| {
-            let (look_up, owned_name) = (Arc::clone(&self.look_up), name.to_owned());
+            let look_up = Arc::clone(&self.look_up);
+            let owned_name = name.to_owned();
             PendingLookup {
                 name: name.to_owned(),
                 task: spawn_blocking(move || look_up(&owned_name)),
             }
         });
+
         let found = (&mut pending.task).await;
         self.pending = None;
         found.unwrap_or_else(|_| Err(io::Error::other("the name lookup was interrupted")))

@@ -121,7 +121,9 @@ pub enum NetError {
 pub(super) fn check(limits: &Limits) -> Result<(), NetError> {
     let frame = BULK_FRAME_BYTES_MAX + HEADER_BYTES;
     let ms = |span: Duration| usize::try_from(span.as_millis()).unwrap_or(usize::MAX);
-    let (ping, backoff_min) = (ms(limits.ping_interval), ms(limits.backoff_min));
+    let ping = ms(limits.ping_interval);
+    let backoff_min = ms(limits.backoff_min);
+
     let rules = [
         ("handshakes_max", limits.handshakes_max, 1),
         ("queue_messages_max", limits.queue_messages_max, 1),
@@ -142,6 +144,7 @@ pub(super) fn check(limits: &Limits) -> Result<(), NetError> {
         ("backoff_min", backoff_min, 1),
         ("backoff_max", ms(limits.backoff_max), backoff_min),
     ];
+
     match rules.into_iter().find(|(_, given, least)| given < least) {
         Some((name, _, least)) => Err(NetError::Limit { name, least }),
         None => Ok(()),
@@ -157,6 +160,7 @@ pub(super) fn listen(listen: Listen) -> Result<(TcpListener, SocketAddr), NetErr
         }
         Listen::Bound(listener) => listener,
     };
+
     let local = listener
         .local_addr()
         .map_err(named("an unbound socket".into()))?;

@@ -6,7 +6,9 @@
 //!
 //! Invariants:
 //! - Frames are never interleaved, because a sender writes only while the task is between frames.
+//!   Tested by `flushed_payloads_stay_in_order_with_those_that_the_connections_task_writes`.
 //! - A sender never blocks. Whatever the socket does not accept at once is left to the task.
+//!   Enforced by `NonBlocking`.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice, Write};
@@ -40,8 +42,11 @@ struct State {
 impl Outgoing {
     /// Wraps a connection, which only its task may use until [`Outgoing::set_idle`] is called.
     pub(super) fn new(stream: TlsStream<TcpStream>) -> Arc<Self> {
-        let is_idle = false;
-        Arc::new(Self(Mutex::new(State { stream, is_idle })))
+        let state = State {
+            stream,
+            is_idle: false,
+        };
+        Arc::new(Self(Mutex::new(state)))
     }
 
     /// Allows or forbids writes by other threads.
@@ -92,30 +97,34 @@ impl Outgoing {
         poll_fn(|task| step(Pin::new(&mut lock(&self.0).stream), task)).await
     }
 
-    /// Writes everything that is queued in `at`. Returns false if the task has work left.
-    fn write_queued(&self, at: &LinkLane, lane: Lane) -> bool {
+    /// Writes everything that is queued in `link_lane`. Returns false if the task has work left.
+    fn write_queued(&self, link_lane: &LinkLane, lane: Lane) -> bool {
         let Ok(mut state) = self.0.try_lock() else {
             return false;
         };
         if !state.is_idle || state.stream.get_ref().1.wants_write() {
             return false;
         }
-        let Some(payloads) = at.take_all(DIRECT_BYTES_MAX) else {
+        let Some(payloads) = link_lane.take_all(DIRECT_BYTES_MAX) else {
             return false;
         };
+
         let mut frames = Vec::new();
         for payload in &payloads {
             frames.extend_from_slice(&header(Kind::Payload, lane, payload.len()));
             frames.extend_from_slice(payload);
         }
+
         let (socket, session) = state.stream.get_mut();
         if session.writer().write_all(&frames).is_err() {
-            add(&at.counters.dropped, payloads.len() as u64);
+            add(&link_lane.counters.dropped, payloads.len() as u64);
             return false;
         }
+
         let bytes: usize = payloads.iter().map(Bytes::len).sum();
-        add(&at.counters.sent, payloads.len() as u64);
-        add(&at.counters.sent_bytes, bytes as u64);
+        add(&link_lane.counters.sent, payloads.len() as u64);
+        add(&link_lane.counters.sent_bytes, bytes as u64);
+
         // If the connection has failed, the task gets the same error when it flushes the rest.
         while session.wants_write() {
             if !matches!(session.write_tls(&mut NonBlocking(socket)), Ok(1..)) {
@@ -152,10 +161,9 @@ impl Net {
     #[doc(hidden)]
     pub fn enqueue(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
-        let fits = payload.len() <= lane.frame_bytes_max();
-        if let Some(link) = peer_list
-            .get(&to)
-            .filter(|link| fits && link.demand.is_active())
+        if let Some(link) = peer_list.get(&to)
+            && payload.len() <= lane.frame_bytes_max()
+            && link.demand.is_active()
         {
             link.lane(lane).enqueue(lane, payload);
         }
@@ -166,12 +174,18 @@ impl Net {
     #[doc(hidden)]
     pub fn flush(&self, to: PeerId, lane: Lane) {
         let peer_list = self.shared.peer_list();
-        let Some(at) = peer_list.links.get(&to).map(|link| link.lane(lane)) else {
+        let Some(link) = peer_list.links.get(&to) else {
             return;
         };
-        let outgoing = lock(&at.outgoing).upgrade();
-        if !outgoing.is_some_and(|outgoing| outgoing.write_queued(at, lane)) {
-            at.filled.notify_one();
+
+        let link_lane = link.lane(lane);
+        let outgoing = lock(&link_lane.outgoing).upgrade();
+        let is_written = match outgoing {
+            Some(outgoing) => outgoing.write_queued(link_lane, lane),
+            None => false,
+        };
+        if !is_written {
+            link_lane.filled.notify_one();
         }
     }
 }

@@ -71,14 +71,23 @@ impl Net {
         let Some(link) = peer_list.get(&to).filter(|link| self.shares(link)) else {
             return;
         };
-        let may_be_lost = may_be_lost && link.demand.is_active();
-        let datagrams = self.shared.datagrams.as_ref().filter(|_| may_be_lost);
-        if datagrams.is_some_and(|datagrams| datagrams.send(link, &payload)) {
+
+        let datagrams = if may_be_lost && link.demand.is_active() {
+            self.shared.datagrams.as_ref()
+        } else {
+            None
+        };
+        if let Some(datagrams) = datagrams
+            && datagrams.send(link, &payload)
+        {
             return;
         }
+
         // Do not queue for a disconnected peer, because it may return with a different overlay.
         if self.shared.overlay.is_none() || link.is_connected() {
-            datagrams.inspect(|datagrams| datagrams.count(Fate::Diverted));
+            if let Some(datagrams) = datagrams {
+                datagrams.count(Fate::Diverted);
+            }
             self.shared.send(&peer_list, to, lane, payload);
         }
     }
@@ -100,7 +109,7 @@ impl Net {
     /// Returns the route to each peer.
     #[doc(hidden)]
     pub fn routes(&self) -> BTreeMap<PeerId, PeerRoute> {
-        let of = |link: &Link| {
+        let route_of = |link: &Link| {
             let is_open = lock(&link.path).as_ref().is_some_and(|path| path.is_open());
             let route = match (link.is_up(), self.shares(link), is_open) {
                 (false, ..) => Route::Down,
@@ -108,10 +117,17 @@ impl Net {
                 (true, true, false) => Route::Link,
                 (true, true, true) => Route::Datagrams,
             };
-            let keys = lock(&link.reports).keys.clone().filter(|_| link.is_up());
+
+            let reports = lock(&link.reports);
+            let keys = if link.is_up() {
+                reports.keys.clone()
+            } else {
+                None
+            };
             (link.id, PeerRoute { route, keys })
         };
+
         let peer_list = self.shared.peer_list();
-        peer_list.all().map(|link| of(link)).collect()
+        peer_list.all().map(|link| route_of(link)).collect()
     }
 }

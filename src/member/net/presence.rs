@@ -60,6 +60,7 @@ impl Contact {
         let Some(needed) = needed else {
             return Reach::Unlinked;
         };
+
         let (since, is_exact) = match self.lost.filter(|lost| lost.at >= needed.at) {
             Some(lost) => (lost.wall, true),
             None if now.duration_since(needed.at) < CONNECT_MAX => return Reach::Connecting,
@@ -120,9 +121,10 @@ impl Net {
     /// Returns what is known about each peer.
     #[doc(hidden)]
     pub fn presence(&self) -> BTreeMap<PeerId, Presence> {
-        let of = |link: &Link| {
+        let presence_of = |link: &Link| {
             let needed = link.demand.needed_since();
             let is_up = link.is_up();
+
             let reports = lock(&link.reports);
             let reach = if is_up {
                 Reach::Up
@@ -132,7 +134,12 @@ impl Net {
             let report = reports.report.clone();
             (link.id, Presence { reach, report })
         };
-        self.shared.peer_list().all().map(|link| of(link)).collect()
+
+        self.shared
+            .peer_list()
+            .all()
+            .map(|link| presence_of(link))
+            .collect()
     }
 }
 

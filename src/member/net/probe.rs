@@ -27,6 +27,7 @@ pub async fn probe(
     let connector = TlsConnector::from(identity.client(peer, Lane::Bulk));
     let connected = connector.connect(tls::any_name(), socket).await;
     let mut stream = connected.map_err(|error| tls::reason(&error))?;
+
     // In TLS 1.3, a server rejects a client's key only after the client has finished its handshake.
     let _closed_by_peer = stream.shutdown().await;
     match stream.read_u8().await.map_err(|error| tls::reason(&error)) {

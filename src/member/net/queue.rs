@@ -41,8 +41,10 @@ impl Queue {
                 Lane::Votes | Lane::Bulk => return (Sent::Full, dropped + 1),
             }
         }
+
         self.bytes += cost(&payload);
         self.waiting.push_back(payload);
+
         let sent = if dropped == 0 {
             Sent::Queued
         } else {

@@ -83,11 +83,13 @@ impl Identity {
         let refused = |error: Error| NetError::Identity {
             reason: error.to_string(),
         };
+
         let mut document = Zeroizing::new([0; 48]);
         document[..16].copy_from_slice(&PKCS8_PREFIX);
         document[16..].copy_from_slice(secret.seed());
         let signer = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(&document[..]))
             .map_err(refused)?;
+
         let public = secret.public();
         // This rejects the simulator's keys, whose public keys are not derived as in Ed25519.
         let ours = spki(&public);
@@ -96,6 +98,7 @@ impl Identity {
                 reason: "it is not an Ed25519 key".into(),
             });
         }
+
         let certified = CertifiedKey::new(vec![ours.into()], signer);
         Ok(Self {
             public,
@@ -113,8 +116,9 @@ impl Identity {
         if let Some(name) = overlay {
             self.offers
                 .push(name.chars().take(NAME_CHARS_MAX).collect());
-            self.offers
-                .extend(has_datagrams.then(|| "datagrams".into()));
+            if has_datagrams {
+                self.offers.push("datagrams".into());
+            }
         }
         self
     }
@@ -122,7 +126,9 @@ impl Identity {
     /// Adds the offer to close links that neither end needs, if `is_offered` is true. It must be
     /// the last offer, because earlier releases do not know it.
     pub(super) fn closing_unneeded(mut self, is_offered: bool) -> Self {
-        self.offers.extend(is_offered.then(|| "on-demand".into()));
+        if is_offered {
+            self.offers.push("on-demand".into());
+        }
         self.closes_unneeded = is_offered;
         self
     }
@@ -150,11 +156,13 @@ impl Identity {
     fn choices(&self, lane: Lane) -> Vec<(Vec<u8>, Negotiated)> {
         let choice = |count: usize, has_reports: bool| {
             let reports = if has_reports { "+reports" } else { "" };
-            let (chain, lane_name) = (self.chain, lane.name());
+            let chain = self.chain;
+            let lane_name = lane.name();
             let mut name = format!("consortium/{WIRE_VERSION}/{chain}/{lane_name}{reports}");
             for offer in &self.offers[..count] {
                 name = format!("{name}/{offer}");
             }
+
             let closes_unneeded = self.closes_unneeded && count == self.offers.len();
             let count = count - usize::from(closes_unneeded);
             let negotiated = Negotiated {
@@ -167,9 +175,12 @@ impl Identity {
             };
             (name.into_bytes(), negotiated)
         };
+
         let counts = (0..=self.offers.len()).rev();
         // A report is a notice, so it needs the first offer.
-        let reporting = counts.clone().filter(|it| lane == Lane::Votes && *it > 0);
+        let reporting = counts
+            .clone()
+            .filter(|count| lane == Lane::Votes && *count > 0);
         let reporting = reporting.map(|count| choice(count, true));
         reporting
             .chain(counts.map(|count| choice(count, false)))
@@ -190,6 +201,7 @@ impl Identity {
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
                 self.certified.clone(),
             )));
+
         config.alpn_protocols = self.protocols(lane);
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
@@ -212,6 +224,7 @@ impl Identity {
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
                 self.certified.clone(),
             )));
+
         config.alpn_protocols = Lane::ALL.map(|lane| self.protocols(lane)).concat();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -234,22 +247,28 @@ pub(super) fn presented_key(shown: Option<&[CertificateDer<'_>]>) -> Option<Publ
 
 /// Classifies the error of a failed handshake.
 pub(super) fn reason(error: &std::io::Error) -> Refusal {
-    let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
+    let inner = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>());
     // An error that is not from the TLS library comes from the socket.
     let Some(inner) = inner else {
         return Refusal::HungUp;
     };
+
     let stranger = CertificateError::ApplicationVerificationFailure;
     if *inner == Error::InvalidCertificate(stranger) {
         return Refusal::StrangerKey;
     }
+
     let chain = AlertDescription::NoApplicationProtocol;
     if matches!(inner, Error::NoApplicationProtocol) || *inner == Error::AlertReceived(chain) {
         return Refusal::WrongChain;
     }
+
     if *inner == Error::AlertReceived(AlertDescription::AccessDenied) {
         return Refusal::Denied;
     }
+
     Refusal::Malformed
 }
 
@@ -278,6 +297,7 @@ impl Expected {
         if !others.is_empty() {
             return Err(CertificateError::BadEncoding.into());
         }
+
         let key = presented_key(Some(std::slice::from_ref(shown)));
         let key = key.ok_or(CertificateError::BadEncoding)?;
         if (self.allowed)(&key) {
