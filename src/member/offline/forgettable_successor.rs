@@ -37,11 +37,13 @@ pub struct Carried {
 /// Copies the erasable values that a new ledger inherits with its predecessor's final state
 /// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
-    let plugin = Registry::standard().and_then(|it| it.get(legacy.parameters.application_name()));
+    let plugin = Registry::standard()
+        .and_then(|registry| registry.get(legacy.parameters.application_name()));
     let application = (plugin.map_err(io::Error::other)?.make)();
     if !application.offers(Service::ForgettableValues) {
         return Ok(Carried::default());
     }
+
     let to = Files(folder(document));
     match origin {
         Origin::Member(dir) => {
@@ -77,7 +79,9 @@ fn copy(
         filled.map_err(io::Error::other)?;
         application.reader()
     };
-    let (prefixes, mut from) = (Prefixes::of(&*state), Vec::new());
+
+    let prefixes = Prefixes::of(&*state);
+    let mut from = Vec::new();
     let mut carried = Carried::default();
     loop {
         let keys = prefixes.keys(&*state, &from);
@@ -85,10 +89,12 @@ fn copy(
             return Ok(carried);
         };
         from = [last, &[0][..]].concat();
+
         for key in &keys {
             let Some(stand_ins) = StandIns::of(&*state, key) else {
                 continue;
             };
+
             let place = Place::of(key);
             // Also respect the erasure markers in the source (a member's directory or an archive).
             // They may record an erasure that is newer than the source's last block.

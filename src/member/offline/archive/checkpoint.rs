@@ -48,6 +48,7 @@ pub(super) fn in_parallel<I: Sync, T: Send, E: Send>(
             .chunks(items.len().div_ceil(PARALLEL_REQUESTS).max(1))
             .map(|share| scope.spawn(move || share.iter().map(request).collect()))
             .collect();
+
         let mut results = Vec::new();
         for thread in threads {
             let share: Result<Vec<T>, E> = thread.join().expect("a request must not panic");
@@ -80,8 +81,11 @@ pub(crate) fn read_checkpoint(
 ) -> Result<StoredSnapshot, ReadError> {
     let name = manifest_name(chain, height);
     read(objects, name, MANIFEST_BYTES_MAX, |bytes| {
-        let snapshot = Some(manifest::decode(&bytes)?).filter(|it| it.taken.height == height);
-        snapshot.ok_or_else(|| "its height does not match its name".into())
+        let snapshot = manifest::decode(&bytes)?;
+        if snapshot.taken.height != height {
+            return Err("its height does not match its name".into());
+        }
+        Ok(snapshot)
     })
 }
 
@@ -104,18 +108,19 @@ pub(crate) fn read_steps(
     chain: &Digest,
     snapshot: &StoredSnapshot,
 ) -> Result<Vec<Step>, ReadError> {
-    let (mut views, mut steps) = (views_of(snapshot).peekable(), Vec::new());
+    let mut views = views_of(snapshot).peekable();
+    let mut steps = Vec::new();
+
     // The number of views has not been verified yet, so it must not determine an allocation.
     while views.peek().is_some() {
-        let some: Vec<ViewId> = views.by_ref().take(PARALLEL_REQUESTS).collect();
-        steps.extend(in_parallel(&some, |view| {
-            read(
-                objects,
-                step_name(chain, *view),
-                ENCODED_BYTES_MAX as u64,
-                |bytes| decode_step(&bytes),
-            )
-        })?);
+        let next_views: Vec<ViewId> = views.by_ref().take(PARALLEL_REQUESTS).collect();
+        let next_steps = in_parallel(&next_views, |view| {
+            let name = step_name(chain, *view);
+            read(objects, name, ENCODED_BYTES_MAX as u64, |bytes| {
+                decode_step(&bytes)
+            })
+        })?;
+        steps.extend(next_steps);
     }
     Ok(steps)
 }
@@ -123,11 +128,13 @@ pub(crate) fn read_steps(
 /// Returns the number of leading segments that it takes to reach `bytes`.
 pub(super) fn count_within(leaves: &[Leaf], bytes: u64) -> usize {
     let mut total = 0;
-    let last = leaves.iter().position(|leaf| {
+    for (index, leaf) in leaves.iter().enumerate() {
         total += u64::from(leaf.bytes);
-        total >= bytes
-    });
-    last.map_or(leaves.len(), |last| last + 1)
+        if total >= bytes {
+            return index + 1;
+        }
+    }
+    leaves.len()
 }
 
 type Fetched = Result<Bytes, ReadError>;
@@ -169,26 +176,32 @@ impl<'a> Segments<'a> {
 
     /// Returns a segment, if it matches `leaf`.
     pub(crate) fn fetch(&self, leaf: &Leaf) -> Fetched {
-        let (objects, chain) = (self.objects, &self.chain);
-        let one = |leaf: &Leaf| {
+        let objects = self.objects;
+        let chain = &self.chain;
+        let fetch_one = |leaf: &Leaf| {
             let name = segment_name(chain, &leaf.digest);
             read(objects, name, leaf.bytes.into(), |bytes| {
-                let segment = leaf.is_of(&bytes).then_some(bytes);
-                segment.ok_or_else(|| "its contents do not match the digest in its name".into())
+                if !leaf.is_of(&bytes) {
+                    return Err("its contents do not match the digest in its name".into());
+                }
+                Ok(bytes)
             })
         };
+
         let (leaves, fetched) = &mut *self.ahead.borrow_mut();
         if leaves.first() != Some(leaf) {
-            return one(leaf);
+            return fetch_one(leaf);
         }
+
         if fetched.is_empty() {
             let next = &leaves[..count_within(leaves, READ_AHEAD_BYTES)];
             // An invalid segment fails only its own request.
-            fetched.extend(in_parallel(next, |leaf| match one(leaf) {
+            fetched.extend(in_parallel(next, |leaf| match fetch_one(leaf) {
                 Err(error @ ReadError::Store(_)) => Err(error),
                 other => Ok(other),
             })?);
         }
+
         *leaves = &leaves[1..];
         fetched
             .pop_front()

@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - Extent boundaries depend only on the chain, so all members produce the same extents. After a
-//!   gap, they also follow the boundaries that the archive already has.
-//! - An extent is returned only when a certificate covers it.
+//!   gap, they also follow the boundaries that the archive already has. Tested by
+//!   `members_with_different_certificates_write_equal_extents`.
+//! - An extent is returned only when a certificate covers it. Asserted in `certificate`.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -53,16 +54,16 @@ impl Cut {
 
 /// The location of a batch's bytes.
 #[derive(Clone, Debug)]
-enum Source {
+enum BatchLocation {
     Logged(Position, u32),
     Inline(Bytes),
 }
 
-impl Source {
+impl BatchLocation {
     fn bytes(&self) -> u64 {
         match self {
-            Source::Logged(_, length) => u64::from(*length),
-            Source::Inline(bytes) => bytes.len() as u64,
+            BatchLocation::Logged(_, length) => u64::from(*length),
+            BatchLocation::Inline(bytes) => bytes.len() as u64,
         }
     }
 }
@@ -79,7 +80,7 @@ struct Planned {
 /// Consecutive blocks of one view that will be archived together as one object (an extent).
 pub(super) struct Stretch {
     blocks: Vec<Planned>,
-    named: HashMap<Digest, Source>,
+    named: HashMap<Digest, BatchLocation>,
     bytes: u64,
 }
 
@@ -103,7 +104,7 @@ pub(super) struct Cutter {
     growing: Stretch,
     /// The complete ranges of blocks that no certificate covers yet.
     waiting: VecDeque<Stretch>,
-    batches: HashMap<Digest, Source>,
+    batches: HashMap<Digest, BatchLocation>,
     /// The newest block certificate that we have seen for any of the processed blocks.
     certificate: Option<Certificate>,
 }
@@ -129,19 +130,14 @@ impl Stretch {
 
     /// Returns the digest of the last header.
     pub(super) fn digest(&self) -> Digest {
-        self.ends()
-            .expect("a block range must not be empty")
-            .1
-            .digest
+        let (_, last) = self.ends().expect("a block range must not be empty");
+        last.digest
     }
 
     /// Returns the last header.
     pub(super) fn last(&self) -> &Header {
-        &self
-            .ends()
-            .expect("a block range must not be empty")
-            .1
-            .header
+        let (_, last) = self.ends().expect("a block range must not be empty");
+        &last.header
     }
 
     /// Returns the size that these blocks have in the archive.
@@ -157,7 +153,8 @@ impl Stretch {
         last: Height,
         log: &LogReader,
     ) -> Result<Bytes, ArchiveError> {
-        let index = |height: Height| (height.0 - self.heights().0.0) as usize;
+        let (start, _) = self.heights();
+        let index = |height: Height| (height.0 - start.0) as usize;
         let blocks = &self.blocks[index(first)..=index(last)];
         let Header {
             chain,
@@ -172,26 +169,32 @@ impl Stretch {
             last,
             previous,
         };
-        let (mut writer, mut seen) = (Writer::new(&opening, self.bytes), BTreeSet::new());
+
+        let mut writer = Writer::new(&opening, self.bytes);
+        let mut seen = BTreeSet::new();
         for block in blocks {
             let fresh: Vec<&Digest> = block
                 .batches
                 .iter()
-                .filter(|it| seen.insert(**it))
+                .filter(|digest| seen.insert(**digest))
                 .collect();
             writer.block(&block.encoded_header, &block.encoded_body, fresh.len());
+
             for digest in fresh {
                 let bytes = match &self.named[digest] {
-                    Source::Inline(bytes) => bytes.clone(),
-                    Source::Logged(position, _) => log.read(*position)?.1.into(),
+                    BatchLocation::Inline(bytes) => bytes.clone(),
+                    BatchLocation::Logged(position, _) => log.read(*position)?.1.into(),
                 };
                 if Digest::of(Domain::Batch, &bytes) != *digest {
-                    let (height, digest) = (block.header.height, *digest);
-                    return Err(ArchiveError::Batch { height, digest });
+                    return Err(ArchiveError::Batch {
+                        height: block.header.height,
+                        digest: *digest,
+                    });
                 }
                 writer.part(&bytes);
             }
         }
+
         Ok(writer.finish())
     }
 }
@@ -200,6 +203,7 @@ impl Cutter {
     /// Creates a cutter for the chain that starts with `genesis`, and the archive with `listing`.
     pub(super) fn new(genesis: &Header, cut: Cut, listing: &Listing, newest: Option<Link>) -> Self {
         let digest = genesis.digest();
+
         let mut stops: BTreeSet<Height> = listing.gaps.iter().map(|(_, base)| *base).collect();
         stops.extend(
             listing
@@ -207,10 +211,11 @@ impl Cutter {
                 .flat_map(|(first, last)| [first.minus(1), last]),
         );
         let starts = stops.iter().map(|stop| stop.next());
-        let wanted = starts.filter(|it| !listing.has_block(*it)).collect();
+        let wanted = starts.filter(|start| !listing.has_block(*start)).collect();
         if !listing.is_resumed() {
             stops.clear();
         }
+
         Self {
             chain: genesis.chain,
             cut,
@@ -247,11 +252,13 @@ impl Cutter {
     /// Returns the digests of the transaction batches that `block` refers to but that the cutter
     /// has not seen. The caller must supply these batches before it supplies the block.
     pub(super) fn lacking(&self, block: &Block) -> Vec<Digest> {
-        let (height, growing) = (block.header.height, &self.growing);
+        let height = block.header.height;
+        let growing = &self.growing;
         let is_passed = growing.is_asleep() || height != self.last.height.next();
-        if height <= self.last.height || is_passed && !self.can_start_at(height) {
+        if height <= self.last.height || (is_passed && !self.can_start_at(height)) {
             return Vec::new();
         }
+
         let named = block.body.batches().filter_map(|batch| match batch {
             BatchRef::Named(digest) => Some(*digest),
             BatchRef::Inline(_) => None,
@@ -277,10 +284,13 @@ impl Cutter {
                 let length = u32::try_from(bytes.len()).expect("a log record must be under 4 GiB");
                 let digest = Digest::of(Domain::Batch, &bytes);
                 self.batches
-                    .insert(digest, Source::Logged(position, length));
+                    .insert(digest, BatchLocation::Logged(position, length));
                 Ok(Vec::new())
             }
-            Record::Block(block) => self.block(block).map(|()| Vec::new()),
+            Record::Block(block) => {
+                self.block(block)?;
+                Ok(Vec::new())
+            }
             Record::Certificate(certificate) => self.certificate(certificate),
             Record::Voter(..)
             | Record::Payload(..)
@@ -291,11 +301,13 @@ impl Cutter {
     }
 
     fn block(&mut self, block: Block) -> Result<(), ArchiveError> {
-        let (height, digest) = (block.header.height, block.header.digest());
+        let height = block.header.height;
+        let digest = block.header.digest();
         if block.header.chain != self.chain {
             let chain = block.header.chain;
             return Err(ArchiveError::OtherChain { height, chain });
         }
+
         let Link {
             height: last,
             digest: before,
@@ -303,6 +315,7 @@ impl Cutter {
         if height <= last {
             return Ok(());
         }
+
         let is_next = height == last.next();
         let end = self.archived;
         if !is_next && height > end.next() {
@@ -311,17 +324,21 @@ impl Cutter {
                 last: height.minus(1),
             });
         }
+
         if is_next && block.header.previous != before {
             return Err(ArchiveError::Unlinked { height });
         }
-        if let Some(newest) = self.newest
-            && (height == newest.height && digest != newest.digest
-                || height == newest.height.next() && block.header.previous != newest.digest)
-        {
-            return Err(ArchiveError::Differs {
-                height: newest.height,
-            });
+        if let Some(newest) = self.newest {
+            let is_another_block = height == newest.height && digest != newest.digest;
+            let has_another_parent =
+                height == newest.height.next() && block.header.previous != newest.digest;
+            if is_another_block || has_another_parent {
+                return Err(ArchiveError::Differs {
+                    height: newest.height,
+                });
+            }
         }
+
         self.is_pruned |= !is_next;
         // The oldest blocks of a pruned log can refer to batches in files that have been deleted.
         let is_partial = self.is_pruned && !self.lacking(&block).is_empty();
@@ -331,6 +348,7 @@ impl Cutter {
                 last: height,
             });
         }
+
         if !is_next || is_partial || self.growing.is_asleep() {
             // The log starts here, or continues after a gap. Skip blocks until an extent can start.
             self.waiting.clear();
@@ -339,6 +357,7 @@ impl Cutter {
                 self.growing.fall_asleep();
             }
         }
+
         self.last = Link { height, digest };
         if self.growing.is_asleep() {
             for batch in block.body.batches() {
@@ -346,12 +365,14 @@ impl Cutter {
             }
             return Ok(());
         }
+
         self.grow(block, digest)
     }
 
     fn grow(&mut self, block: Block, digest: Digest) -> Result<(), ArchiveError> {
         let Block { header, body } = block;
-        let (mut batches, mut lengths) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut lengths = Vec::new();
         let is_stop = self.stops.contains(&header.height);
         for batch in body.batches() {
             let named = batch.digest();
@@ -359,17 +380,21 @@ impl Cutter {
             if self.growing.named.contains_key(&named) {
                 continue;
             }
-            let source = match batch {
-                BatchRef::Inline(bytes) => Source::Inline(bytes.clone()),
+
+            let location = match batch {
+                BatchRef::Inline(bytes) => BatchLocation::Inline(bytes.clone()),
                 BatchRef::Named(_) => {
-                    let (height, digest) = (header.height, named);
                     let found = self.batches.get(&named).cloned();
-                    found.ok_or(ArchiveError::Batch { height, digest })?
+                    found.ok_or(ArchiveError::Batch {
+                        height: header.height,
+                        digest: named,
+                    })?
                 }
             };
-            lengths.push(source.bytes());
-            self.growing.named.insert(named, source);
+            lengths.push(location.bytes());
+            self.growing.named.insert(named, location);
         }
+
         let encoded_header = codec::encode(&header);
         let encoded_body = codec::encode(&extent::named(&body));
         let lengths = lengths.into_iter();
@@ -382,7 +407,9 @@ impl Cutter {
             encoded_body,
             batches,
         });
-        let (blocks, bytes) = (self.growing.blocks.len(), self.growing.bytes);
+
+        let blocks = self.growing.blocks.len();
+        let bytes = self.growing.bytes;
         if is_stop || self.cut.ends(&body, blocks, bytes) {
             let full = std::mem::replace(&mut self.growing, Stretch::new());
             self.waiting.push_back(full);
@@ -412,10 +439,12 @@ impl Cutter {
                 height: ballot.height,
             });
         }
+
         let held = self.certificate.as_ref().map(|held| held.ballot.height);
         if held.is_none_or(|held| held < ballot.height) {
             self.certificate = Some(certificate.clone());
         }
+
         let mut ready = Vec::new();
         while let Some(front) = self.waiting.front() {
             let (_, last) = front.heights();
@@ -432,21 +461,25 @@ impl Cutter {
             if last > ballot.height {
                 break;
             }
+
             let between = self.planned().map(|block| &block.header);
-            let between = between.filter(|h| h.height > last && h.height <= ballot.height);
+            let between =
+                between.filter(|header| header.height > last && header.height <= ballot.height);
             let headers: Vec<Header> = between.cloned().collect();
+            let proof = Proof {
+                certificate: certificate.clone(),
+                headers,
+            };
             let full = self
                 .waiting
                 .pop_front()
                 .expect("the queue must not be empty here");
-            let certificate = certificate.clone();
-            ready.push((
-                full,
-                Proof {
-                    certificate,
-                    headers,
-                },
-            ));
+            let tip = proof.headers.last().unwrap_or(full.last());
+            assert_eq!(
+                tip.height, ballot.height,
+                "an extent's proof must lead to the certified block"
+            );
+            ready.push((full, proof));
         }
         Ok(ready)
     }
@@ -458,8 +491,8 @@ impl Cutter {
         let height = certificate.ballot.height;
         let stretch = self.waiting.front().unwrap_or(&self.growing);
         let (first, last) = stretch.ends()?;
-        let is_in = first.header.height <= height && height <= last.header.height;
-        is_in.then_some((stretch, certificate))
+        let is_within = first.header.height <= height && height <= last.header.height;
+        is_within.then_some((stretch, certificate))
     }
 }
 

@@ -152,7 +152,8 @@ pub(super) fn seal(mut bytes: Vec<u8>) -> Bytes {
 /// Splits off the checksum, and returns the contents and whether the checksum matches.
 pub(super) fn sealed(bytes: &Bytes) -> Option<(Bytes, bool)> {
     let at = bytes.len().checked_sub(CLOSING_BYTES as usize)?;
-    let (content, digest) = (bytes.slice(..at), bytes.slice(at..));
+    let content = bytes.slice(..at);
+    let digest = bytes.slice(at..);
     let is_whole = Digest::of(Domain::Archive, &content).as_bytes()[..] == digest[..];
     Some((content, is_whole))
 }
@@ -166,11 +167,14 @@ impl Extent {
         };
         let (content, is_whole) = sealed(bytes).ok_or_else(|| fails(TRUNCATED))?;
         let (opening, mut reader) = read_opening(&content).map_err(fails)?;
-        let count =
-            (opening.last.0.checked_sub(opening.first.0)).map(|more| more.saturating_add(1));
-        let count = count.filter(|count| *count <= EXTENT_BLOCKS_MAX as u64);
-        let count = count.filter(|_| opening.first > Height(0));
-        let count = count.ok_or_else(|| fails("its range of heights is invalid"))?;
+
+        let invalid_range = || fails("its range of heights is invalid");
+        let distance = opening.last.0.checked_sub(opening.first.0);
+        let count = distance.ok_or_else(invalid_range)?.saturating_add(1);
+        if count > EXTENT_BLOCKS_MAX as u64 || opening.first == Height(0) {
+            return Err(invalid_range());
+        }
+
         let mut extent = Self {
             opening,
             blocks: Vec::new(),
@@ -178,7 +182,7 @@ impl Extent {
             sizes: Vec::new(),
         };
         let length = bytes.len() as u64;
-        for height in (0..count).map(|more| opening.first.plus(more)) {
+        for height in (0..count).map(|offset| opening.first.plus(offset)) {
             let taken = extent.block(height, &mut reader, &content);
             taken.map_err(|what| ExtentError {
                 height: Some(height),
@@ -186,6 +190,7 @@ impl Extent {
             })?;
             extent.sizes.push(length - reader.rest().len() as u64);
         }
+
         if !reader.is_empty() {
             let left = reader.rest().len();
             return Err(ExtentError {
@@ -193,11 +198,11 @@ impl Extent {
                 what: format!("{left} unexpected bytes follow the last block"),
             });
         }
-        if is_whole {
-            Ok(extent)
-        } else {
-            Err(fails("its contents do not match its checksum"))
+
+        if !is_whole {
+            return Err(fails("its contents do not match its checksum"));
         }
+        Ok(extent)
     }
 
     /// Returns the last header and its digest.
@@ -220,10 +225,12 @@ impl Extent {
         let header: Header = codec::decode(reader.prefixed()?, HEADER_BYTES_MAX).map_err(wrong)?;
         let body: Body = codec::decode(reader.prefixed()?, BODY_BYTES_MAX).map_err(wrong)?;
         let digest = header.digest();
+
         self.links(height, &header)?;
         if header.body != body.root() {
             return Err("its body does not match its header".into());
         }
+
         let mut fresh: Vec<Digest> = Vec::new();
         let mut seen = BTreeSet::new();
         for batch in body.batches() {
@@ -234,6 +241,7 @@ impl Extent {
                 fresh.push(*digest);
             }
         }
+
         let got = reader.u32()? as usize;
         if got != fresh.len() {
             let want = fresh.len();
@@ -241,6 +249,7 @@ impl Extent {
                 "the archive file stores {got} batches after this block, but should store {want}"
             ));
         }
+
         for digest in fresh {
             let bytes = content.slice_ref(reader.prefixed()?);
             if Digest::of(Domain::Batch, &bytes) != digest {
@@ -248,6 +257,7 @@ impl Extent {
             }
             self.batches.insert(digest, bytes);
         }
+
         self.blocks.push((Block { header, body }, digest));
         Ok(())
     }
@@ -269,12 +279,14 @@ impl Extent {
                 header.view
             ));
         }
+
         let Some((parent, digest)) = self.blocks.last() else {
-            return if header.previous == self.opening.previous {
-                Ok(())
-            } else {
-                Err("its parent digest differs from the one in the archive file's header".into())
-            };
+            if header.previous != self.opening.previous {
+                return Err(
+                    "its parent digest differs from the one in the archive file's header".into(),
+                );
+            }
+            return Ok(());
         };
         let linked = header.follows(&parent.header, digest);
         linked.map_err(|error| error.to_string())

@@ -7,10 +7,13 @@
 //!
 //! Invariants:
 //! - An object is deleted only because its version is below the key's *floor* (the oldest version
-//!   that is not erased), never because this member lacks it.
+//!   that is not erased), never because this member lacks it. Tested by
+//!   `only_an_erasure_marker_removes_an_archived_value_and_the_value_never_returns`.
 //! - Floors only rise. If a lagging member uploads a forgotten value, the next comparison deletes
-//!   it again.
-//! - A failure for one key does not block the other keys.
+//!   it again. Tested by
+//!   `only_an_erasure_marker_removes_an_archived_value_and_the_value_never_returns`.
+//! - If the archive fails to store or delete one key's objects, the other keys are still mirrored.
+//!   Enforced by `update`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -68,17 +71,21 @@ impl Mirror {
         if !self.files.0.exists() {
             return Ok(0);
         }
-        let (count, mut tally) = (self.journal.count(), Tally::default());
+
+        let count = self.journal.count();
+        let mut tally = Tally::default();
         let until = count.unwrap_or(0);
         let changed = match self.count.take() {
             Some(from) if from == until => Some(BTreeSet::new()),
-            from => from.and_then(|from| self.journal.between(from, until)),
+            Some(from) => self.journal.between(from, until),
+            None => None,
         };
         for place in changed.iter().flatten() {
             let mut held = listed_under(objects, chain, &format!("/{place}"))?;
             let theirs = held.remove(place).unwrap_or_default();
             self.update(objects, chain, place, &theirs, &mut tally)?;
         }
+
         let start = Instant::now();
         if changed.is_none() || start >= self.rests_until {
             tally.writing = Duration::ZERO;
@@ -92,13 +99,22 @@ impl Mirror {
                     self.shard = self.shard.wrapping_add(1);
                 }
             }
-            let factor = count.map_or(REST_FACTOR_WITHOUT_JOURNAL, |_| REST_FACTOR);
+
+            let factor = match count {
+                Some(_) => REST_FACTOR,
+                None => REST_FACTOR_WITHOUT_JOURNAL,
+            };
             let rest = start.elapsed().saturating_sub(tally.writing) * factor / compared;
             self.rests_until = Instant::now() + rest;
         }
+
         // After a failure, the next round compares everything again.
-        self.count = tally.failure.is_none().then_some(until);
-        tally.failure.map_or(Ok(tally.bytes), Err)
+        if let Some(failure) = tally.failure {
+            self.count = None;
+            return Err(failure);
+        }
+        self.count = Some(until);
+        Ok(tally.bytes)
     }
 
     /// Mirrors all keys of one shard, or of all shards.
@@ -116,8 +132,11 @@ impl Mirror {
                 held.entry(place).or_default();
             }
         }
-        let mut all = held.iter();
-        all.try_for_each(|(place, theirs)| self.update(objects, chain, place, theirs, tally))
+
+        for (place, theirs) in &held {
+            self.update(objects, chain, place, theirs, tally)?;
+        }
+        Ok(())
     }
 
     fn places_in(&self, shard: u8) -> Result<Vec<Place>, ArchiveError> {
@@ -136,10 +155,13 @@ impl Mirror {
     ) -> Result<(), ArchiveError> {
         let ours = self.files.names(place);
         let ours = ours.map_err(|source| self.unreadable(source))?;
+
         let began = Instant::now();
         match self.mirror(objects, chain, place, &ours, theirs) {
             Ok(written) => tally.bytes += written,
-            Err(error) => tally.failure = tally.failure.take().or(Some(error)),
+            Err(error) => {
+                tally.failure.get_or_insert(error);
+            }
         }
         tally.writing += began.elapsed();
         Ok(())
@@ -162,6 +184,7 @@ impl Mirror {
         for name in theirs.iter().filter(|name| name.is_below(floor)) {
             objects.erase(&object(chain, place, *name))?;
         }
+
         let mut written = 0;
         for name in ours.iter().filter(|name| !name.is_below(floor)) {
             if let Name::Value(number, digest) = *name
@@ -175,8 +198,11 @@ impl Mirror {
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
                     Err(source) => return Err(self.unreadable(source)),
                 };
+
                 let length = bytes.len() as u64;
-                written += length * u64::from(objects.create(&object(chain, place, *name), bytes)?);
+                if objects.create(&object(chain, place, *name), bytes)? {
+                    written += length;
+                }
             }
         }
         Ok(written)
@@ -222,7 +248,10 @@ fn listed_under(
             held.entry(place).or_default().push(name);
         }
     }
-    held.values_mut().for_each(|names| names.sort_unstable());
+
+    for names in held.values_mut() {
+        names.sort_unstable();
+    }
     Ok(held)
 }
 
@@ -234,7 +263,9 @@ pub(crate) fn number_of(
     digest: Digest,
 ) -> Result<Option<u64>, ObjectsError> {
     let listed = objects.list(&format!("{chain}/{FOLDER}/{place}"))?;
-    let mut names = listed.iter().filter_map(|it| parse(chain, &it.name));
+    let mut names = listed
+        .iter()
+        .filter_map(|object| parse(chain, &object.name));
     Ok(names.find_map(|(_, name)| match name {
         Name::Value(number, stored) if stored == digest => Some(number),
         Name::Value(..) | Name::Floor(_) | Name::Work => None,
@@ -256,6 +287,7 @@ pub(crate) fn fetch(
         Err(ObjectsError::TooLong { .. }) => None,
         Err(error) => return Err(error),
     };
+
     let damaged =
         "its contents do not match the digest in its name. Remove it, and run archive again";
     Ok(found.map(Some).ok_or(damaged))

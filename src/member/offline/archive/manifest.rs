@@ -20,6 +20,7 @@ pub(super) fn encode(snapshot: &StoredSnapshot) -> Bytes {
     let proof = snapshot.proof.as_ref();
     let proof = codec::encode(proof.expect("only a certified snapshot may be archived"));
     let length = u32::try_from(proof.len()).expect("a proof must be under 4 GiB");
+
     let mut out = [&HEAD[..], &length.to_le_bytes(), &proof].concat();
     out.extend(snapshot.manifest.leaves().iter().flat_map(codec::encode));
     seal(out)
@@ -32,11 +33,13 @@ pub(super) fn decode(bytes: &Bytes) -> Result<StoredSnapshot, String> {
     if !is_whole {
         return Err("its contents do not match its checksum".into());
     }
+
     let mut reader = after_head(&content, HEAD)?;
     let proof: Proof = codec::decode(reader.prefixed()?, ENCODED_BYTES_MAX).map_err(wrong)?;
     let leaves = reader.rest().chunks(LEAF_BYTES);
-    let leaves: Result<Vec<Leaf>, _> = leaves.map(|it| codec::decode(it, LEAF_BYTES)).collect();
+    let leaves: Result<Vec<Leaf>, _> = leaves.map(|leaf| codec::decode(leaf, LEAF_BYTES)).collect();
     let manifest = Manifest::new(leaves.map_err(wrong)?).map_err(|error| error.to_string())?;
+
     let taken = proof.body.taken();
     if manifest.root() != taken.manifest {
         return Err("its segments are not the ones that its proof certifies".into());

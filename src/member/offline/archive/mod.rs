@@ -7,8 +7,10 @@
 //! specifies the format, and `verify` checks an archive.
 //!
 //! Invariants:
-//! - Only certified blocks are archived.
-//! - The member's directory is only read, so the member may be running.
+//! - Only certified blocks are archived. Enforced by `Cutter`, which returns blocks only together
+//!   with a certificate.
+//! - The member's directory is only read, so the member may be running. Enforced by `read_only`,
+//!   with which the log and the snapshots are opened.
 
 mod checkpoint;
 mod cut;

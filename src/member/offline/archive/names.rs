@@ -158,10 +158,8 @@ impl Listing {
     }
 
     pub(crate) fn of_checkpoints(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
-        Ok(Self::of(
-            chain,
-            &objects.list(&subfolder(chain, CHECKPOINTS))?,
-        ))
+        let listed = objects.list(&subfolder(chain, CHECKPOINTS))?;
+        Ok(Self::of(chain, &listed))
     }
 
     pub(super) fn update_checkpoints(
@@ -170,7 +168,8 @@ impl Listing {
         chain: &Digest,
     ) -> Result<(), ObjectsError> {
         let new = Self::of_checkpoints(objects, chain)?;
-        (self.checkpoints, self.manifests) = (new.checkpoints, new.manifests);
+        self.checkpoints = new.checkpoints;
+        self.manifests = new.manifests;
         Ok(())
     }
 
@@ -180,14 +179,17 @@ impl Listing {
         objects: &Objects,
         chain: &Digest,
     ) -> Result<bool, ObjectsError> {
-        Ok(Self::of(chain, &objects.list(&subfolder(chain, GAPS))?).gaps != self.gaps)
+        let listed = objects.list(&subfolder(chain, GAPS))?;
+        Ok(Self::of(chain, &listed).gaps != self.gaps)
     }
 
     /// Records an object in one of the subfolders, or returns `None` if the name is not valid.
     fn add_inner(&mut self, chain: &Digest, name: &str) -> Option<()> {
         let stem = name.rsplit('/').next()?.split('.').next()?;
         let (first, last) = stem.split_once('-').unwrap_or((stem, stem));
-        let (first, last) = (parse_height(first)?, parse_height(last)?);
+        let first = parse_height(first)?;
+        let last = parse_height(last)?;
+
         if name == piece_name(chain, first.0) {
             self.tails.push(name.into());
         } else if name == manifest_name(chain, first) {
@@ -214,6 +216,7 @@ impl Listing {
                 listing.forgettable.push(found);
                 continue;
             }
+
             let Some((kind, first, last)) = parse(chain, &object.name) else {
                 // Cloud consoles create empty objects to represent directories.
                 if listing.add_inner(chain, &object.name).is_none() && object.bytes > 0 {
@@ -221,6 +224,7 @@ impl Listing {
                 }
                 continue;
             };
+
             let known = listing.extents.entry((first, last)).or_insert(Known {
                 last,
                 extent: None,
@@ -236,9 +240,11 @@ impl Listing {
 
     /// Returns the first and last height of each extent, in order.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (Height, Height)> {
-        self.extents
+        let stored = self
+            .extents
             .iter()
-            .filter_map(|(range, it)| it.extent.map(|_| *range))
+            .filter(|(_, known)| known.extent.is_some());
+        stored.map(|(range, _)| *range)
     }
 
     /// Returns the first and last height of the newest extent.
@@ -260,7 +266,7 @@ impl Listing {
             .range((lowest, lowest)..=(height, Height(u64::MAX)));
         nearby
             .rev()
-            .any(|(_, it)| it.last >= height && it.has_proof && it.extent.is_some())
+            .any(|(_, known)| known.last >= height && known.has_proof && known.extent.is_some())
     }
 
     /// Returns whether a gap was ever recorded. Extents can then end at any block, and can overlap.
@@ -281,7 +287,9 @@ impl Listing {
 
     /// Returns the first and last height of each run of blocks that was skipped or lost.
     pub(crate) fn missing(&self) -> Vec<(Height, Height)> {
-        let (mut next, mut missing, head) = (Height(1), Vec::new(), self.head());
+        let mut next = Height(1);
+        let mut missing = Vec::new();
+        let head = self.head();
         for (first, last) in self.ranges().chain([(head.next(), head)]) {
             if first > next {
                 missing.push((next, first.minus(1)));
@@ -297,16 +305,19 @@ fn parse_height(digits: &str) -> Option<Height> {
     digits.parse::<i64>().ok()?.try_into().ok().map(Height)
 }
 
-fn parse(chain: &Digest, of: &str) -> Option<(Kind, Height, Height)> {
-    let rest = of.strip_prefix(&folder(chain))?.strip_prefix('/')?;
+fn parse(chain: &Digest, object: &str) -> Option<(Kind, Height, Height)> {
+    let rest = object.strip_prefix(&folder(chain))?.strip_prefix('/')?;
     let (numbers, end) = rest.split_once('.')?;
     let kind = match end {
         "extent" => Kind::Extent,
         "proof" => Kind::Proof,
         _ => return None,
     };
+
     let (first, last) = numbers.split_once('-')?;
-    let (first, last) = (parse_height(first)?, parse_height(last)?);
-    let is_ours = name(chain, kind, first, last) == of && first.0 > 0 && first <= last;
+    let first = parse_height(first)?;
+    let last = parse_height(last)?;
+
+    let is_ours = name(chain, kind, first, last) == object && first.0 > 0 && first <= last;
     is_ours.then_some((kind, first, last))
 }

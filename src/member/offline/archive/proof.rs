@@ -50,6 +50,7 @@ impl Proof {
             out.extend_from_slice(&length.to_le_bytes());
             out.extend_from_slice(&bytes);
         };
+
         part(codec::encode(&self.certificate));
         for header in &self.headers {
             part(codec::encode(header));
@@ -64,6 +65,7 @@ impl Proof {
         let mut reader = after_head(&content, HEAD)?;
         let certificate = reader.prefixed()?;
         let certificate = codec::decode(certificate, CERTIFICATE_BYTES_MAX).map_err(wrong)?;
+
         let mut headers = Vec::new();
         while !reader.is_empty() {
             if headers.len() == EXTENT_BLOCKS_MAX {
@@ -72,20 +74,21 @@ impl Proof {
             let header = reader.prefixed()?;
             headers.push(codec::decode(header, HEADER_BYTES_MAX).map_err(wrong)?);
         }
-        if is_whole {
-            Ok(Self {
-                certificate,
-                headers,
-            })
-        } else {
-            Err("its contents do not match its checksum".into())
+
+        if !is_whole {
+            return Err("its contents do not match its checksum".into());
         }
+        Ok(Self {
+            certificate,
+            headers,
+        })
     }
 
     /// Checks that the certificate is for the header `last` or for a later block of the same chain
     /// and view. `digest` is the digest of `last`. The signatures are not verified.
     pub(crate) fn covers(&self, last: &Header, digest: Digest) -> Result<(), String> {
-        let (mut tip, mut named) = (last, digest);
+        let mut tip = last;
+        let mut named = digest;
         for header in &self.headers {
             let linked = header.follows(tip, &named);
             linked.map_err(|error| error.to_string())?;
@@ -95,22 +98,23 @@ impl Proof {
                     header.height
                 ));
             }
-            (tip, named) = (header, header.digest());
+            tip = header;
+            named = header.digest();
         }
+
         let ballot = &self.certificate.ballot;
         if ballot.kind != Kind::Persist || ballot.view != last.view {
             let view = last.view;
             return Err(format!("it is not a block certificate of view {view}"));
         }
-        if (ballot.height, ballot.digest) == (tip.height, named) {
-            Ok(())
-        } else {
-            Err(format!(
+        if (ballot.height, ballot.digest) != (tip.height, named) {
+            return Err(format!(
                 "it certifies header {} at height {}, but the archived blocks lead to {named} at \
                  height {}",
                 ballot.digest, ballot.height, tip.height
-            ))
+            ));
         }
+        Ok(())
     }
 }
 
@@ -150,8 +154,9 @@ pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError>
         what: what.into(),
     };
     let (extent, proof) = split_tail(bytes).map_err(wrong)?;
-    let (extent, proof) = (Extent::decode(&extent)?, Proof::decode(&proof));
-    let proof = proof.map_err(|what| ExtentError {
+
+    let extent = Extent::decode(&extent)?;
+    let proof = Proof::decode(&proof).map_err(|what| ExtentError {
         height: Some(extent.opening.last),
         what: format!("its certificate: {what}"),
     })?;

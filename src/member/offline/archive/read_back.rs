@@ -5,8 +5,10 @@
 //! `schedule` decides when that is worth its cost.
 //!
 //! Invariants:
-//! - An object is replaced only if it is damaged, so an intact archive causes no upload.
-//! - A missing object is left to `upload`, because another writer may have thinned it out.
+//! - An object is replaced only if it is damaged, so an intact archive causes no upload. Tested by
+//!   `only_a_damaged_object_is_replaced`.
+//! - A missing object is left to `upload`, because another writer may have thinned it out. Tested
+//!   by `only_a_damaged_object_is_replaced`.
 
 use bytes::Bytes;
 use consortium_blocks::codec::ENCODED_BYTES_MAX;
@@ -41,11 +43,14 @@ pub(super) struct ReadBack {
 impl ReadBack {
     /// Finds the objects that `upload` would reuse, unless that has already happened.
     pub(super) fn begin(&mut self, objects: &Objects, upload: &Upload) -> Result<(), ObjectsError> {
-        if self.height != Some(upload.height()) {
-            let segments = upload.reused(objects)?.into_iter().map(Part::Segment);
-            let steps = views_of(&upload.snapshot).map(Part::Step);
-            (self.height, self.unread) = (Some(upload.height()), segments.chain(steps).collect());
+        if self.height == Some(upload.height()) {
+            return Ok(());
         }
+
+        let segments = upload.reused(objects)?.into_iter().map(Part::Segment);
+        let steps = views_of(&upload.snapshot).map(Part::Step);
+        self.height = Some(upload.height());
+        self.unread = segments.chain(steps).collect();
         Ok(())
     }
 
@@ -60,6 +65,7 @@ impl ReadBack {
         if self.height != Some(upload.height()) || self.unread.is_empty() {
             return Ok(false);
         }
+
         let start = self.unread.len().saturating_sub(SLICE_OBJECTS);
         let written = in_parallel(&self.unread[start..], |part| match part {
             Part::Segment(leaf) => repair(
@@ -78,6 +84,7 @@ impl ReadBack {
                 || upload.step(*view),
             ),
         })?;
+
         self.repaired += written.iter().filter(|bytes| **bytes > 0).count() as u64;
         *bytes += written.iter().sum::<u64>();
         self.unread.truncate(start);
@@ -102,8 +109,10 @@ fn repair(
     if !is_damaged()? {
         return Ok(0);
     }
+
     let bytes = ours()?;
-    Ok(bytes.len() as u64 * u64::from(objects.advance(name, &bytes, is_damaged)?))
+    let is_replaced = objects.advance(name, &bytes, is_damaged)?;
+    Ok(if is_replaced { bytes.len() as u64 } else { 0 })
 }
 
 #[cfg(test)]

@@ -78,8 +78,11 @@ fn is_small(snapshot: &StoredSnapshot) -> bool {
 }
 
 fn time_of(snapshot: &StoredSnapshot) -> Duration {
-    let header = snapshot.proof.as_ref().and_then(|it| it.headers.first());
-    Duration::from_micros(header.map_or(0, |it| it.timestamp_us))
+    let header = snapshot
+        .proof
+        .as_ref()
+        .and_then(|proof| proof.headers.first());
+    Duration::from_micros(header.map_or(0, |header| header.timestamp_us))
 }
 
 /// Plans a checkpoint that the archive does not have, for a continuous archiver.
@@ -101,24 +104,32 @@ fn plan_continuous(
     if listing.missing().iter().any(|(_, end)| *end > last) {
         return Ok(Plan::Check);
     }
+
     let old = match read_checkpoint(objects, chain, last) {
         Err(ReadError::Invalid { .. }) => return Ok(Plan::Check),
         other => other?,
     };
-    let known: BTreeSet<Digest> = old.manifest.leaves().iter().map(|it| it.digest).collect();
+
+    let known: BTreeSet<Digest> = old
+        .manifest
+        .leaves()
+        .iter()
+        .map(|leaf| leaf.digest)
+        .collect();
     let changed = new
         .manifest
         .leaves()
         .iter()
-        .filter(|it| !known.contains(&it.digest));
+        .filter(|leaf| !known.contains(&leaf.digest));
     let changed_bytes: u64 = changed.map(|leaf| u64::from(leaf.bytes)).sum();
+
     let between = listing
         .extents
         .values()
-        .filter(|it| last < it.last && it.last <= height);
+        .filter(|known| last < known.last && known.last <= height);
     Ok(plan_by_cost(
         changed_bytes + manifest::encode(new).len() as u64,
-        between.filter_map(|it| it.extent).sum(),
+        between.filter_map(|known| known.extent).sum(),
         time_of(&old),
         time_of(new),
     ))
@@ -134,7 +145,8 @@ impl Schedule {
 
     /// Forgets which checkpoints have been handled, because the archive has changed.
     pub(super) fn reset(&mut self) {
-        (self.handled, self.upload) = (None, None);
+        self.handled = None;
+        self.upload = None;
     }
 
     /// Returns why a continuous archiver's last attempt has failed.
@@ -152,13 +164,12 @@ impl Schedule {
         end: Height,
         bytes: &mut u64,
     ) -> Result<bool, ArchiveError> {
-        if self
-            .failure
-            .as_ref()
-            .is_some_and(|(at, _)| at.elapsed() < RETRY_DELAY)
+        if let Some((failed_at, _)) = &self.failure
+            && failed_at.elapsed() < RETRY_DELAY
         {
             return Ok(false);
         }
+
         self.failure = None;
         match self.try_advance(objects, chain, listing, end, bytes) {
             Err(error) if self.is_continuous => {
@@ -196,6 +207,7 @@ impl Schedule {
             } else {
                 Plan::Check
             };
+
             if plan != Plan::Skip {
                 if plan == Plan::Check || is_small(&upload.snapshot) {
                     self.read_back.begin(objects, &upload)?;
@@ -205,9 +217,11 @@ impl Schedule {
             }
             upload.height()
         };
+
         if let Some(keep) = self.keep {
             thinning::thin(objects, chain, keep, height)?;
         }
+
         listing.update_checkpoints(objects, chain)?;
         if !listing.missing().is_empty() {
             // Another writer may have filled the gap.
@@ -215,6 +229,7 @@ impl Schedule {
                 .extents
                 .extend(Listing::read(objects, chain)?.extents);
         }
+
         self.handled = Some(height);
         Ok(false)
     }
@@ -223,13 +238,15 @@ impl Schedule {
     fn unhandled(&self, chain: Digest, end: Height) -> Result<Option<Upload>, ArchiveError> {
         // Opening the snapshots is slow, so look at the names of their files first.
         if let Ok(files) = fs::read_dir(self.data.join(SNAPSHOTS)) {
-            let heights = files.filter_map(|it| parse_checkpoint(it.ok()?.file_name().to_str()?));
+            let heights =
+                files.filter_map(|file| parse_checkpoint(file.ok()?.file_name().to_str()?));
             if heights.filter(|height| *height < end).max() <= self.handled {
                 return Ok(None);
             }
         }
+
         Ok(Upload::open(&self.data, chain, |all| {
-            all.certified().find(|it| it.taken.height < end)
+            all.certified().find(|snapshot| snapshot.taken.height < end)
         })?)
     }
 }

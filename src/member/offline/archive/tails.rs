@@ -7,7 +7,9 @@
 //!
 //! Invariants:
 //! - `tail` is replaced only if the tail then ends at a greater height, or if it was invalid.
-//! - A piece is replaced only if it is invalid or belongs to an earlier extent.
+//!   Tested by `a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done`.
+//! - A piece is replaced only if it is invalid or belongs to an earlier extent. Enforced by
+//!   `extend`.
 
 use bytes::Bytes;
 use consortium_committee::Height;
@@ -45,21 +47,25 @@ pub(crate) fn read_tails(
     chain: &Digest,
     bytes_max: u64,
 ) -> Result<Vec<(String, Bytes)>, ObjectsError> {
-    let (mut pieces, mut bytes_left) = (Vec::new(), 2 * bytes_max);
-    let (mut next, mut heights) = (Some(names::tail(chain)), None::<(Height, Height)>);
+    let mut pieces = Vec::new();
+    let mut bytes_left = 2 * bytes_max;
+    let mut next = Some(names::tail(chain));
+    let mut heights: Option<(Height, Height)> = None;
+
     while let Some(name) = next.take()
         && let Some(bytes) = optional(objects.get(&name, bytes_max.min(bytes_left)))?
     {
-        if let Some(piece) = tail_opening(&bytes).filter(|it| it.first <= it.last) {
+        if let Some(piece) = tail_opening(&bytes)
+            && piece.first <= piece.last
+        {
             if heights.is_some_and(|(_, last)| piece.first != last.next()) {
                 break;
             }
             let first = heights.map_or(piece.first, |(first, _)| first);
-            (next, heights) = (
-                next_name(chain, first, piece.last),
-                Some((first, piece.last)),
-            );
+            next = next_name(chain, first, piece.last);
+            heights = Some((first, piece.last));
         }
+
         bytes_left -= bytes.len() as u64;
         pieces.push((name, bytes));
     }
@@ -74,7 +80,9 @@ pub(crate) fn pieces_after<'a>(
     height: Height,
 ) -> Result<Vec<&'a String>, ObjectsError> {
     let found = in_parallel(names, |name| {
-        opening_of(objects, name).map(|it| it.is_some_and(|it| it.last > height).then_some(*name))
+        let opening = opening_of(objects, name)?;
+        let ends_later = opening.is_some_and(|opening| opening.last > height);
+        Ok::<_, ObjectsError>(ends_later.then_some(*name))
     })?;
     Ok(found.into_iter().flatten().collect())
 }
@@ -122,7 +130,11 @@ impl Tails {
     fn check(&self, bytes: &Bytes) -> Option<Span> {
         let (extent, proof) = decode_tail(bytes).ok()?;
         let (header, digest) = extent.last();
-        (header.chain == self.chain && proof.covers(header, digest).is_ok()).then_some(Span {
+        if header.chain != self.chain || proof.covers(header, digest).is_err() {
+            return None;
+        }
+
+        Some(Span {
             first: extent.opening.first,
             last: header.height,
             time_us: header.timestamp_us,
@@ -136,9 +148,10 @@ impl Tails {
         name: &str,
         from: Height,
     ) -> Result<Option<Span>, ObjectsError> {
-        if opening_of(objects, name)?.is_none_or(|it| it.first < from) {
+        if opening_of(objects, name)?.is_none_or(|opening| opening.first < from) {
             return Ok(None);
         }
+
         match objects.get(name, self.bytes_max) {
             Err(ObjectsError::TooLong { .. }) => Ok(None),
             read => Ok(optional(read)?.and_then(|bytes| self.check(&bytes))),
@@ -150,8 +163,10 @@ impl Tails {
         let name = names::tail(&self.chain);
         let opening = opening_of(objects, &name)?;
         if opening != self.opening || self.span.is_none() {
-            (self.span, self.opening) = (self.piece(objects, &name, Height(0))?, opening);
+            self.span = self.piece(objects, &name, Height(0))?;
+            self.opening = opening;
         }
+
         while let Some(Span { first, last, .. }) = self.span
             && let Some(name) = next_name(&self.chain, first, last)
             && let Some(piece) = self.piece(objects, &name, last.next())?
@@ -173,22 +188,25 @@ impl Tails {
     ) -> Result<u64, ArchiveError> {
         let mut tried = None;
         // If another writer is faster, continue after its piece.
-        while self.refresh(objects)?.is_none_or(|it| it.last < last) {
-            let continued = self.span.filter(|it| it.first == first);
-            let from = continued.map_or(first, |it| it.last.next());
+        while self.refresh(objects)?.is_none_or(|span| span.last < last) {
+            let continued = self.span.filter(|span| span.first == first);
+            let from = continued.map_or(first, |span| span.last.next());
             if tried.replace(from) == Some(from) {
                 break;
             }
+
             let bytes = encode(from)?;
-            let is_written = match continued.and_then(|it| next_name(&self.chain, first, it.last)) {
+            let piece_name = continued.and_then(|span| next_name(&self.chain, first, span.last));
+            let is_written = match piece_name {
                 Some(name) => objects.advance(&name, &bytes, || {
                     Ok(self.piece(objects, &name, from)?.is_none())
                 })?,
                 None => objects.advance(&names::tail(&self.chain), &bytes, || {
                     let stored = self.refresh(objects)?;
-                    Ok(stored.is_none_or(|it| it.first != first && it.last < last))
+                    Ok(stored.is_none_or(|span| span.first != first && span.last < last))
                 })?,
             };
+
             if is_written {
                 if from == first {
                     self.opening = tail_opening(&bytes);
@@ -205,9 +223,13 @@ impl Tails {
     pub(super) fn preserve(&self, objects: &Objects) -> Result<u64, ObjectsError> {
         let mut written = 0;
         for (_, bytes) in read_tails(objects, &self.chain, self.bytes_max)? {
-            let (Some(span), Ok((extent, proof))) = (self.check(&bytes), split_tail(&bytes)) else {
+            let Some(span) = self.check(&bytes) else {
                 break;
             };
+            let Ok((extent, proof)) = split_tail(&bytes) else {
+                break;
+            };
+
             for (kind, bytes) in [(Kind::Proof, proof), (Kind::Extent, extent)] {
                 let name = names::name(&self.chain, kind, span.first, span.last);
                 written += create(objects, &name, bytes)?;

@@ -8,10 +8,13 @@
 //! for its segments after it has written its marker, and we look for new markers after deleting.
 //!
 //! Invariants:
-//! - Nothing is deleted unless the checkpoints that remain have all their segments.
+//! - Nothing is deleted unless the complete checkpoints that remain have all their segments.
+//!   Enforced by `thin`.
 //! - The first checkpoint after missing blocks remains, because the later blocks depend on it.
+//!   Tested by `thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones`.
 //! - Checkpoints that are newer than our member's are not counted, so a forged one cannot displace
-//!   the others.
+//!   the others. Tested by
+//!   `thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones`.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -30,16 +33,14 @@ pub(super) fn obsolete(listing: &Listing, keep: NonZeroUsize, ours: Height) -> B
     let Some(oldest) = listing.checkpoints.range(..=ours).nth_back(keep.get() - 1) else {
         return BTreeSet::new();
     };
+
     let mut obsolete = &listing.manifests | &listing.checkpoints;
     obsolete.retain(|height| height < oldest);
+
     let resumed = listing.gaps.iter().map(|(_, base)| *base);
     let resumed = resumed.filter(|base| !listing.has_block(*base));
-    for last in listing
-        .missing()
-        .iter()
-        .map(|(_, last)| *last)
-        .chain(resumed)
-    {
+    let missing = listing.missing();
+    for last in missing.iter().map(|(_, last)| *last).chain(resumed) {
         if let Some(needed) = listing.checkpoints.range(last..).next() {
             obsolete.remove(needed);
         }
@@ -59,7 +60,9 @@ pub(super) fn thin(
     if obsolete.is_empty() {
         return Ok(());
     }
-    let (mut used, mut required) = (BTreeSet::new(), Vec::new());
+
+    let mut used = BTreeSet::new();
+    let mut required = Vec::new();
     let kept = &(&listing.manifests | &listing.checkpoints) - &obsolete;
     for height in &kept {
         let manifest = read_checkpoint(objects, chain, *height)?.manifest;
@@ -68,11 +71,13 @@ pub(super) fn thin(
             required.extend_from_slice(manifest.leaves());
         }
     }
+
     if let Some(leaf) = lacking(objects, chain, &required)?.first() {
         let object = segment_name(chain, &leaf.digest);
         let what = "it does not exist, so no older checkpoint was deleted".into();
         return Err(ReadError::Invalid { object, what }.into());
     }
+
     for height in &obsolete {
         objects.remove(&complete_name(chain, *height))?;
     }
@@ -88,6 +93,9 @@ pub(super) fn thin(
         })?;
         objects.remove(&manifest_name(chain, height))?;
     }
+
+    // Another writer may have completed a checkpoint that reuses a segment which we have just
+    // deleted.
     for height in &Listing::of_checkpoints(objects, chain)?.checkpoints - &kept {
         let is_complete = match read_checkpoint(objects, chain, height) {
             Err(ReadError::Invalid { .. }) => false,

@@ -56,8 +56,9 @@ pub(super) fn lacking(
         .iter()
         .map(|leaf| (names::segment_name(chain, &leaf.digest), *leaf));
     let mut wanted: BTreeMap<String, Leaf> = named.collect();
-    let listed = objects.list_only(&names::subfolder(chain, SEGMENTS), |it| {
-        wanted.contains_key(it)
+
+    let listed = objects.list_only(&names::subfolder(chain, SEGMENTS), |name| {
+        wanted.contains_key(name)
     })?;
     for object in listed {
         wanted.remove(&object.name);
@@ -79,14 +80,11 @@ impl Upload {
             let Some(snapshot) = choose(&store.catalog()).cloned() else {
                 return Ok(None);
             };
-            if !snapshot
-                .manifest
-                .leaves()
-                .iter()
-                .all(|it| store.packs().has(&it.digest))
-            {
+            let leaves = snapshot.manifest.leaves();
+            if !leaves.iter().all(|leaf| store.packs().has(&leaf.digest)) {
                 return Err(unreadable("a segment is missing"));
             }
+
             Ok(Some(Self {
                 chain,
                 store,
@@ -94,7 +92,15 @@ impl Upload {
                 lacking: Vec::new(),
             }))
         };
-        (1..OPEN_TRIES).fold(open(), |opened, _| opened.or_else(|_| open()))
+
+        let mut opened = open();
+        for _ in 1..OPEN_TRIES {
+            if opened.is_ok() {
+                break;
+            }
+            opened = open();
+        }
+        opened
     }
 
     pub(super) fn height(&self) -> Height {
@@ -138,14 +144,19 @@ impl Upload {
             if self.lacking.is_empty() {
                 let marker = names::complete_name(chain, self.height());
                 let is_marked = listing.checkpoints.contains(&self.height());
-                return Ok(!is_marked && objects.create(&marker, Bytes::new())?);
+                if is_marked {
+                    return Ok(false);
+                }
+                return Ok(objects.create(&marker, Bytes::new())?);
             }
         }
+
         let count = count_within(&self.lacking, SLICE_BYTES);
         let written = in_parallel(&self.lacking[..count], |leaf| {
             let segment = self.segment(leaf)?;
             create(objects, &names::segment_name(chain, &leaf.digest), segment)
         })?;
+
         *bytes += written.iter().sum::<u64>();
         self.lacking.drain(..count);
         Ok(true)
@@ -157,6 +168,7 @@ impl Upload {
             let name = names::manifest_name(&self.chain, height);
             return Ok(create(objects, &name, manifest::encode(&self.snapshot))?);
         }
+
         if read_checkpoint(objects, &self.chain, height)?.taken != self.snapshot.taken {
             return Err(ArchiveError::Differs { height });
         }
@@ -167,8 +179,13 @@ impl Upload {
         let listed = objects.list(&names::subfolder(&self.chain, VIEWS))?;
         let steps: Vec<_> = views_of(&self.snapshot)
             .map(|view| (view, names::step_name(&self.chain, view)))
-            .filter(|(_, name)| listed.binary_search_by(|it| it.name.cmp(name)).is_err())
+            .filter(|(_, name)| {
+                listed
+                    .binary_search_by(|object| object.name.cmp(name))
+                    .is_err()
+            })
             .collect();
+
         let written = in_parallel(&steps, |(view, name)| {
             create(objects, name, self.step(*view)?)
         })?;
@@ -178,5 +195,7 @@ impl Upload {
 
 /// Creates an object unless it exists, and returns the number of bytes written.
 pub(super) fn create(objects: &Objects, name: &str, bytes: Bytes) -> Result<u64, ObjectsError> {
-    Ok(bytes.len() as u64 * u64::from(objects.create(name, bytes)?))
+    let length = bytes.len() as u64;
+    let is_created = objects.create(name, bytes)?;
+    Ok(if is_created { length } else { 0 })
 }

@@ -10,9 +10,11 @@
 //! and adopt the new boundaries of extents.
 //!
 //! Invariants:
-//! - A proof is written before its extent, so every extent in the archive can be verified.
-//! - Extents and proofs are never overwritten.
-//! - A gap is recorded only after the checkpoint at its end is complete.
+//! - A proof is written before its extent, so every extent in the archive can be verified. Enforced
+//!   by `upload_extent` and `preserve`.
+//! - Extents and proofs are never overwritten. Enforced by `create`.
+//! - A gap that skips blocks is recorded only after the checkpoint at its end is complete.
+//!   Enforced by `resume`.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -154,10 +156,13 @@ impl Archiver {
         cut: Cut,
     ) -> Result<Self, ArchiveError> {
         let data = dir.join(&config.data);
-        let (store, folder) = (Store::read_id(&data)?, data.join("log"));
-        let (chain, header) = (genesis.chain(), genesis.header());
+        let store = Store::read_id(&data)?;
+        let folder = data.join("log");
+        let chain = genesis.chain();
+        let header = genesis.header();
         let listing = Listing::default();
         let extent_bytes_max = extent_bytes_max(&genesis.parameters.bounds());
+
         let mut archiver = Self {
             objects,
             chain,
@@ -184,7 +189,10 @@ impl Archiver {
     /// Finds out where the archive ends, and goes back to the start of the log. Returns the number
     /// of bytes that it wrote to preserve the tail before a gap.
     fn restart(&mut self) -> Result<u64, ArchiveError> {
-        let (objects, chain, mut bytes) = (&self.objects, &self.chain, 0);
+        let objects = &self.objects;
+        let chain = &self.chain;
+        let mut bytes = 0;
+
         self.listing = Listing::read(objects, chain)?;
         if self.listing.is_resumed()
             && let Some(tail) = self.tails.refresh(objects)?
@@ -194,13 +202,15 @@ impl Archiver {
             bytes = self.tails.preserve(objects)?;
             self.listing = Listing::read(objects, chain)?;
         }
+
         let read = |(first, last)| newest(objects, chain, first, last, self.extent_bytes_max);
         let header = self.listing.end().map(read).transpose()?;
-        self.time_us = header.as_ref().map(|it| it.timestamp_us);
-        let link = header.map(|it| Link {
-            height: it.height,
-            digest: it.digest(),
+        self.time_us = header.as_ref().map(|header| header.timestamp_us);
+        let link = header.map(|header| Link {
+            height: header.height,
+            digest: header.digest(),
         });
+
         self.height = self.listing.head();
         self.schedule.reset();
         self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, link);
@@ -214,7 +224,8 @@ impl Archiver {
     /// failure is only reported by [`Self::problem`]. With `keep`, older ones are deleted.
     #[doc(hidden)]
     pub fn schedule_checkpoints(&mut self, is_continuous: bool, keep: Option<NonZeroUsize>) {
-        (self.schedule.is_continuous, self.schedule.keep) = (is_continuous, keep);
+        self.schedule.is_continuous = is_continuous;
+        self.schedule.keep = keep;
     }
 
     /// Returns the archive's checkpoints and gaps.
@@ -239,13 +250,15 @@ impl Archiver {
                 "the archive's checkpoints cannot be updated: {error}"
             ));
         }
+
         let (first, last) = self.listing.missing().pop()?;
-        (self.listing.checkpoints.last() < Some(&last)).then(|| {
-            format!(
-                "the archive cannot be restored, because it lacks the blocks {first} to {last} \
-                 and has no later checkpoint"
-            )
-        })
+        if self.listing.checkpoints.last() >= Some(&last) {
+            return None;
+        }
+        Some(format!(
+            "the archive cannot be restored, because it lacks the blocks {first} to {last} \
+             and has no later checkpoint"
+        ))
     }
 
     /// Returns the chain id.
@@ -266,11 +279,13 @@ impl Archiver {
         // the blocks, so that neither task blocks the other. Erased values must be deleted even if
         // the chain has a gap. Blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
+
         if self.tails.is_lost(&self.objects)?
             || self.listing.has_outdated_gaps(&self.objects, &self.chain)?
         {
             round.bytes += self.restart()?;
         }
+
         let started = Instant::now();
         loop {
             match self.blocks(&mut round, progress) {
@@ -284,18 +299,19 @@ impl Archiver {
                 }
                 other => other?,
             }
-            let (objects, listing) = (&self.objects, &mut self.listing);
+
             let has_more = self.schedule.advance(
-                objects,
+                &self.objects,
                 &self.chain,
-                listing,
+                &mut self.listing,
                 round.height,
                 &mut round.bytes,
             )?;
-            if !has_more || self.schedule.is_continuous && started.elapsed() >= ROUND_MAX {
+            if !has_more || (self.schedule.is_continuous && started.elapsed() >= ROUND_MAX) {
                 break;
             }
         }
+
         round.bytes += mirrored?;
         round.extents_height = self.height;
         round.member_height = self.cutter.height();
@@ -332,19 +348,23 @@ impl Archiver {
             // Another writer has been working meanwhile.
             return Ok(());
         }
+
         self.tail(round)?;
-        let (end, mut base) = (round.height, round.height);
+        let end = round.height;
+        let mut base = round.height;
         if end < pruned {
             let upload = Upload::open(&self.schedule.data, self.chain, |all| {
                 all.certified()
-                    .take_while(|it| it.taken.height >= pruned)
+                    .take_while(|snapshot| snapshot.taken.height >= pruned)
                     .last()
             })?;
             let mut upload = upload.ok_or(ArchiveError::Gap {
                 first: end.next(),
                 last: pruned,
             })?;
-            let (objects, read_back) = (&self.objects, &mut self.schedule.read_back);
+
+            let objects = &self.objects;
+            let read_back = &mut self.schedule.read_back;
             read_back.begin(objects, &upload)?;
             while read_back.advance(objects, &upload, &mut round.bytes)?
                 || upload.advance(objects, &mut round.bytes)?
@@ -353,6 +373,7 @@ impl Archiver {
             }
             base = upload.height();
         }
+
         // A writer that has resumed the archive during our upload may delete our checkpoint as an
         // old one, so no blocks may depend on it.
         if Listing::read(&self.objects, &self.chain)?.head() <= self.height {
@@ -371,7 +392,8 @@ impl Archiver {
     ) -> Result<(), ArchiveError> {
         let mut ready = Vec::new();
         loop {
-            let (mut failed, mut bytes) = (None, 0);
+            let mut failed = None;
+            let mut bytes = 0;
             self.follower.advance(&mut |record: Record<'_>| {
                 bytes += record.payload.len() as u64;
                 match take(&mut self.cutter, &self.log_dir, self.store, &record) {
@@ -383,10 +405,12 @@ impl Archiver {
             if let Some(error) = failed {
                 return Err(error);
             }
+
             let is_over = ready.is_empty() && bytes < PROGRESS_BYTES;
             for (stretch, proof) in ready.drain(..) {
                 self.extent(&stretch, &proof, round)?;
             }
+
             let (done, total) = self.follower.progress()?;
             progress(if is_over { total } else { done }, total);
             if is_over {
@@ -413,6 +437,7 @@ impl Archiver {
             };
             self.listing.extents.insert((first, last), known);
         }
+
         self.height = self.height.max(last);
         self.time_us = self.time_us.max(Some(stretch.last().timestamp_us));
         self.cutter.archived(stretch);
@@ -427,16 +452,19 @@ impl Archiver {
     ) -> Result<(), ArchiveError> {
         let (first, last) = stretch.heights();
         let of_object = |kind| names::name(&self.chain, kind, first, last);
-        let (extent, proof_name) = (of_object(Kind::Extent), of_object(Kind::Proof));
+        let extent = of_object(Kind::Extent);
+        let proof_name = of_object(Kind::Proof);
         let differs = |name: &str, what: String| ArchiveError::Object {
             name: name.into(),
             first,
             last,
             what,
         };
+
         let same_start = (first, Height(0))..=(first, Height(u64::MAX));
         let mut others = self.listing.extents.range(same_start);
-        if let Some((_, other)) = others.find(|(_, it)| it.last != last && it.extent.is_some())
+        if let Some((_, other)) =
+            others.find(|(_, known)| known.last != last && known.extent.is_some())
             && !self.listing.is_resumed()
         {
             let name = names::name(&self.chain, Kind::Extent, first, other.last);
@@ -445,12 +473,16 @@ impl Archiver {
                 format!("this member's range of blocks ends at {last}"),
             ));
         }
+
         let known = self.listing.extents.get(&(first, last));
         let held = known.and_then(|known| known.extent);
-        if let Some(held) = held.filter(|held| *held != stretch.bytes()) {
+        if let Some(held) = held
+            && held != stretch.bytes()
+        {
             let want = stretch.bytes();
             return Err(differs(&extent, format!("{held} bytes instead of {want}")));
         }
+
         if held.is_none() || !known.is_some_and(|known| known.has_proof) {
             self.write_proof(&proof_name, proof, stretch, round)
                 .map_err(|error| error.unwrap_or_else(|what| differs(&proof_name, what)))?;
@@ -463,10 +495,11 @@ impl Archiver {
                     .map_err(|error| error.unwrap_or_else(|what| differs(&extent, what)))?
             }
         };
+
         if is_new {
-            round.written += 1
+            round.written += 1;
         } else {
-            round.present += 1
+            round.present += 1;
         }
         Ok(())
     }
@@ -523,6 +556,7 @@ impl Archiver {
                 round.bytes += length;
                 return Ok(None);
             }
+
             tries += 1;
             match self.objects.get(name, most) {
                 Ok(held) => return Ok(Some(held)),
@@ -536,36 +570,39 @@ impl Archiver {
 
     /// Adds the newest certified blocks to the tail, and notes where the archive now ends.
     fn tail(&mut self, round: &mut Round) -> Result<(), ArchiveError> {
-        let (next, mut bytes) = (self.height.next(), 0);
+        let next = self.height.next();
+        let mut bytes = 0;
         if let Some((stretch, certificate)) = self.cutter.tail()
             && stretch.heights().0 == next
         {
-            let (last, headers) = (certificate.ballot.height, Vec::new());
+            let last = certificate.ballot.height;
             let proof = Proof {
                 certificate,
-                headers,
+                headers: Vec::new(),
             };
             bytes = self.tails.extend(&self.objects, next, last, |from| {
-                Ok(proof::encode_tail(
-                    &stretch.encode(from, last, &self.log)?,
-                    &proof,
-                ))
+                let extent = stretch.encode(from, last, &self.log)?;
+                Ok(proof::encode_tail(&extent, &proof))
             })?;
         } else {
             self.tails.refresh(&self.objects)?;
         }
+
         let span = self
             .tails
             .span()
-            .filter(|it| it.first <= next && next <= it.last);
-        round.tail = span.map(|span| Tail {
-            first: span.first,
-            last: span.last,
-            written: bytes > 0
-                || round
-                    .tail
-                    .is_some_and(|it| it.written && it.last == span.last),
+            .filter(|span| span.first <= next && next <= span.last);
+        round.tail = span.map(|span| {
+            let was_written = round
+                .tail
+                .is_some_and(|tail| tail.written && tail.last == span.last);
+            Tail {
+                first: span.first,
+                last: span.last,
+                written: bytes > 0 || was_written,
+            }
         });
+
         round.bytes += bytes;
         round.height = span.map_or(self.height, |span| span.last);
         self.time_us = self.time_us.max(span.map(|span| span.time_us));
@@ -582,13 +619,16 @@ fn take(
     if !log_records::is_of_the_chain(record.kind) {
         return Ok(Vec::new());
     }
+
     let decoded = log_records::decode(record.kind, record.payload);
     let decoded = decoded.map_err(|error| {
-        let (file, offset) = (record.position.file, record.position.offset);
+        let file = record.position.file;
+        let offset = record.position.offset;
         ArchiveError::Record {
             what: format!("file {file}, byte {offset}: {error}"),
         }
     })?;
+
     if let Logged::Block(block) = &decoded {
         for batch in cutter.lacking(block) {
             take_again(cutter, log_dir, store, batch)?;
@@ -616,6 +656,7 @@ fn take_again(
         }
         found.is_none()
     })?;
+
     if let Some((held, position)) = found {
         cutter.take(held, position)?;
     }
@@ -639,6 +680,7 @@ fn newest(
     };
     let extent = Extent::decode(&objects.get(&name, most)?);
     let extent = extent.map_err(|error| wrong(error.what))?;
+
     let opening = extent.opening;
     if (opening.chain, opening.first, opening.last) != (*chain, first, last) {
         return Err(wrong("its heights do not match its name".into()));

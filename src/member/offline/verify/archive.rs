@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_blocks::Genesis;
+use consortium_committee::Height;
 use consortium_storage::Objects;
 
 use super::archive_walk::Walk;
@@ -97,9 +98,11 @@ fn read(
     cut: Cut,
     scope: Scope,
 ) -> Result<(Verdict, Walked), VerifyError> {
-    let (started, objects) = (Instant::now(), options.objects);
+    let started = Instant::now();
+    let objects = options.objects;
     let context = &Context::new(options.genesis, options.document)?;
     let chain = context.genesis.chain();
+
     // Fetch the tails first. A writer replaces them only after writing the extents before them, so
     // the listing then has everything that precedes these copies.
     let tails = archive::read_tails(objects, &chain, extent_bytes_max(&context.bounds))?;
@@ -107,21 +110,22 @@ fn read(
     if listing.extents.is_empty() && tails.is_empty() && listing.checkpoints.is_empty() {
         return Err(VerifyError::NothingArchived { chain });
     }
-    let source = Source {
+
+    let source = OpenArchive {
         context,
         objects,
         listing,
         tails,
         cut,
     };
-    let (meter, mut findings) = (
-        Meter::new(source.bytes(scope), options.progress),
-        Findings::default(),
-    );
+
+    let meter = Meter::new(source.bytes(scope), options.progress);
+    let mut findings = Findings::default();
     let walked = source.walk(scope, &mut findings, &|bytes| meter.add(bytes))?;
     walked.replay.check_supported(Path::new("the archive"))?;
     super::forgettable::objects(objects, &chain, &source.listing.forgettable, &mut findings)?;
     meter.finish();
+
     for name in source.listing.foreign {
         let what = "unexpected object in the archive. Remove it or move it elsewhere";
         match scope {
@@ -133,13 +137,14 @@ fn read(
             )),
         }
     }
+
     let mut verdict = settle(context, &walked, findings, Path::new(""));
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))
 }
 
 /// An archive as it was when reading began.
-pub(super) struct Source<'a> {
+pub(super) struct OpenArchive<'a> {
     pub(super) context: &'a Context,
     pub(super) objects: &'a Objects,
     pub(super) listing: Listing,
@@ -148,21 +153,29 @@ pub(super) struct Source<'a> {
     pub(super) cut: Cut,
 }
 
-impl Source<'_> {
+impl OpenArchive<'_> {
     /// Estimates how many bytes will be read.
     fn bytes(&self, scope: Scope) -> u64 {
         let newest = self.listing.checkpoints.last().copied();
-        let start = newest
-            .filter(|_| scope == Scope::NewestState)
-            .unwrap_or_default();
+        let start = match scope {
+            Scope::Everything => Height(0),
+            Scope::NewestState => newest.unwrap_or_default(),
+        };
+
         let gaps = self.listing.missing().into_iter().map(|(_, last)| last);
         let loaded = gaps.filter(|last| *last > start).chain(newest);
         let chain = self.context.founders.chain();
-        let snapshots = loaded.flat_map(|it| archive::read_checkpoint(self.objects, chain, it));
-        let extents = self.listing.extents.values().filter(|it| it.last > start);
-        let sizes = extents.filter_map(|it| it.extent);
+        let snapshots =
+            loaded.flat_map(|height| archive::read_checkpoint(self.objects, chain, height));
+
+        let extents = self
+            .listing
+            .extents
+            .values()
+            .filter(|known| known.last > start);
+        let sizes = extents.filter_map(|known| known.extent);
         let sizes = sizes.chain(self.tails.iter().map(|(_, bytes)| bytes.len() as u64));
-        let sizes = sizes.chain(snapshots.map(|it| it.taken.bytes));
+        let sizes = sizes.chain(snapshots.map(|snapshot| snapshot.taken.bytes));
         sizes.fold(self.context.carried_bytes(start), u64::saturating_add)
     }
 
@@ -184,6 +197,7 @@ impl Source<'_> {
             let (walked, names) = walk.finish();
             Ok::<_, VerifyError>((walked, names, workers.join()))
         })?;
+
         for subject in wrong {
             let place = match subject {
                 Subject::Batch(..) => Place::Tip,

@@ -14,7 +14,7 @@ use consortium_node::Tip;
 use consortium_replica::Block;
 use consortium_storage::{ObjectsError, Position};
 
-use super::archive::Source;
+use super::archive::OpenArchive;
 use super::archived_checkpoints::{self, Checkpoints};
 use super::findings::{Findings, Place};
 use super::group::GroupSeen;
@@ -31,7 +31,7 @@ use crate::archive::{
 
 /// The state of one pass over an archive.
 pub(super) struct Walk<'a> {
-    source: &'a Source<'a>,
+    source: &'a OpenArchive<'a>,
     on_bytes: OnBytes<'a>,
     archived: Checkpoints<'a>,
     /// The digests of the blocks after which the archive's checkpoints were taken.
@@ -60,7 +60,7 @@ pub(super) struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     pub(super) fn new(
-        source: &'a Source<'a>,
+        source: &'a OpenArchive<'a>,
         findings: &'a mut Findings,
         checker: Checker,
         on_bytes: OnBytes<'a>,
@@ -96,11 +96,14 @@ impl<'a> Walk<'a> {
             let mut faults = BTreeSet::new();
             let checked = self.archived.read(height).and_then(|snapshot| {
                 self.taken.insert(height, snapshot.taken.header);
-                let on_fault = |object, what| _ = faults.insert((object, what));
+                let on_fault = |object, what| {
+                    faults.insert((object, what));
+                };
                 self.archived
                     .check_segments(&snapshot, self.on_bytes, on_fault)
             });
             faults.extend(fault_of(checked)?);
+
             // A writer may have deleted this checkpoint since it was listed.
             let listed = || Listing::of_checkpoints(self.source.objects, self.chain());
             if !faults.is_empty() && listed()?.checkpoints.contains(&height) {
@@ -137,12 +140,15 @@ impl<'a> Walk<'a> {
         let snapshot = self.archived.read(height)?;
         self.archived
             .load(&snapshot, &mut self.replay, self.on_bytes)?;
+
         self.views.proved(&self.archived.steps, height);
         self.last = Tip {
             header: self.replay.ledger().tip().clone(),
             digest: snapshot.taken.header,
         };
-        (self.certified, self.ahead, self.is_broken) = (Some(height), None, false);
+        self.certified = Some(height);
+        self.ahead = None;
+        self.is_broken = false;
         Ok(())
     }
 
@@ -153,6 +159,7 @@ impl<'a> Walk<'a> {
         if first > last || !self.source.listing.is_gap(first, last) {
             return Ok(false);
         }
+
         self.gaps.push(MissingBlocks { first, last });
         self.findings.note(archived_checkpoints::gap(first, last));
         if let Some((object, what)) = fault_of(self.load(last))? {
@@ -168,8 +175,13 @@ impl<'a> Walk<'a> {
 
     /// Verifies the extents and then the tails.
     pub(super) fn all_blocks(&mut self) -> Result<(), VerifyError> {
-        let (Source { listing, tails, .. }, start) = (self.source, self.start);
-        let extents = listing.extents.iter().filter(|(_, it)| it.last > start);
+        let OpenArchive { listing, tails, .. } = self.source;
+        let start = self.start;
+
+        let extents = listing
+            .extents
+            .iter()
+            .filter(|(_, known)| known.last > start);
         for (&(first, last), known) in extents.clone() {
             if let Some(bytes) = known.extent {
                 self.object(first, last)?;
@@ -179,10 +191,12 @@ impl<'a> Walk<'a> {
         for (&(first, last), _) in extents.filter(|(_, known)| known.extent.is_none()) {
             self.proof_without_extent(first, last);
         }
+
         for (name, bytes) in tails {
             self.tail(name, bytes)?;
             (self.on_bytes)(bytes.len() as u64);
         }
+
         for &height in listing.checkpoints.iter().rev() {
             self.cross_gap(height)?;
         }
@@ -196,7 +210,7 @@ impl<'a> Walk<'a> {
     /// Obsolete pieces stay in the archive, and their damage is reported only if `checks_all` is
     /// set.
     pub(super) fn unused_tails(&mut self, checks_all: bool) -> Result<(), VerifyError> {
-        let Source {
+        let OpenArchive {
             objects,
             listing,
             tails,
@@ -204,19 +218,17 @@ impl<'a> Walk<'a> {
             ..
         } = self.source;
         let used = BTreeSet::from_iter(tails.iter().map(|(name, _)| name));
-        let most = extent_bytes_max(&context.bounds);
+        let bytes_max = extent_bytes_max(&context.bounds);
         let mut unused = Vec::from_iter(listing.tails.iter().filter(|name| !used.contains(name)));
         if !checks_all {
             unused = archive::pieces_after(objects, &unused, self.last.header.height)?;
         }
+
         let mut beyond = BTreeMap::new();
         for name in unused {
             let want = self.last.header.height.next();
-            match self
-                .read(name, want, most)?
-                .as_ref()
-                .map(archive::decode_tail)
-            {
+            let bytes = self.read(name, want, bytes_max)?;
+            match bytes.as_ref().map(archive::decode_tail) {
                 Some(Ok((extent, _))) if extent.opening.first > want => {
                     beyond.insert(extent.opening.first, name);
                 }
@@ -228,12 +240,13 @@ impl<'a> Walk<'a> {
                 Some(_) | None => {}
             }
         }
+
         let want = self.last.header.height.next();
         if let Some((first, name)) = beyond.range(want.next()..).next()
             && !self.is_broken
         {
             // A running writer may have added it after we read the others.
-            let again = archive::read_tails(objects, self.chain(), most)?;
+            let again = archive::read_tails(objects, self.chain(), bytes_max)?;
             if again == *tails {
                 self.wrong(name, want, missing(want, first.minus(1)));
             }
@@ -265,9 +278,9 @@ impl<'a> Walk<'a> {
         &mut self,
         name: &str,
         height: Height,
-        most: u64,
+        bytes_max: u64,
     ) -> Result<Option<Bytes>, ObjectsError> {
-        match self.source.objects.get(name, most) {
+        match self.source.objects.get(name, bytes_max) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error @ (ObjectsError::Missing { .. } | ObjectsError::TooLong { .. })) => {
                 self.wrong(name, height, error.to_string());
@@ -284,10 +297,12 @@ impl<'a> Walk<'a> {
 
     fn object(&mut self, first: Height, last: Height) -> Result<(), VerifyError> {
         let of_object = |kind| archive::name(self.chain(), kind, first, last);
-        let (name, proof_name) = (of_object(Kind::Extent), of_object(Kind::Proof));
+        let name = of_object(Kind::Extent);
+        let proof_name = of_object(Kind::Proof);
         self.follows(&name, first)?;
-        let Some(bytes) = self.read(&name, first, extent_bytes_max(&self.source.context.bounds))?
-        else {
+
+        let bytes_max = extent_bytes_max(&self.source.context.bounds);
+        let Some(bytes) = self.read(&name, first, bytes_max)? else {
             self.stop();
             self.skip(last);
             return Ok(());
@@ -301,9 +316,11 @@ impl<'a> Walk<'a> {
                 return Ok(());
             }
         };
+
         let opening = extent.opening;
         if (opening.first, opening.last) != (first, last) {
-            let (first, last) = (opening.first, opening.last);
+            let first = opening.first;
+            let last = opening.last;
             let what = format!(
                 "it contains the blocks from {first} to {last}, which does not match its name"
             );
@@ -311,10 +328,12 @@ impl<'a> Walk<'a> {
             self.skip(last);
             return Ok(());
         }
+
         if !self.source.listing.is_resumed() {
             self.ends(&name, &extent);
         }
         self.take(&name, &extent);
+
         // Without the proof, these blocks are unproved, but we can still follow the chain.
         let Some(bytes) = self.read(&proof_name, last, PROOF_BYTES_MAX)? else {
             return Ok(());
@@ -387,6 +406,7 @@ impl<'a> Walk<'a> {
             );
             self.breaks(name, first, what);
         }
+
         self.replay.inherit(self.source.context, self.on_bytes)
     }
 
@@ -398,12 +418,12 @@ impl<'a> Walk<'a> {
     /// Checks that an archive object ends at the right block. The archive format fixes where each
     /// object ends, so that all members write identical objects.
     fn ends(&mut self, name: &str, extent: &Extent) {
-        let blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
-        let is_end = |(index, ((block, _), bytes)): (usize, (&(Block, Digest), &u64))| {
+        let mut blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
+        let first_end = blocks.position(|(index, ((block, _), bytes))| {
             self.source.cut.ends(&block.body, index + 1, *bytes)
-        };
-        let first = { blocks }.position(is_end);
-        if first != Some(extent.blocks.len() - 1) {
+        });
+
+        if first_end != Some(extent.blocks.len() - 1) {
             let what = "this archive object ends at the wrong block: it does not end at an \
              extent boundary (a height at which every member starts a new object)";
             self.breaks(name, extent.opening.last, what);
@@ -418,13 +438,16 @@ impl<'a> Walk<'a> {
             file: object,
             offset: 0,
         };
-        let (chain, bounds) = (*self.chain(), self.source.context.bounds);
+        let chain = *self.chain();
+        let bounds = self.source.context.bounds;
+
         let mut unchecked: BTreeSet<Digest> = extent.batches.keys().copied().collect();
         for (block, digest) in &extent.blocks {
             let height = block.header.height;
             if height <= self.last.header.height {
                 continue;
             }
+
             self.blocks += 1;
             self.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
             let linked = self.links(block);
@@ -441,6 +464,7 @@ impl<'a> Walk<'a> {
                 digest: *digest,
             };
             self.awaited(name, height, *digest);
+
             let mut groups: Vec<Group> = Vec::new();
             for batch in block.body.batches().map(BatchRef::digest) {
                 let bytes = extent.batches[&batch].clone();
@@ -454,6 +478,7 @@ impl<'a> Walk<'a> {
                     }
                 }
             }
+
             if !self.replay.is_stopped()
                 && let Err(what) = self.replay.apply(block.clone(), groups)
             {
@@ -469,12 +494,15 @@ impl<'a> Walk<'a> {
         } = &self.last;
         let linked = block.header.follows(tip, tip_digest);
         linked.map_err(|error| error.to_string())?;
-        let (got, present) = (block.header.view, self.views.present().id());
+
+        let got = block.header.view;
+        let present = self.views.present().id();
         if got != present {
             return Err(format!(
                 "it belongs to view {got}, but the previous blocks lead to view {present}"
             ));
         }
+
         let checked = block.body.check();
         checked.map_err(|error| format!("its body: {error}"))
     }
@@ -487,6 +515,7 @@ impl<'a> Walk<'a> {
             let checks = checks.map_err(|error| format!("its votes: {error}"))?;
             self.checker.add(Subject::Votes(height, at), checks);
         }
+
         let Body::Reconfiguration(body) = &block.body else {
             return Ok(());
         };
@@ -498,19 +527,15 @@ impl<'a> Walk<'a> {
 
     /// Compares a block with the digest that a proof or a checkpoint certified for its height.
     fn awaited(&mut self, name: &str, height: Height, digest: Digest) {
-        if self
-            .taken
-            .get(&height)
-            .is_some_and(|taken| *taken != digest)
+        if let Some(taken) = self.taken.get(&height)
+            && *taken != digest
         {
             let what = format!("it was taken after another block {height} than the one in {name}");
             self.wrong(&archive::manifest_name(self.chain(), height), height, what);
         }
-        if self
-            .ahead
-            .as_ref()
-            .is_some_and(|(ballot, _)| ballot.height == height)
-            && let Some((ballot, proof_name)) = self.ahead.take()
+
+        let awaited = self.ahead.take_if(|(ballot, _)| ballot.height == height);
+        if let Some((ballot, proof_name)) = awaited
             && ballot.digest != digest
         {
             let what = format!("block {height} is not the one that {proof_name} certifies");
@@ -525,6 +550,7 @@ impl<'a> Walk<'a> {
         if let Err(what) = proof.covers(last, digest) {
             return self.wrong(name, last.height, what);
         }
+
         let of_view = |view: &View| {
             let checks = proof.certificate.checks(view);
             checks.map_err(|error| error.to_string())
@@ -535,22 +561,24 @@ impl<'a> Walk<'a> {
             Err(_) if self.is_broken => return,
             other => other.and_then(of_view),
         };
-        match checks {
-            Err(what) => self.wrong(name, last.height, what),
-            Ok(checks) => {
-                let position = Position {
-                    file: self.names.len() as u64,
-                    offset: 0,
-                };
-                self.names.push(name.to_owned());
-                self.checker
-                    .add(Subject::Votes(last.height, position), checks);
-                self.views.certified(ballot);
-                self.certified = self.certified.max(Some(last.height));
-                if ballot.height > last.height {
-                    self.ahead = Some((*ballot, name.to_owned()));
-                }
-            }
+
+        let checks = match checks {
+            Ok(checks) => checks,
+            Err(what) => return self.wrong(name, last.height, what),
+        };
+
+        let position = Position {
+            file: self.names.len() as u64,
+            offset: 0,
+        };
+        self.names.push(name.to_owned());
+        self.checker
+            .add(Subject::Votes(last.height, position), checks);
+
+        self.views.certified(ballot);
+        self.certified = self.certified.max(Some(last.height));
+        if ballot.height > last.height {
+            self.ahead = Some((*ballot, name.to_owned()));
         }
     }
 

@@ -66,6 +66,7 @@ impl<'a> Checkpoints<'a> {
             .proof
             .as_ref()
             .ok_or_else(|| invalid(&name, "it has no proof"))?;
+
         if self.views.get(proof.certificate.ballot.view).is_none() {
             let steps = read_steps(self.objects, chain, &snapshot).map_err(unread)?;
             for step in steps.into_iter().skip(self.steps.len()) {
@@ -76,6 +77,7 @@ impl<'a> Checkpoints<'a> {
                 self.steps.push(step);
             }
         }
+
         prove(&self.views, proof).map_err(|what| invalid(&name, what))?;
         Ok(snapshot)
     }
@@ -88,12 +90,13 @@ impl<'a> Checkpoints<'a> {
         on_bytes: OnBytes<'_>,
         mut on_fault: impl FnMut(String, String),
     ) -> Result<()> {
-        let leaves = snapshot.manifest.leaves().iter();
-        let leaves = Vec::from_iter(
-            leaves
-                .filter(|it| self.checked_segments.insert(it.digest))
-                .copied(),
-        );
+        let mut leaves = Vec::new();
+        for leaf in snapshot.manifest.leaves() {
+            if self.checked_segments.insert(leaf.digest) {
+                leaves.push(*leaf);
+            }
+        }
+
         let segments = Segments::of(self.objects, self.context.founders.chain(), &leaves);
         for leaf in &leaves {
             on_bytes(leaf.bytes.into());
@@ -113,21 +116,25 @@ impl<'a> Checkpoints<'a> {
         replay: &mut Replay,
         on_bytes: OnBytes<'_>,
     ) -> Result<()> {
-        let (chain, height) = (self.context.founders.chain(), snapshot.taken.height);
+        let chain = self.context.founders.chain();
+        let height = snapshot.taken.height;
         self.context.prepare(height, on_bytes)?;
         let segments = Segments::new(self.objects, chain, snapshot);
+
         // Many checkpoints can share a damaged segment, so try it before loading all the others.
         if let Some(leaf) = self.damaged.get()
             && snapshot.manifest.leaves().contains(&leaf)
         {
             segments.fetch(&leaf).map_err(unread)?;
         }
+
         let loaded = replay.rebase(self.context, snapshot, &|leaf| {
             on_bytes(leaf.bytes.into());
             segments
                 .get(leaf)
                 .inspect_err(|_| self.damaged.set(Some(*leaf)))
         });
+
         replay.check_supported("the archive".as_ref())?;
         loaded.map(drop).map_err(|what| match segments.failure() {
             Some(error) => unread(error),

@@ -40,9 +40,11 @@ impl Batches {
         if self.places.insert(digest, position).is_some() {
             return false;
         }
+
         self.bytes += bytes.len();
         self.held.insert(digest, bytes.clone());
         self.order.push_back(digest);
+
         while self.bytes > HELD_BYTES_MAX {
             let Some(oldest) = self.order.pop_front() else {
                 break;
@@ -63,6 +65,7 @@ impl Batches {
         if let Some(bytes) = self.release(digest) {
             return Some(bytes);
         }
+
         let (_, bytes) = self.log.read(*self.places.get(digest)?).ok()?;
         Some(bytes.into())
     }

@@ -48,6 +48,7 @@ impl VerifiedSnapshots {
         if !is_running {
             names(data, findings);
         }
+
         let snapshot_store = match SnapshotStore::read_only(data) {
             Ok(Some(snapshot_store)) => snapshot_store,
             Ok(None) => return Self::default(),
@@ -56,10 +57,13 @@ impl VerifiedSnapshots {
                 return Self::default();
             }
         };
+
         let mut kept = Self::default();
         let chain = kept.views(context, &snapshot_store, findings);
+
         // Snapshots share most segments, so each is read only once.
-        let (packs, mut intact) = (snapshot_store.packs(), BTreeSet::new());
+        let packs = snapshot_store.packs();
+        let mut intact = BTreeSet::new();
         for held in snapshot_store.held() {
             let height = held.taken.height;
             let place = Place::Height(height);
@@ -69,35 +73,44 @@ impl VerifiedSnapshots {
                     return None;
                 }
                 on_bytes(leaf.bytes.into());
-                let read = snapshot_store
-                    .segment(leaf)
-                    .map(|_| intact.insert(leaf.digest));
-                read.err().map(|what| format!("segment {index}: {what}"))
+                match snapshot_store.segment(leaf) {
+                    Ok(_) => {
+                        intact.insert(leaf.digest);
+                        None
+                    }
+                    Err(what) => Some(format!("segment {index}: {what}")),
+                }
             });
             if let Some(what) = damage {
                 findings.add(SNAPSHOTS, place, format!("snapshot {height}: {what}"));
                 continue;
             }
-            match &held.proof {
-                None => findings.note(format!("snapshot {height} is not certified yet")),
-                Some(proof) => match chain.as_ref().ok_or(()).map(|chain| prove(chain, proof)) {
-                    Ok(Ok(signatures)) => {
-                        kept.signatures += signatures;
-                        kept.bases.push(held);
-                    }
-                    Ok(Err(what)) => {
-                        let name = format!("{SNAPSHOTS}/{:020}.checkpoint", height.0);
-                        findings.add(name, place, what);
-                    }
-                    Err(()) => {}
-                },
+
+            let Some(proof) = &held.proof else {
+                findings.note(format!("snapshot {height} is not certified yet"));
+                continue;
+            };
+            let Some(chain) = &chain else {
+                continue;
+            };
+            match prove(chain, proof) {
+                Ok(signatures) => {
+                    kept.signatures += signatures;
+                    kept.bases.push(held);
+                }
+                Err(what) => {
+                    let name = format!("{SNAPSHOTS}/{:020}.checkpoint", height.0);
+                    findings.add(name, place, what);
+                }
             }
         }
+
         if !is_running && packs.digests() != intact {
             for problem in packs.problems() {
                 findings.add(SNAPSHOTS, Place::Tip, problem.to_string());
             }
         }
+
         kept.snapshot_store = Some(snapshot_store);
         kept
     }
@@ -111,6 +124,7 @@ impl VerifiedSnapshots {
         let mut chain = ViewChain::of(&context.genesis).ok()?;
         let mut steps = snapshot_store.steps();
         steps.sort_by_key(|(_, view)| *view);
+
         for (height, view) in steps {
             let name = format!("{VIEWS}/{:020}-{:020}.step", view.0, height.0);
             let step = match snapshot_store.step(height) {
@@ -121,6 +135,7 @@ impl VerifiedSnapshots {
                     return None;
                 }
             };
+
             let walked = chain.walk(std::slice::from_ref(&step), &Verifier::ed25519());
             let is_named = step.header.height == height && step.body.next == view;
             match walked {
@@ -139,6 +154,7 @@ impl VerifiedSnapshots {
                 }
             }
         }
+
         self.signatures += chain.signatures();
         Some(chain)
     }
@@ -158,6 +174,7 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     let [first, ..] = &proof.headers[..] else {
         return Err("it contains no header".into());
     };
+
     for pair in proof.headers.windows(2) {
         let digest = pair[0].digest();
         let link = Link {
@@ -171,15 +188,18 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
             followed.map_err(|error| error.to_string())?;
         }
     }
+
     let last = proof.headers.last().unwrap_or(first);
     let ballot = &proof.certificate.ballot;
     if (ballot.height, ballot.digest) != (last.height, last.digest()) {
         return Err("its certificate is for a different block".into());
     }
+
     let body = consortium_blocks::Body::Checkpoint(proof.body.clone());
     if body.root() != first.body || proof.body.height >= first.height {
         return Err("its body does not match its header".into());
     }
+
     let view = |id: ViewId, height: Height| {
         let seated = chain.certifier(id, height);
         seated.ok_or_else(|| {
@@ -188,20 +208,18 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
             )
         })
     };
+
     let certifier = &view(ballot.view, ballot.height)?.view;
-    let mut checks = { proof.certificate.checks(certifier) }.map_err(|e| e.to_string())?;
+    let checks = proof.certificate.checks(certifier);
+    let mut checks = checks.map_err(|error| error.to_string())?;
     let voters = &view(first.view, first.height)?.view;
-    checks.extend(
-        proof
-            .body
-            .checks(voters)
-            .map_err(|error| error.to_string())?,
-    );
-    if Verifier::ed25519().all_valid(&checks) {
-        Ok(checks.len() as u64)
-    } else {
-        Err("a signature is invalid".into())
+    let votes = proof.body.checks(voters);
+    checks.extend(votes.map_err(|error| error.to_string())?);
+
+    if !Verifier::ed25519().all_valid(&checks) {
+        return Err("a signature is invalid".into());
     }
+    Ok(checks.len() as u64)
 }
 
 /// Reports unexpected files in the snapshot store.
@@ -217,6 +235,7 @@ pub(super) fn names(data: &Path, findings: &mut Findings) {
                     small.is_some() || is_pack_name(&name)
                 }
             };
+
             if name.ends_with(".tmp") {
                 findings.note(format!(
                     "{folder}/{name} is left over from an interrupted write, and is not used"

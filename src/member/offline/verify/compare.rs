@@ -70,6 +70,7 @@ pub(super) fn open(
     if !dir.is_dir() {
         return Ok(Opened::Absent);
     }
+
     let report = verify_tables(dir, &scratch.folder("check"))?;
     let mut damaged = |file: String, what: String| {
         findings.add(format!("{FOLDER}/{file}"), Place::Tip, what);
@@ -93,36 +94,40 @@ pub(super) fn open(
         }
         return Ok(Opened::Damaged);
     }
+
     let target = scratch.folder(FOLDER);
     copy(dir, &target).map_err(|source| VerifyError::Io {
         path: target.clone(),
         source,
     })?;
+
     let options = TableOptions {
         tables: recovery::TABLES.map(str::to_owned).to_vec(),
         cache_bytes: CACHE_BYTES,
     };
-    let opened = open_tables(&target, &engine, &options).and_then(Compare::new);
-    match opened {
-        Ok(Ok(compare)) if compare.standing.is_none() && has_snapshot => Ok(Opened::Unfilled),
-        Ok(Ok(mut compare)) => {
-            if is_paged(&*compare.tables).unwrap_or(false) {
-                match Summary::of_image(make(), &*compare.tables, dir, compare.height, on_bytes) {
-                    Ok(image) => compare.image = Some(image),
-                    Err(what) => return damaged(PAGE_FILE.into(), what),
-                }
-            }
-            if !report.is_sealed {
-                findings.note(
-                    "the local database was not closed cleanly: every row was checked, but its \
-                     unused space was not",
-                );
-            }
-            Ok(Opened::Ready(Box::new(compare)))
-        }
-        Ok(Err(what)) => damaged(engine, what),
-        Err(error) => damaged(engine, error.to_string()),
+    let mut compare = match open_tables(&target, &engine, &options).and_then(Compare::new) {
+        Ok(Ok(compare)) => compare,
+        Ok(Err(what)) => return damaged(engine, what),
+        Err(error) => return damaged(engine, error.to_string()),
+    };
+    if compare.standing.is_none() && has_snapshot {
+        return Ok(Opened::Unfilled);
     }
+
+    if is_paged(&*compare.tables).unwrap_or(false) {
+        match Summary::of_image(make(), &*compare.tables, dir, compare.height, on_bytes) {
+            Ok(image) => compare.image = Some(image),
+            Err(what) => return damaged(PAGE_FILE.into(), what),
+        }
+    }
+
+    if !report.is_sealed {
+        findings.note(
+            "the local database was not closed cleanly: every row was checked, but its \
+             unused space was not",
+        );
+    }
+    Ok(Opened::Ready(Box::new(compare)))
 }
 
 /// The database, and how far the comparison has got.
@@ -183,11 +188,11 @@ impl Batches {
     /// earlier block referred to it.
     fn named(&mut self, digest: Digest) -> Option<Position> {
         let was_open = self.open.remove(&digest);
-        let position = self.logged.get(&digest).copied();
-        if position.is_none() {
+        let Some(position) = self.logged.get(&digest).copied() else {
             self.inlined.insert(digest);
-        }
-        position.filter(|_| was_open)
+            return None;
+        };
+        was_open.then_some(position)
     }
 }
 
@@ -201,11 +206,16 @@ impl Compare {
                 Err(error) => return Ok(Err(format!("table {META}, metadata: {error}"))),
             },
         };
+
         let start = Position { file: 0, offset: 0 };
-        let tip = standing.as_ref().map(|s| s.parts.tip.height);
+        let tip = standing.as_ref().map(|standing| standing.parts.tip.height);
         let cursor = |table| Cursor::new(table, Range::all());
-        let pruned = standing.as_ref().map(|s| s.pruned).unwrap_or_default();
-        let (floor, receipts) = (pruned.height, pruned.receipts);
+        let pruned = standing
+            .as_ref()
+            .map(|standing| standing.pruned)
+            .unwrap_or_default();
+        let floor = pruned.height;
+
         let mut compare = Self {
             saved: standing.as_ref().map_or(start, Standing::saved),
             height: tip.unwrap_or(Height(0)),
@@ -225,6 +235,7 @@ impl Compare {
             reached: None,
             ids: Vec::new(),
         };
+
         if floor > Height(0) {
             // Skip the pruned heights, because leftovers there are harmless. The log may still
             // contain their records, and a crash may have left their rows. Also, the certificate
@@ -233,7 +244,7 @@ impl Compare {
             let above = floor.next().0.to_be_bytes();
             compare.blocks.start_at(&above);
             compare.certificates.start_at(&above);
-            compare.skip(floor, receipts);
+            compare.skip(floor, pruned.receipts);
         }
         Ok(Ok(compare))
     }
@@ -252,6 +263,7 @@ impl Compare {
         if self.base.is_some_and(|base| base >= height) {
             return;
         }
+
         self.base = Some(height);
         self.results.start_at(&height.next().0.to_be_bytes());
         self.sequences.start_at(&receipts.to_be_bytes());
@@ -270,6 +282,7 @@ impl Compare {
         if position > self.saved {
             return;
         }
+
         let value = row(position);
         if let Name::Block(height) | Name::Certificate(height) = name {
             self.need(position.file, height);
@@ -282,7 +295,9 @@ impl Compare {
             }
             // A certificate may be copied to a newer log file before pruning, and the database
             // points to the last copy.
-            Name::Certificate(height) => drop(self.certified.insert(height, position)),
+            Name::Certificate(height) => {
+                self.certified.insert(height, position);
+            }
             Name::Batch(digest) => self.batches.logged(digest, position),
             Name::Nameless => {}
         }
@@ -295,6 +310,7 @@ impl Compare {
         if height > self.height {
             return;
         }
+
         for digest in applied.block.body.batches().map(BatchRef::digest) {
             if height > self.floor() {
                 self.batches.needed.insert(digest);
@@ -303,6 +319,7 @@ impl Compare {
                 self.need(position.file, height);
             }
         }
+
         // The log can reach further back than a database that was rebuilt from a snapshot.
         let results = if height > self.floor() {
             self.long_results.note(&*self.tables, applied)
@@ -313,11 +330,14 @@ impl Compare {
             self.results
                 .expect(&*self.tables, &key, &value, &mut self.found);
         }
+
         if let Some(first) = applied.receipts.first() {
-            let (key, value) = (first.sequence.to_be_bytes(), height.0.to_be_bytes());
+            let key = first.sequence.to_be_bytes();
+            let value = height.0.to_be_bytes();
             self.sequences
                 .expect(&*self.tables, &key, &value, &mut self.found);
         }
+
         self.compare_state(height, replay, findings);
         self.report(height, findings);
     }
@@ -328,10 +348,12 @@ impl Compare {
         if height != self.height {
             return;
         }
+
         let ledger = replay.ledger();
         self.state(replay, findings);
         self.parts(ledger, findings);
         self.memory(ledger, findings);
+
         let edge = ledger.parts().frontier.clone();
         self.reached = Some((Arc::clone(ledger.register()), edge));
         self.ids = ledger.id_chunks();
@@ -343,6 +365,7 @@ impl Compare {
         if height > self.height || height <= self.floor() {
             return;
         }
+
         for digest in body.batches().map(BatchRef::digest) {
             self.batches.needed.insert(digest);
             self.batches.named(digest);
@@ -363,10 +386,12 @@ impl Compare {
             }
             return;
         }
+
         let found = match state_runs::entries(&*self.tables) {
             Ok(found) => found,
             Err(error) => return self.found.push(Difference::unreadable(RUNS, &error)),
         };
+
         let entries: BTreeMap<_, _> = replay.application().entries().collect();
         let mut cursor = Cursor::over(RUNS, found);
         for (key, value) in &entries {
@@ -389,6 +414,7 @@ impl Compare {
             marks,
             snapshots,
         } = ledger.parts();
+
         let fields = [
             ("tip", *tip == parts.tip),
             ("last checkpoint", *checkpoint == parts.checkpoint),
@@ -404,6 +430,7 @@ impl Compare {
             ("set of recent blocks", *marks == parts.marks),
             ("snapshot that is due", *snapshots == parts.snapshots),
         ];
+
         for (field, _) in fields.iter().filter(|(_, is_same)| !is_same) {
             let what = format!("table {META}, metadata: the replay gives a different {field}");
             findings.add(FOLDER, Place::Height(self.height), what);
@@ -418,24 +445,27 @@ impl Compare {
             let what = format!("table {RESULTS}, remembered transactions: {what}");
             findings.add(FOLDER, place, what);
         };
+
         let found = recovery::remembered(&*self.tables, self.height, ledger.parameters(), &|| true);
         let found = match found {
             Ok(Ok((found, _))) => found,
             Ok(Err(what)) => return add(what),
             Err(error) => return add(error.to_string()),
         };
-        for (name, executed) in &found {
+
+        for ((client, number), executed) in &found {
             let is_same = ledger
-                .executed(&name.0, name.1)
+                .executed(&client, number)
                 .is_some_and(|ours| ours == remembered(executed));
             if !is_same {
                 add(format!(
-                    "a different result for transaction {} of client {}",
-                    name.1, name.0
+                    "a different result for transaction {number} of client {client}"
                 ));
             }
         }
-        let (have, want) = (found.len(), ledger.remembered());
+
+        let have = found.len();
+        let want = ledger.remembered();
         if have != want {
             add(format!(
                 "{have} results are stored, but replaying the log gives {want}"
@@ -460,17 +490,19 @@ impl Compare {
     /// trusted snapshot.
     fn check_boundaries(&self, newest: Height, findings: &mut Findings) {
         let standing = self.standing.as_ref();
-        let base = standing.map(|s| s.base).unwrap_or_default();
-        let (base, receipts) = (base.height, base.receipts);
-        if base > newest || (base == Height(0) && receipts != 0) {
+        let restored = standing.map(|standing| standing.base).unwrap_or_default();
+        let base = restored.height;
+        if base > newest || (base == Height(0) && restored.receipts != 0) {
             let what = format!(
                 "table {META}: the database says that it was restored from a snapshot at \
                  height {base}, but this member has no such snapshot"
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
-        let pruned = standing.map(|s| s.pruned).unwrap_or_default();
-        let (floor, gone) = (pruned.height, pruned.receipts);
+
+        let pruned = standing.map(|standing| standing.pruned).unwrap_or_default();
+        let floor = pruned.height;
+        let gone = pruned.receipts;
         if floor < base || (floor == Height(0) && gone != 0) {
             let what = format!(
                 "table {META}: the database says that it was pruned up to block {floor} \
@@ -478,16 +510,21 @@ impl Compare {
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
-        let standing = self.standing.as_ref();
-        if let Some(wrong) = standing.filter(|standing| standing.settled > standing.saved.0) {
-            let settled = wrong.settled;
+
+        if let Some(standing) = standing
+            && standing.settled > standing.saved.0
+        {
+            let settled = standing.settled;
             let what = format!(
                 "table {META}: the next start would skip the log files before file {settled}, \
                  but the database has not applied all of them"
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
-        if let Some(floor) = self.base.filter(|floor| *floor > newest) {
+
+        if let Some(floor) = self.base
+            && floor > newest
+        {
             let what = format!(
                 "table {BLOCKS}: the blocks up to {floor} are pruned, but no snapshot covers them"
             );
@@ -507,14 +544,17 @@ impl Compare {
         let tip = replay.good().0;
         self.check_boundaries(newest, findings);
         self.report(tip, findings);
+
         if self.saved > end {
-            let (saved, place) = (self.saved, Place::Height(tip.next()));
+            let saved = self.saved;
+            let place = Place::Height(tip.next());
             let what = format!(
                 "the local database has applied the log record at {saved}, but the log ends at \
                  {end}"
             );
             return findings.add(log_file(saved.file), place, what);
         }
+
         if self.height > tip {
             if !replay.is_stopped() {
                 let what = format!(
@@ -530,9 +570,12 @@ impl Compare {
             ));
             return;
         }
-        let (tables, found) = (&*self.tables, &mut self.found);
+
+        let tables = &*self.tables;
+        let found = &mut self.found;
         for (height, position) in &self.certified {
-            let (key, value) = (height.0.to_be_bytes(), row(*position));
+            let key = height.0.to_be_bytes();
+            let value = row(*position);
             self.certificates.expect(tables, &key, &value, found);
         }
         for cursor in [
@@ -543,10 +586,12 @@ impl Compare {
         ] {
             cursor.finish(tables, found);
         }
+
         let was_replayed = |height| Some(height) > self.base && height <= self.height;
         if let Err(error) = self.long_results.compare(tables, was_replayed, found) {
             found.push(Difference::unreadable(LONG_RESULTS, &error));
         }
+
         if let Some(base) = self.base {
             findings.note(format!(
                 "the blocks up to {base} are pruned, so their rows in {RESULTS} and {SEQUENCES} \
@@ -554,6 +599,7 @@ impl Compare {
                  and {CERTIFICATES} were ignored"
             ));
         }
+
         if let Some((register, edge)) = self.reached.take() {
             self.tiles(&edge, findings);
             self.meta(&register);
@@ -564,6 +610,7 @@ impl Compare {
                 self.height
             ));
         }
+
         self.batch_rows(findings);
         self.report(self.height, findings);
     }
@@ -579,6 +626,7 @@ impl Compare {
             has_grown: self.height > base.height,
             pruned: standing.map_or(0, |standing| standing.pruned.receipts),
         };
+
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
             Ok(false) => {}
             Ok(true) => findings.note(
@@ -591,6 +639,7 @@ impl Compare {
 
     fn meta(&mut self, register: &Register) {
         let mut cursor = Cursor::new(META, Range::all());
+
         // The rows of the membership list sort first. They exist only if the list has changed since
         // genesis or was restored from a snapshot.
         if register.is_touched() || self.filled() > Height(0) {
@@ -598,6 +647,7 @@ impl Compare {
                 cursor.expect(&*self.tables, key, &value, &mut self.found);
             }
         }
+
         // The notes on the audit trail are only for display. The other rows were already checked
         // indirectly, by comparing the data that they point to.
         for name in [AUDIT_NOTES, REMEMBERED, NAMED, PAGED] {
@@ -607,16 +657,19 @@ impl Compare {
                 Err(error) => self.found.push(Difference::unreadable(META, &error)),
             }
         }
+
         if let Some(standing) = &self.standing {
             // The fields of this metadata row have already been compared, so here we only look for
             // extra rows.
             let value = codec::encode(standing);
             cursor.expect(&*self.tables, STANDING, &value, &mut self.found);
         }
+
         for chunk in &self.ids {
             let key = ids::key(IdScope::Agreed, chunk.number());
             cursor.expect(&*self.tables, &key, &chunk.to_bytes(), &mut self.found);
         }
+
         // The local ids depend on when the member started, so a replay cannot reproduce them. The
         // cursor itself reports a table that cannot be read.
         let local = ids::rows(&*self.tables, IdScope::Local).map_while(Result::ok);
@@ -631,6 +684,7 @@ impl Compare {
         let kept = self.kept_from();
         let open = self.standing.iter().flat_map(|standing| &standing.open);
         let open: BTreeSet<Digest> = open.map(|(digest, _)| *digest).collect();
+
         for (digest, position) in &self.batches.logged {
             let value = row(*position);
             // If the database was restored from a snapshot, a batch must have a row only if a
@@ -644,11 +698,17 @@ impl Compare {
             }
         }
         cursor.finish(&*self.tables, &mut self.found);
+
         let Some(standing) = &self.standing else {
             return;
         };
+
         let is_whole = standing.pruned.height == Height(0);
-        let needed: Vec<(u64, Height)> = self.needed.iter().map(|(f, h)| (*f, *h)).collect();
+        let needed: Vec<(u64, Height)> = self
+            .needed
+            .iter()
+            .map(|(file, height)| (*file, *height))
+            .collect();
         if is_whole && self.batches.late.is_empty() && needed != standing.needed {
             let what = format!(
                 "table {META}, log files: the stored list of needed files differs from the one \
@@ -656,16 +716,22 @@ impl Compare {
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
+
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
         let Batches { logged, late, .. } = &self.batches;
-        let missing = { self.batches.open.iter() }
-            // A batch that is not in any block may be missing from the database, because pruning
-            // drops batches that will never be ordered.
+        // A batch that is not in any block may be missing from the database, because pruning
+        // drops batches that will never be ordered.
+        let missing = self
+            .batches
+            .open
+            .iter()
             .filter(|digest| is_whole && !open.contains_key(digest));
         let extra = open.iter().filter(|(digest, (file, offset))| {
-            let (file, offset) = (*file, *offset);
-            !self.batches.open.contains(digest)
-                || logged.get(digest) != Some(&Position { file, offset })
+            let position = Position {
+                file: *file,
+                offset: *offset,
+            };
+            !self.batches.open.contains(digest) || logged.get(digest) != Some(&position)
         });
         let wrong = missing.chain(extra.map(|(digest, _)| digest));
         for digest in wrong.filter(|digest| !late.contains(digest)) {
@@ -681,14 +747,14 @@ impl Compare {
     /// database row. Earlier log files may still exist although pruning has already deleted the
     /// rows of their batches.
     fn kept_from(&self) -> u64 {
-        let Some(standing) = self
-            .standing
-            .as_ref()
-            .filter(|s| s.pruned.height > Height(0))
-        else {
+        let Some(standing) = &self.standing else {
             return 0;
         };
         let floor = standing.pruned.height;
+        if floor == Height(0) {
+            return 0;
+        }
+
         let used = standing.needed.iter().filter(|(_, height)| *height > floor);
         let files = used.map(|(file, _)| *file);
         let open = standing.open.iter().map(|(_, (file, _))| *file);

@@ -32,6 +32,7 @@ impl Context {
         if let Ok(secret) = consortium_node::keys::entropy() {
             consortium_replica::set_hash_secret(secret);
         }
+
         let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
         Ok(Self {
             founders: genesis.view()?,
@@ -47,6 +48,7 @@ impl Context {
     /// be created, for example in a read-only container, they stay in memory.
     pub(super) fn application(&self) -> Box<dyn Application> {
         let mut application = (self.make)();
+
         // The file has no name, so the directory can be removed at once.
         if let Ok(scratch) = Scratch::new()
             && let Ok(store) = page_store::temporary(&scratch.folder(""))
@@ -66,18 +68,26 @@ impl Context {
     /// Returns how many bytes of the state file a replay from `start` reads. From genesis, the file
     /// is first verified and then loaded.
     pub(super) fn carried_bytes(&self, start: Height) -> u64 {
-        let passes = u64::from(self.inherits_at(start)) * if start == Height(0) { 2 } else { 1 };
+        let passes = if !self.inherits_at(start) {
+            0
+        } else if start == Height(0) {
+            2
+        } else {
+            1
+        };
         passes * PredecessorState::file_bytes(&self.document)
     }
 
     /// Verifies a successor's state file, if a replay from `start` needs it.
     pub(super) fn prepare(&self, start: Height, on_bytes: OnBytes<'_>) -> Result<(), VerifyError> {
-        if self.inherits_at(start) && self.carried.get().is_none() {
-            let (application, progress) = (self.application(), &mut |bytes| on_bytes(bytes));
-            let state =
-                PredecessorState::verify(&self.genesis, &self.document, application, progress)?;
-            self.carried.get_or_init(|| state);
+        if !self.inherits_at(start) || self.carried.get().is_some() {
+            return Ok(());
         }
+
+        let application = self.application();
+        let progress = &mut |bytes| on_bytes(bytes);
+        let state = PredecessorState::verify(&self.genesis, &self.document, application, progress)?;
+        self.carried.get_or_init(|| state);
         Ok(())
     }
 

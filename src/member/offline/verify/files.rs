@@ -46,12 +46,14 @@ impl Folder<'_> {
         for name in ["", "log", "tables"] {
             self.names(name, findings)?;
         }
+
         let has_log = self.data.join("log").is_dir();
         if !has_log && self.is_running {
             findings.note("the member is starting and has no log yet. Run this again in a moment");
         } else if !has_log {
             findings.add("log", Place::Tip, "the directory is missing");
         }
+
         let lock = self.data.join(LOCK);
         if fs::metadata(&lock).is_ok_and(|found| found.len() > 0) {
             findings.add(
@@ -60,6 +62,7 @@ impl Folder<'_> {
                 "byte 0: this lock file is not empty, but it must be empty",
             );
         }
+
         self.store(findings)
     }
 
@@ -70,6 +73,7 @@ impl Folder<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(source) => return Err(VerifyError::Io { path, source }),
         };
+
         for entry in entries {
             let failed = |source| VerifyError::Io {
                 path: path.clone(),
@@ -79,6 +83,7 @@ impl Folder<'_> {
             let name = entry.file_name().to_string_lossy().into_owned();
             let kind = entry.file_type().map_err(failed)?;
             let file = Path::new(folder).join(&name).display().to_string();
+
             let is_known = match folder {
                 // The file system creates this if the directory is a mount point.
                 _ if kind.is_dir() && name == "lost+found" => true,
@@ -94,9 +99,10 @@ impl Folder<'_> {
             if is_known && !kind.is_symlink() {
                 continue;
             }
+
             let is_half_made = name.strip_suffix(".tmp").is_some_and(|whole| {
-                let is_trial = folder.is_empty() && whole.starts_with("selftest.");
-                let is_trial = is_trial || folder.is_empty() && name == TEMPORARY_PAGE_FILE;
+                let is_trial = folder.is_empty()
+                    && (whole.starts_with("selftest.") || name == TEMPORARY_PAGE_FILE);
                 is_trial || whole == STORE || (folder == "tables" && TABLES.contains(&whole))
             });
             if is_half_made && kind.is_file() {
@@ -117,6 +123,7 @@ impl Folder<'_> {
                 "the store id was not compared with the consensus key: {error}"
             ));
         }
+
         match Store::read_id(self.data) {
             Ok(store) => {
                 if let Ok(bound) = bound
@@ -149,7 +156,7 @@ impl Folder<'_> {
 }
 
 fn is_log_name(name: &str) -> bool {
-    let is_number = |stem: &str| stem.len() >= 8 && stem.bytes().all(|b| b.is_ascii_digit());
+    let is_number = |stem: &str| stem.len() >= 8 && stem.bytes().all(|byte| byte.is_ascii_digit());
     let spare = |stem: &str| stem.strip_prefix("spare-").is_some_and(is_number);
     match name.rsplit_once('.') {
         Some((stem, "log")) => is_number(stem),
@@ -161,7 +168,9 @@ fn is_log_name(name: &str) -> bool {
 /// Returns whether `name` is a sled directory: `sled`, or `sled-1` and so on after compaction.
 fn is_sled_name(name: &str) -> bool {
     let is_number = |number: &str| {
-        number.bytes().all(|b| b.is_ascii_digit()) && !number.is_empty() && !number.starts_with('0')
+        number.bytes().all(|byte| byte.is_ascii_digit())
+            && !number.is_empty()
+            && !number.starts_with('0')
     };
     name == "sled" || name.strip_prefix("sled-").is_some_and(is_number)
 }
@@ -185,8 +194,11 @@ fn pid_of(locks: &str, inode: u64) -> Option<u32> {
     let end = format!(":{inode}");
     locks.lines().find_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let is_it = words.get(1) == Some(&"FLOCK") && words.get(5)?.ends_with(&end);
-        is_it.then(|| words.get(4)?.parse().ok()).flatten()
+        let locks_inode = words.get(1) == Some(&"FLOCK") && words.get(5)?.ends_with(&end);
+        if !locks_inode {
+            return None;
+        }
+        words.get(4)?.parse().ok()
     })
 }
 
@@ -239,8 +251,8 @@ impl Drop for Scratch {
 pub(super) fn bytes_in(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
-        .flat_map(|it| it.metadata())
-        .map(|it| it.len())
+        .flat_map(|entry| entry.metadata())
+        .map(|metadata| metadata.len())
         .sum()
 }
 

@@ -48,6 +48,7 @@ impl Findings {
             self.beyond += 1;
             return;
         }
+
         self.list.push(Finding {
             file: file.into(),
             place,

@@ -22,6 +22,7 @@ pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyE
     if !files.0.is_dir() {
         return Ok(());
     }
+
     let checked = files.places().try_for_each(|place| match place? {
         Ok(place) => key(&files, &place, findings),
         Err(name) => {
@@ -29,6 +30,7 @@ pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyE
             Ok(())
         }
     });
+
     let path = files.0;
     checked.map_err(|source| VerifyError::Io { path, source })
 }
@@ -57,7 +59,8 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
                         "remove the file, and the next start will fetch it from other members";
                     findings.add(file, Tip, format!("{error}: {next}"));
                 }
-                other => drop(other?),
+                Err(error) => return Err(error),
+                Ok(_) => {}
             },
         }
     }

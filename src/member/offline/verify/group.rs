@@ -57,11 +57,13 @@ impl Walk<'_> {
         let entry = Entry::from_bytes(record).filter(|entry| entry.owner == Owner::Group)?;
         let round = FinishedRound::from_bytes(&entry.bytes).ok()?;
         let height = Height(round.place);
+
         if self.views.get(entry.view).is_none() {
             // We do not know this record's view. A new member may have written the record just
             // after fetching a snapshot, so try to continue from that snapshot.
             self.rebase(self.last.header.height.next().next());
         }
+
         let chain = engine_chain(self.context.founders.chain(), entry.view);
         let listed = participants(self.views.listed(entry.view).iter().copied());
         let stored = self.votes.header(height);
@@ -72,6 +74,7 @@ impl Walk<'_> {
         } else {
             return Some(round);
         };
+
         self.findings.at(position, height, what);
         None
     }

@@ -38,6 +38,7 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
     if wanted.is_empty() && batches.is_empty() {
         return Ok(());
     }
+
     let mut heights: BTreeMap<Position, Height> = BTreeMap::new();
     wanted.sort_unstable();
     let mut wanted = wanted.into_iter().peekable();
@@ -46,6 +47,7 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
         while let Some(position) = wanted.next_if(|position| *position < record.position) {
             heights.insert(position, last.next());
         }
+
         let decoded = log_records::decode(record.kind, record.payload);
         let Ok(Record::Block(block)) = decoded else {
             return;
@@ -57,11 +59,15 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
             }
         }
     })?;
+
     for finding in findings.iter_mut() {
         let height = match finding.place {
             Place::At(position) => heights.get(&position).copied(),
             Place::Batch(digest, position) => {
-                let named = batches.get(&digest).copied().filter(|h| *h > Height(0));
+                let named = batches
+                    .get(&digest)
+                    .copied()
+                    .filter(|height| *height > Height(0));
                 named.or(heights.get(&position).copied())
             }
             Place::Height(_) | Place::Tip => continue,
@@ -86,6 +92,7 @@ pub(super) fn is_torn(file: &Path, offset: u64) -> bool {
     let Some((length, _)) = rest.split_first_chunk() else {
         return false;
     };
+
     let end = offset + u64::from(u32::from_le_bytes(*length));
     let last = rest.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + offset;
     (last + 1).next_multiple_of(SECTOR_BYTES) < end

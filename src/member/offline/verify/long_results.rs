@@ -24,12 +24,16 @@ pub(super) struct Expected(BTreeMap<Digest, Height>);
 impl Expected {
     /// Notes the long results of a block, and returns what the block's own rows must contain.
     pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<StoredResult> {
-        let (height, long) = (applied.block.header.height, long_results::of_block(applied));
+        let height = applied.block.header.height;
+        let long = long_results::of_block(applied);
+
         // Ignore a read error here, because it is reported later, when the rows are compared.
         if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
             return kept_whole(applied);
         }
-        self.0.extend(long.into_keys().map(|it| (it, height)));
+
+        self.0
+            .extend(long.into_keys().map(|digest| (digest, height)));
         kept(applied)
     }
 
@@ -45,6 +49,7 @@ impl Expected {
         let mut report = |key: &[u8], what| {
             found.push(Difference::row(LONG_RESULTS, key.to_vec(), what));
         };
+
         for (digest, height) in &self.0 {
             if long_results::last_height(tables, digest)? < Some(*height) {
                 report(
@@ -53,12 +58,14 @@ impl Expected {
                 );
             }
         }
+
         for page in pages(tables, LONG_RESULTS, Range::all(), ROWS_AT_ONCE) {
             for (key, _) in page? {
                 let Some(digest) = long_results::digest_in(&key) else {
                     report(&key, "the row's key is not a valid key for a stored result");
                     continue;
                 };
+
                 let is_intact = long_results::load(tables, &digest)?
                     .is_some_and(|outcome| outcome.digest() == digest);
                 let is_expected = long_results::last_height(tables, &digest)?
@@ -87,7 +94,7 @@ fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableE
             .iter()
             .flat_map(|(_, row)| decode_results(row))
             .flatten();
-        if kept.any(|one| is_long(&one.executed.outcome)) {
+        if kept.any(|result| is_long(&result.executed.outcome)) {
             return Ok(true);
         }
     }

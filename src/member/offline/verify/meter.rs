@@ -23,9 +23,12 @@ impl<'a> Meter<'a> {
 
     /// Counts `bytes` more.
     pub(super) fn add(&self, bytes: u64) {
-        let before = self.done.replace(self.done.get() + bytes);
-        if before / REPORT_BYTES < self.done.get() / REPORT_BYTES {
-            self.report.borrow_mut()(self.done.get().min(self.total), self.total);
+        let before = self.done.get();
+        let done = before + bytes;
+        self.done.set(done);
+
+        if before / REPORT_BYTES < done / REPORT_BYTES {
+            self.report.borrow_mut()(done.min(self.total), self.total);
         }
     }
 

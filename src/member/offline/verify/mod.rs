@@ -5,10 +5,12 @@
 //! result.
 //!
 //! Invariants:
-//! - Nothing in the directory is written. Copies go to the system's temporary directory.
-//! - Every fault names a file and a height.
-//! - Memory use is limited to the application's keys, bounded caches, and a few dozen bytes per
-//!   batch. The values of `records` are in a temporary file.
+//! - Nothing in the directory is written. Copies go to the system's temporary directory. Tested by
+//!   `a_whole_directory_is_ok_and_is_not_written`.
+//! - Every fault names a file and a height. Enforced by `Fault`.
+//! - Memory use is limited to the application's keys, the transactions that the ledger remembers,
+//!   bounded caches, and a few dozen bytes per batch and certificate. The values of `records` are
+//!   in a temporary file, if one can be created. Enforced by `Batches` and `Context`.
 
 mod archive;
 mod archive_walk;
@@ -251,8 +253,10 @@ pub fn verify_legacy(options: VerifyDir<'_>) -> Result<(Verdict, Legacy), Verify
 /// Extracts from the replayed ledger the data that a new ledger needs in order to continue it.
 fn legacy(genesis: &Genesis, walked: Walked) -> Legacy {
     let (ledger, application) = walked.replay.into_parts();
-    let (application, register) = (Arc::from(application), ledger.register());
+    let application = Arc::from(application);
+    let register = ledger.register();
     let carried = PredecessorState::capture(&ledger, Arc::clone(&application));
+
     let mut parameters = genesis.parameters.clone();
     let state_digest = carried.digest(parameters.application_name(), &*application);
     parameters.set_application_revision(ledger.rules_in_effect().revision());
@@ -260,10 +264,14 @@ fn legacy(genesis: &Genesis, walked: Walked) -> Legacy {
     if let Some(clients) = register.clients() {
         parameters.clients = Clients::Listed(clients.iter().copied().collect());
     }
-    let members = register.members().filter_map(|(_, m)| m.consensus());
+
+    let members = register
+        .members()
+        .filter_map(|(_, member)| member.consensus());
     let seats = register.seats().iter().filter_map(|seat| seat.key);
     let founders = genesis.founders.iter();
-    let founders = founders.filter_map(|f| f.consensus.map(|proof| proof.key));
+    let founders = founders.filter_map(|founder| founder.consensus.map(|proof| proof.key));
+
     Legacy {
         predecessor: Predecessor {
             chain: genesis.chain(),
@@ -289,18 +297,20 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
     } = options;
     let (context, name) = context(&dir, genesis)?;
     let data = dir.join(&name);
-    let look = Verification {
+    let verification = Verification {
         context: &context,
         dir: &dir,
         data: &data,
         name: &name,
     };
+
     let is_running = Store::is_owned(&data);
-    let (mut verdict, mut walked) = look.verdict(is_running, progress)?;
+    let (mut verdict, mut walked) = verification.verdict(is_running, progress)?;
     if !is_running && !verdict.ok && Store::is_owned(&data) {
         // The member was started while we were reading, so its writes may have looked like faults.
-        (verdict, walked) = look.verdict(true, progress)?;
+        (verdict, walked) = verification.verdict(true, progress)?;
     }
+
     // A running member may delete files between two of our reads, which looks like missing data.
     // Real damage is found again by the next pass.
     let mut passes = 1;
@@ -312,10 +322,12 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
             ));
             break;
         }
+
         let earlier = verdict.faults;
         drop(walked); // Its state can be large.
-        (verdict, walked) = look.verdict(true, progress)?;
+        (verdict, walked) = verification.verdict(true, progress)?;
         passes += 1;
+
         // The heights are not compared, because some of them follow the end of the log.
         let recurs = |fault: &Fault| {
             let is_same = |other: &Fault| other.file == fault.file && other.what == fault.what;
@@ -325,6 +337,7 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
             break;
         }
     }
+
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))
 }
@@ -336,6 +349,7 @@ fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyErr
     if !data.is_dir() {
         return Err(VerifyError::NoData { dir: data });
     }
+
     let context = Context::new(genesis, &dir.join(&config.genesis))?;
     Ok((context, config.data))
 }
@@ -358,6 +372,7 @@ impl Verification<'_> {
         let meter = Meter::new(self.bytes(is_running), progress);
         let on_bytes = &|bytes| meter.add(bytes);
         self.context.prepare(Height(0), on_bytes)?;
+
         let mut findings = Findings::default();
         let folder = Folder {
             dir: self.dir,
@@ -366,6 +381,7 @@ impl Verification<'_> {
         };
         let store = folder.look(&mut findings)?;
         forgettable::folder(self.data, &mut findings)?;
+
         let process = files::owner(self.data);
         if is_running {
             findings.note(format!(
@@ -373,12 +389,14 @@ impl Verification<'_> {
                  the local database was not checked"
             ));
         }
+
         let scratch = Scratch::new()?;
         let compare = if is_running {
             None
         } else {
             self.tables(&scratch, &mut findings, on_bytes)?
         };
+
         let kept =
             VerifiedSnapshots::look(self.context, self.data, is_running, &mut findings, on_bytes);
         let mut walked = match store {
@@ -397,9 +415,11 @@ impl Verification<'_> {
                 walked
             }
         };
+
         walked.replay.check_supported(self.data)?;
         walked.replay.inherit(self.context, on_bytes)?;
         meter.finish();
+
         walked.is_running = is_running;
         let verdict = settle(self.context, &walked, findings, self.name);
         Ok((verdict, walked))
@@ -407,8 +427,11 @@ impl Verification<'_> {
 
     /// Estimates how many bytes a verification reads.
     fn bytes(&self, is_running: bool) -> u64 {
-        let [log, snapshots, tables] =
-            ["log", SNAPSHOTS, "tables"].map(|name| files::bytes_in(&self.data.join(name)));
+        let bytes_in = |name: &str| files::bytes_in(&self.data.join(name));
+        let log = bytes_in("log");
+        let snapshots = bytes_in(SNAPSHOTS);
+        let tables = bytes_in("tables");
+
         let checked = if is_running { 0 } else { snapshots + tables };
         let start = if walk::is_pruned(&self.data.join("log")) {
             snapshots + self.context.carried_bytes(Height(1))
@@ -426,8 +449,10 @@ impl Verification<'_> {
         on_bytes: OnBytes<'_>,
     ) -> Result<Option<Compare>, VerifyError> {
         let tables = self.data.join("tables");
-        let (has_snapshot, make) = (has_checkpoint(self.data), self.context.make);
+        let has_snapshot = has_checkpoint(self.data);
+        let make = self.context.make;
         let opened = compare::open(&tables, has_snapshot, make, scratch, findings, on_bytes)?;
+
         Ok(match opened {
             Opened::Ready(compare) => Some(*compare),
             Opened::Damaged => {
@@ -475,6 +500,7 @@ fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path)
             "heights {first} to {tip} have no certificate of their own yet"
         ));
     }
+
     let faults: Vec<Fault> = found
         .into_iter()
         .map(|finding| Fault {
@@ -486,6 +512,7 @@ fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path)
             what: finding.what,
         })
         .collect();
+
     Verdict {
         ok: faults.is_empty(),
         finality: walked.group.finality(&context.genesis),

@@ -5,10 +5,13 @@
 //! certificates instead of checking every client's signature, as a client of a running ledger does.
 //!
 //! Invariants:
-//! - No block is executed before a certificate that covers it has been verified.
-//! - A block's transactions are returned only if executing it gave the certified header.
+//! - No block is executed before a certificate that covers it has been verified. Enforced by
+//!   `accept`, which alone queues blocks.
+//! - A block's transactions are returned only if executing it gave the certified header. Enforced
+//!   by `advance`.
 //! - Only one extent and the tail are in memory, besides the application's keys and the index of
-//!   its pages. The pages and the remembered transactions are in temporary files.
+//!   its pages. The pages and the remembered transactions are in temporary files. Enforced by
+//!   `fetch`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::Path;
@@ -56,7 +59,8 @@ pub enum ReadArchiveError {
 type Result<T> = std::result::Result<T, ReadArchiveError>;
 
 pub(super) fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
-    let (object, what) = (object.to_owned(), what.to_string());
+    let object = object.to_owned();
+    let what = what.to_string();
     ReadArchiveError::Invalid { object, what }
 }
 
@@ -149,7 +153,8 @@ impl ArchiveReader {
         genesis: Genesis,
         genesis_file: &Path,
     ) -> std::result::Result<Self, VerifyError> {
-        let (chain, bounds) = (genesis.chain(), genesis.parameters.bounds());
+        let chain = genesis.chain();
+        let bounds = genesis.parameters.bounds();
         // Fetch the tails first. A writer replaces them only after writing the extents before
         // them, so the listing then has everything that precedes these copies.
         let tails = archive::read_tails(&objects, &chain, extent_bytes_max(&bounds))?;
@@ -157,13 +162,18 @@ impl ArchiveReader {
         if listing.extents.is_empty() && tails.is_empty() {
             return Err(VerifyError::NothingArchived { chain });
         }
+
         let extents = listing.extents.iter();
-        let extents = extents.filter_map(|((first, last), it)| Some((*first, *last, it.extent?)));
+        let extents =
+            extents.filter_map(|((first, last), known)| Some((*first, *last, known.extent?)));
         let extents: VecDeque<_> = extents.collect();
-        let openings = tails.iter().filter_map(|(_, it)| archive::tail_opening(it));
+        let openings = tails
+            .iter()
+            .filter_map(|(_, bytes)| archive::tail_opening(bytes));
         let ends = extents.iter().map(|(_, last, _)| *last);
-        let end = ends.chain(openings.map(|it| it.last)).max();
+        let end = ends.chain(openings.map(|opening| opening.last)).max();
         let sizes = tails.iter().map(|(_, bytes)| bytes.len() as u64);
+
         let context = Context::new(genesis, genesis_file)?;
         Ok(Self {
             replay: Replay::new(&context),
@@ -198,8 +208,9 @@ impl ArchiveReader {
         // Proofs need a certified block after the checkpoint.
         let mut heights = Vec::from_iter(self.listing.checkpoints.range(..self.end).copied());
         if sequence < u64::MAX {
-            heights.truncate(heights.partition_point(|it| self.is_before(*it, sequence)));
+            heights.truncate(heights.partition_point(|height| self.is_before(*height, sequence)));
         }
+
         for height in heights.into_iter().rev() {
             match self.load(height, progress) {
                 Err(error @ ReadArchiveError::Invalid { .. }) => {
@@ -224,28 +235,33 @@ impl ArchiveReader {
         let snapshot = archive::read_checkpoint(&self.objects, self.views.chain(), height);
         let mut headers = snapshot
             .iter()
-            .flat_map(|it| &it.proof)
-            .flat_map(|it| &it.headers);
+            .flat_map(|snapshot| &snapshot.proof)
+            .flat_map(|proof| &proof.headers);
         headers
             .next()
-            .is_some_and(|it| sequence > 0 && it.receipts.size <= sequence)
+            .is_some_and(|header| sequence > 0 && header.receipts.size <= sequence)
     }
 
     /// Continues from the checkpoint after block `height`.
     fn load(&mut self, height: Height, progress: &mut dyn FnMut(u64, u64)) -> Result<()> {
         let mut checkpoints = Checkpoints::new(&self.objects, &self.context)?;
         let snapshot = checkpoints.read(height)?;
-        (self.state, self.memory) = (None, None);
+
+        self.state = None;
+        self.memory = None;
         self.certificates.clear();
+
         let meter = Meter::new(
             snapshot.taken.bytes + self.context.carried_bytes(height),
             progress,
         );
         checkpoints.load(&snapshot, &mut self.replay, &|bytes| meter.add(bytes))?;
+
         let steps = checkpoints.steps.into_iter().skip(self.steps.len());
         for step in steps.take_while(|step| step.header.height <= height) {
             self.add_step(step)?;
         }
+
         while let Some((.., bytes)) = self.extents.pop_front_if(|(_, last, _)| *last <= height) {
             self.total_bytes -= bytes;
         }
@@ -289,28 +305,28 @@ impl ArchiveReader {
         let Some(block) = self.blocks.pop_front() else {
             return Ok(false);
         };
+
         // An old state retains everything that changes after it, so drop it if a newer one follows.
         if self.certificates.range(..=self.end).next().is_some() {
             self.state = None;
         }
+
         let height = block.header.height;
         let batches = block
             .body
             .batches()
-            .map(|it| self.batches[&it.digest()].clone());
+            .map(|batch| self.batches[&batch.digest()].clone());
         let batches: Vec<Bytes> = batches.collect();
-        let (groups, frontier) = (
-            self.groups(&batches)?,
-            &self.replay.ledger().parts().frontier,
-        );
-        let frontier = frontier.clone();
+        let groups = self.groups(&batches)?;
+        let frontier = self.replay.ledger().parts().frontier.clone();
+
         let applied = self.replay.apply(block, groups);
-        self.memory
-            .iter()
-            .try_for_each(|it| it.check())
-            .map_err(temporary_failed)?;
+        if let Some(memory) = &self.memory {
+            memory.check().map_err(temporary_failed)?;
+        }
         self.replay.check_supported(Path::new("the archive"))?;
         let applied = applied.map_err(|what| self.invalid(format!("block {height}: {what}")))?;
+
         if let Some(certificate) = self.certificates.remove(&height) {
             if certificate.ballot.digest != applied.digest {
                 return Err(self.invalid(format!("block {height} is not the certified one")));
@@ -321,6 +337,7 @@ impl ArchiveReader {
                 certificate,
             });
         }
+
         self.current = Some(Current {
             applied,
             batches,
@@ -367,14 +384,17 @@ impl ArchiveReader {
         else {
             return Ok(Vec::new());
         };
+
         let groups = self.groups(batches)?;
-        let groups: HashMap<Digest, &Group> = groups.iter().map(|it| (it.digest, it)).collect();
+        let groups: HashMap<Digest, &Group> =
+            groups.iter().map(|group| (group.digest, group)).collect();
         let executed = applied.answers.iter().filter_map(|answer| {
             let Verdict::Executed(executed) = &answer.verdict else {
                 return None;
             };
             Some(executed)
         });
+
         let register = self.replay.ledger().register();
         let transactions = applied
             .receipts
@@ -405,34 +425,38 @@ impl ArchiveReader {
     ///
     /// Fails like [`ArchiveReader::advance`].
     pub fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Option<Proof>> {
-        let (receipt, Some(current)) = (&transaction.receipt, &self.current) else {
+        let Some(current) = &self.current else {
             return Ok(None);
         };
+
+        let receipt = &transaction.receipt;
+
         let decode = |bytes: &Bytes| codec::decode::<Batch>(bytes, codec::ENCODED_BYTES_MAX).ok();
         let mut groups = current
             .batches
             .iter()
             .filter_map(decode)
-            .flat_map(|it| it.groups);
+            .flat_map(|batch| batch.groups);
         // Groups of two clients can have the same digest, because the client is not hashed.
-        let group = groups.find(|it| it.client == receipt.client && it.digest() == receipt.group);
+        let group =
+            groups.find(|group| group.client == receipt.client && group.digest() == receipt.group);
         let group = group.ok_or_else(|| self.invalid("a receipt has no transaction"))?;
+
         let mut tree = ReceiptTree::resume(current.frontier.clone(), MemoryNodes::default());
         let state = loop {
-            self.current
-                .iter()
-                .for_each(|it| tree.adopt(&it.applied.nodes));
-            if let Some(state) = self
-                .state
-                .clone()
-                .filter(|it| it.header.height.0 >= receipt.height)
+            if let Some(current) = &self.current {
+                tree.adopt(&current.applied.nodes);
+            }
+            if let Some(state) = &self.state
+                && state.header.height.0 >= receipt.height
             {
-                break state;
+                break state.clone();
             }
             if !self.advance()? {
                 return Ok(None);
             }
         };
+
         let path = tree.inclusion_proof(receipt.sequence, state.header.receipts.size);
         Ok(Some(Proof::Transaction(TransactionProof {
             views: self.steps_to(&state.header),
@@ -463,16 +487,18 @@ impl ArchiveReader {
     ///
     /// Fails if the value's object cannot be read or does not match the digest.
     pub fn forgettable(&self, key: &[u8], digest: Digest) -> Result<Option<Bytes>> {
-        let (chain, place) = (self.views.chain(), &Place::of(key));
+        let chain = self.views.chain();
+        let place = &Place::of(key);
         let number = archive::forgettable::number_of(&self.objects, chain, place, digest);
         let Some(number) = number.map_err(VerifyError::from)? else {
             return Ok(None);
         };
+
         let object = archive::forgettable::object(chain, place, Name::Value(number, digest));
         let found = archive::forgettable::fetch(&self.objects, chain, place, number, digest);
         let found = found.map_err(|error| unfetched(&object, error))?;
         let found = found.map_err(|what| invalid(&object, what))?;
-        Ok(found.map(|it| it.value))
+        Ok(found.map(|salted| salted.value))
     }
 
     fn invalid(&self, what: impl ToString) -> ReadArchiveError {
@@ -481,7 +507,10 @@ impl ArchiveReader {
 
     /// Returns the committee changes from genesis to the view of `header`.
     fn steps_to(&self, header: &Header) -> Vec<Step> {
-        let earlier = self.steps.iter().filter(|it| it.header.view < header.view);
+        let earlier = self
+            .steps
+            .iter()
+            .filter(|step| step.header.view < header.view);
         earlier.cloned().collect()
     }
 
@@ -490,7 +519,8 @@ impl ArchiveReader {
         for bytes in batches {
             let batch =
                 CheckedBatch::decode(bytes.clone(), self.views.chain(), &self.context.bounds);
-            groups.extend(batch.map_err(|error| self.invalid(error))?.0.groups);
+            let (batch, _) = batch.map_err(|error| self.invalid(error))?;
+            groups.extend(batch.groups);
         }
         Ok(groups)
     }
@@ -503,7 +533,9 @@ impl ArchiveReader {
             let Some((mut extent, proof, proof_name)) = self.next_object()? else {
                 return Ok(());
             };
-            let (want, before) = (self.header().height.next(), extent.opening.first.minus(1));
+
+            let want = self.header().height.next();
+            let before = extent.opening.first.minus(1);
             if before >= want {
                 if !self.listing.is_gap(want, before) {
                     return Err(self.invalid(format!(
@@ -513,6 +545,7 @@ impl ArchiveReader {
                 self.load(before, progress)?;
                 self.warnings.push(archived_checkpoints::gap(want, before));
             }
+
             extent
                 .blocks
                 .retain(|(block, _)| block.header.height >= want);
@@ -520,14 +553,16 @@ impl ArchiveReader {
                 self.accept(extent, proof, &proof_name)?;
             }
         }
+
         if self.memory.is_none() {
             let meter = Meter::new(self.context.carried_bytes(Height(0)), progress);
             self.replay
                 .inherit(&self.context, &|bytes| meter.add(bytes))?;
+
             // The file has no name, so the directory can be removed at once.
             let memory = DiskMemory::new(&Scratch::new()?.folder("")).map_err(temporary_failed)?;
-            self.replay
-                .remember_in(self.memory.insert(Arc::new(memory)).clone());
+            let memory = self.memory.insert(Arc::new(memory));
+            self.replay.remember_in(memory.clone());
         }
         Ok(())
     }
@@ -536,44 +571,54 @@ impl ArchiveReader {
     fn next_object(&mut self) -> Result<Option<(Extent, archive::Proof, String)>> {
         let chain = *self.views.chain();
         if let Some((first, last, bytes)) = self.extents.pop_front() {
-            let get = |name: &str, most| {
+            let get = |name: &str, bytes_max| {
                 self.objects
-                    .get(name, most)
-                    .map_err(|it| unfetched(name, it))
+                    .get(name, bytes_max)
+                    .map_err(|error| unfetched(name, error))
             };
-            let [name, proof_name] =
-                [Kind::Extent, Kind::Proof].map(|kind| archive::name(&chain, kind, first, last));
+            let name = archive::name(&chain, Kind::Extent, first, last);
+            let proof_name = archive::name(&chain, Kind::Proof, first, last);
+
             let extent = Extent::decode(&get(&name, extent_bytes_max(&self.context.bounds))?);
             let extent = extent.map_err(|error| invalid(&name, error))?;
             let proof = archive::Proof::decode(&get(&proof_name, PROOF_BYTES_MAX)?);
             let proof = proof.map_err(|what| invalid(&proof_name, what))?;
-            (self.object, self.done_bytes) = (name, self.done_bytes + bytes);
+
+            self.object = name;
+            self.done_bytes += bytes;
             return Ok(Some((extent, proof, proof_name)));
         }
+
         let Some((name, bytes)) = self.tails.pop_front() else {
             return Ok(None);
         };
-        (self.object, self.done_bytes) = (name.clone(), self.done_bytes + bytes.len() as u64);
+        self.object = name.clone();
+        self.done_bytes += bytes.len() as u64;
+
         let (extent, proof) = archive::decode_tail(&bytes).map_err(|error| self.invalid(error))?;
         Ok(Some((extent, proof, name)))
     }
 
     /// Queues the blocks of `extent` if they continue the chain and `proof` certifies them.
     fn accept(&mut self, extent: Extent, proof: archive::Proof, proof_name: &str) -> Result<()> {
-        let linked = extent.blocks[0]
-            .0
-            .header
-            .follows(self.header(), &self.replay.good().1);
+        let (first, _) = &extent.blocks[0];
+        let (_, tip_digest) = self.replay.good();
+        let linked = first.header.follows(self.header(), &tip_digest);
         linked.map_err(|error| self.invalid(error))?;
+
         let (last, digest) = extent.last();
         proof
             .covers(last, digest)
             .map_err(|what| invalid(proof_name, what))?;
-        let (certificate, verifier) = (proof.certificate, Verifier::ed25519());
+
+        let certificate = proof.certificate;
+        let verifier = Verifier::ed25519();
         let checks = certificate.checks(&self.views.newest().view);
-        if !verifier.all_valid(&checks.map_err(|error| invalid(proof_name, error))?) {
+        let checks = checks.map_err(|error| invalid(proof_name, error))?;
+        if !verifier.all_valid(&checks) {
             return Err(invalid(proof_name, "a member's signature is invalid"));
         }
+
         for (block, _) in &extent.blocks {
             block.body.check().map_err(|error| self.invalid(error))?;
             if let Body::Reconfiguration(body) = &block.body {
@@ -585,6 +630,7 @@ impl ArchiveReader {
                 self.add_step(step)?;
             }
         }
+
         self.certificates
             .insert(certificate.ballot.height, certificate);
         self.blocks = extent.blocks.into_iter().map(|(block, _)| block).collect();

@@ -53,6 +53,7 @@ impl Replay {
         if let Some(carried) = context.carried() {
             ledger = carried.pass_to(ledger);
         }
+
         Self {
             good: (ledger.height(), ledger.tip_digest()),
             ledger: ledger.supporting(newest_rules(&*application)),
@@ -74,6 +75,7 @@ impl Replay {
         if !self.must_inherit || self.stopped {
             return Ok(());
         }
+
         self.stopped = true;
         context.prepare(Height(0), on_bytes)?;
         let mut application = context.application();
@@ -83,6 +85,7 @@ impl Replay {
                 true
             })?;
         }
+
         *self = Self::at(context, Ledger::genesis(&context.genesis), application);
         Ok(())
     }
@@ -107,9 +110,13 @@ impl Replay {
     ) -> Result<Header, String> {
         if self.good.0 > Height(0) {
             // Free the old state first, because both can be large.
-            (self.application, self.stopped, self.is_ahead) = ((context.make)(), true, true);
+            self.application = (context.make)();
+            self.stopped = true;
+            self.is_ahead = true;
         }
-        let (chain, mut application) = (context.genesis.chain(), context.application());
+
+        let chain = context.genesis.chain();
+        let mut application = context.application();
         let content = held.restore(
             &chain,
             newest_rules(&*application),
@@ -120,10 +127,13 @@ impl Replay {
             self.unsupported = Some(why);
         }
         let content = content.map_err(|error| error.to_string())?;
-        let (parts, register) = (content.parts, Some(content.register));
+
+        let parts = content.parts;
+        let register = Some(content.register);
         let ledger = Ledger::restore(&context.genesis, parts, register, content.memory);
-        let ledger = ledger.and_then(|it| it.with_ids(IdScope::Agreed, content.ids));
+        let ledger = ledger.and_then(|ledger| ledger.with_ids(IdScope::Agreed, content.ids));
         let ledger = ledger.map_err(|error| error.to_string())?;
+
         let tip = ledger.tip().clone();
         if let Some(root) = &tip.state {
             application.retain(tip.height.0, root);
@@ -144,9 +154,12 @@ impl Replay {
 
     /// Fails if the data at `path` needs a newer program. The findings are then meaningless.
     pub(super) fn check_supported(&self, path: &Path) -> Result<(), VerifyError> {
-        self.unsupported.map_or(Ok(()), |why| {
-            let (path, source) = (path.into(), io::Error::new(io::ErrorKind::Unsupported, why));
-            Err(VerifyError::Io { path, source })
+        let Some(why) = self.unsupported else {
+            return Ok(());
+        };
+        Err(VerifyError::Io {
+            path: path.into(),
+            source: io::Error::new(io::ErrorKind::Unsupported, why),
         })
     }
 
@@ -183,20 +196,26 @@ impl Replay {
             "no block may be applied after the replay has stopped"
         );
         assert!(!self.must_inherit, "the initial state must be loaded first");
+
         if let Some(why) = self.ledger.unsupported() {
-            (self.stopped, self.unsupported) = (true, Some(why));
+            self.stopped = true;
+            self.unsupported = Some(why);
             return Err(why.to_string());
         }
+
         let stored = block.header.clone();
         let digest = stored.digest();
         let work = self.ledger.begin(Decided::replay(block, groups));
         let execution = execute(&mut *self.application, &work);
         let applied = self.ledger.finish(execution);
         let applied = applied.expect("the results must belong to the block being executed");
+
         if applied.digest != digest {
-            (self.stopped, self.is_ahead) = (true, true);
+            self.stopped = true;
+            self.is_ahead = true;
             return Err(differs(&stored, &applied.block.header));
         }
+
         if work.is_sealed {
             self.application.drain_changes();
             self.application.release(stored.height.0);
@@ -224,6 +243,7 @@ fn differs(stored: &Header, ours: &Header) -> String {
             stored.reconfiguration == ours.reconfiguration,
         ),
     ];
+
     let names: Vec<&str> = fields
         .iter()
         .filter(|(_, is_same)| !is_same)

@@ -53,6 +53,7 @@ impl std::fmt::Display for Difference {
         let Some(key) = &self.key else {
             return write!(f, "table {}: {}", self.table, self.what);
         };
+
         let shown = hex::encode(&key[..key.len().min(KEY_SHOWN)]);
         let rest = if key.len() > KEY_SHOWN { "…" } else { "" };
         write!(f, "table {}, key {shown}{rest}: {}", self.table, self.what)
@@ -60,14 +61,14 @@ impl std::fmt::Display for Difference {
 }
 
 /// The source of a cursor's rows.
-enum Source {
+enum RowSource {
     /// A range of the table's rows.
     Rows(Range),
     /// The application's entries, which are packed into sorted runs.
     Entries(Merged),
 }
 
-impl Source {
+impl RowSource {
     /// Returns the next rows, or none at the end.
     fn read(&mut self, table: &str, tables: &dyn Tables) -> Result<Vec<Row>, TableError> {
         match self {
@@ -77,13 +78,15 @@ impl Source {
                     range.from = [&last[..], &[0]].concat();
                 }
                 if table == RESULTS {
-                    rows.iter_mut()
-                        .for_each(|(key, row)| result_rows::renew(key, row));
+                    for (key, row) in &mut rows {
+                        result_rows::renew(key, row);
+                    }
                 }
                 Ok(rows)
             }
             Self::Entries(entries) => {
-                let (mut rows, mut bytes) = (Vec::new(), 0);
+                let mut rows = Vec::new();
+                let mut bytes = 0;
                 while rows.len() < ROWS_AT_ONCE
                     && bytes < BYTES_AT_ONCE
                     && let Some((key, value)) = entries.next(tables)?
@@ -101,7 +104,7 @@ impl Source {
 /// A forward-only cursor over a table.
 pub(super) struct Cursor {
     table: &'static str,
-    source: Source,
+    source: RowSource,
     rows: Peekable<std::vec::IntoIter<Row>>,
     is_at_end: bool,
     is_broken: bool,
@@ -112,15 +115,15 @@ pub(super) struct Cursor {
 impl Cursor {
     /// Creates a cursor before the first row of `range`.
     pub(super) fn new(table: &'static str, range: Range) -> Self {
-        Self::reading(table, Source::Rows(range))
+        Self::reading(table, RowSource::Rows(range))
     }
 
     /// Creates a cursor over the application's entries in `table`.
     pub(super) fn over(table: &'static str, entries: Merged) -> Self {
-        Self::reading(table, Source::Entries(entries))
+        Self::reading(table, RowSource::Entries(entries))
     }
 
-    fn reading(table: &'static str, source: Source) -> Self {
+    fn reading(table: &'static str, source: RowSource) -> Self {
         Self {
             table,
             source,
@@ -163,12 +166,14 @@ impl Cursor {
         if *key < self.first[..] {
             return true;
         }
+
         loop {
             self.fill(tables, found);
             let order = self.rows.peek().map(|(next, _)| next[..].cmp(key));
             if self.is_broken {
                 return false;
             }
+
             match order {
                 Some(Ordering::Less) => self.extra(found),
                 Some(Ordering::Equal) => {
@@ -210,12 +215,16 @@ impl Cursor {
         if self.is_at_end || self.rows.peek().is_some() {
             return;
         }
-        let read = self.source.read(self.table, tables);
-        let rows = read.unwrap_or_else(|error| {
-            self.is_broken = true;
-            found.push(Difference::unreadable(self.table, &error));
-            Vec::new()
-        });
+
+        let rows = match self.source.read(self.table, tables) {
+            Ok(rows) => rows,
+            Err(error) => {
+                self.is_broken = true;
+                found.push(Difference::unreadable(self.table, &error));
+                Vec::new()
+            }
+        };
+
         self.is_at_end = rows.is_empty();
         self.rows = rows.into_iter().peekable();
     }

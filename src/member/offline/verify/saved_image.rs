@@ -36,6 +36,7 @@ impl Summary {
         if let Some(paged) = application.paged() {
             paged.use_pages(store);
         }
+
         // An application unwinds if it cannot read one of its pages.
         let read = panic::catch_unwind(AssertUnwindSafe(|| {
             let reopened = reopen(&mut *application, tables, height, &|| true);
@@ -57,6 +58,7 @@ impl Summary {
             rows.update(&bytes.to_le_bytes()).update(&part);
             on_bytes(bytes);
         }
+
         Self {
             state: application.state_digest(),
             usage: application.reader().usage(),

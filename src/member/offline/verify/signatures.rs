@@ -75,6 +75,7 @@ impl Checker {
             scope.spawn(move || work(&queue))
         };
         let workers = Workers((0..THREADS).map(worker).collect());
+
         let checker = Self {
             jobs,
             job: Job::default(),
@@ -88,6 +89,7 @@ impl Checker {
         self.count += checks.len() as u64;
         self.job.subjects.push((subject, checks.len()));
         self.job.checks.extend(checks);
+
         if self.job.checks.len() >= GROUP {
             self.send();
         }
@@ -125,6 +127,8 @@ fn work(queue: &Mutex<Receiver<Job>>) -> Vec<Subject> {
         if verifier.all_valid(&job.checks) {
             continue;
         }
+
+        // At least one signature is invalid, so verify each subject separately to find out which.
         let mut rest = &job.checks[..];
         for (subject, count) in job.subjects {
             let (own, others) = rest.split_at(count);

@@ -30,37 +30,38 @@ impl Walk<'_> {
     /// Continues the replay from a snapshot, because the blocks below `first` are missing. Returns
     /// whether a suitable snapshot was found.
     pub(super) fn rebase(&mut self, first: Height) -> bool {
-        let Some((held, snapshot_store)) = self
-            .kept
-            .base_for(first)
-            .zip(self.kept.snapshot_store.as_ref())
-        else {
+        let Some(held) = self.kept.base_for(first) else {
             return false;
         };
+        let Some(snapshot_store) = &self.kept.snapshot_store else {
+            return false;
+        };
+
         let height = held.taken.height;
         let rebased = self.replay.rebase(self.context, &held, &|leaf| {
             (self.on_bytes)(leaf.bytes.into());
             snapshot_store.segment(leaf)
         });
-        match rebased {
+        let header = match rebased {
+            Ok(header) => header,
             Err(what) => {
                 let what = format!("snapshot {height}: {what}");
                 self.findings.add(SNAPSHOTS, Place::Height(height), what);
                 return false;
             }
-            Ok(tip) => {
-                if let Some(compare) = &mut self.compare {
-                    compare.rebase(&self.replay, self.findings);
-                }
-                self.last = Tip {
-                    header: tip,
-                    digest: held.taken.header,
-                };
-            }
+        };
+
+        if let Some(compare) = &mut self.compare {
+            compare.rebase(&self.replay, self.findings);
         }
+        self.last = Tip {
+            header,
+            digest: held.taken.header,
+        };
         self.views.proved(&self.kept.steps, height);
         self.votes.forget_below(height.next());
         self.base = height;
+
         self.findings.note(format!(
             "blocks up to {height} are pruned, so the replay starts from the snapshot at that \
              height"
@@ -83,6 +84,7 @@ impl Walk<'_> {
             Record::Payload(..) | Record::Batch(_) | Record::Block(_) => return,
             Record::Engine(..) | Record::Fault(_) => return,
         };
+
         let tip = self.last.header.height;
         let mut bases = self.kept.bases.iter().map(|held| held.taken.height);
         let is_base = height > tip && bases.any(|base| base == height);
@@ -96,8 +98,10 @@ impl Walk<'_> {
     /// the snapshot's block. The block is not executed.
     pub(super) fn pass(&mut self, block: &Block, position: Position) {
         let Block { header, body } = block;
-        let (height, digest) = (header.height, header.digest());
+        let height = header.height;
+        let digest = header.digest();
         self.known(Name::Block(height), position);
+
         // Record the header, because the log may later contain this member's PERSIST vote for it.
         let mut wrong = self.votes.block(block, digest).err();
         if let Some((before, digest)) = self.passed.replace((header.clone(), digest))
@@ -117,6 +121,7 @@ impl Walk<'_> {
         if let Some(what) = wrong {
             self.findings.at(position, height, what);
         }
+
         if let Some(compare) = &mut self.compare {
             compare.passed(height, body);
         }

@@ -86,6 +86,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
     } = options;
     let (context, name) = context(&dir, genesis)?;
     let data = dir.join(&name);
+
     let mut verdict = None;
     for _ in 0..LOOKS_MAX {
         let is_running = Store::is_owned(&data);
@@ -96,6 +97,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
         } else {
             names(&data, &mut findings);
         }
+
         match SnapshotStore::read_only(&data) {
             Ok(Some(snapshot_store)) => {
                 attempt.snapshot_store(&context, &snapshot_store, &mut findings, progress)
@@ -103,6 +105,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
             Ok(None) => findings.note("there are no snapshots"),
             Err(error) => findings.add(file(&data, &error), Place::Tip, error.to_string()),
         }
+
         let found = attempt.verdict(&name, findings);
         let is_over = found.ok || !is_running;
         verdict = Some(found);
@@ -110,6 +113,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
             break;
         }
     }
+
     let mut verdict = verdict.expect("at least one verification attempt must have run");
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok(verdict)
@@ -134,6 +138,7 @@ impl Attempt {
         let mut kept = VerifiedSnapshots::default();
         let chain = kept.views(context, snapshot_store, findings);
         self.signatures = kept.signatures;
+
         let held = snapshot_store.held();
         // Each snapshot is read twice: once segment by segment, and once to restore its state.
         let total: u64 = held.iter().map(|held| 2 * held.taken.bytes).sum();
@@ -144,12 +149,14 @@ impl Attempt {
                 done += bytes;
                 progress(done, total);
             };
+
             self.segments(snapshot_store, &held, &mut on_bytes);
             self.proof(chain.as_ref(), &held);
             if self.faults.len() == before {
                 self.state(context, snapshot_store, &held);
             }
             on_bytes(held.taken.bytes);
+
             let taken = held.taken;
             self.checkpoints.push(SnapshotVerdict {
                 height: taken.height,
@@ -161,6 +168,7 @@ impl Attempt {
                 ok: self.faults.len() == before,
             });
         }
+
         // Also check the segments that no snapshot refers to any more.
         for problem in snapshot_store.packs().problems() {
             let what = problem.to_string();
@@ -244,6 +252,7 @@ impl Attempt {
             file: name.join(&fault.file).display().to_string(),
             ..fault
         });
+
         let faults: Vec<SnapshotFault> = faults.collect();
         SnapshotsVerdict {
             ok: faults.is_empty(),

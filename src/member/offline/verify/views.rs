@@ -26,7 +26,11 @@ impl Views {
     /// Starts with view 0.
     pub(super) fn of(context: &Context) -> Self {
         let founders = &context.founders;
-        let identities = context.genesis.founders.iter().map(|one| one.identity);
+        let identities = context
+            .genesis
+            .founders
+            .iter()
+            .map(|founder| founder.identity);
         Self {
             made: vec![founders.clone()],
             listed: vec![identities.collect()],
@@ -53,7 +57,7 @@ impl Views {
     }
 
     fn push(&mut self, view: View, body: &Reconfiguration) {
-        let identities = body.members.iter().map(|one| one.identity);
+        let identities = body.members.iter().map(|member| member.identity);
         self.listed.push(identities.collect());
         self.made.push(view);
     }
@@ -63,7 +67,7 @@ impl Views {
     pub(super) fn listed(&self, id: ViewId) -> &[PublicKey] {
         let listed = usize::try_from(id.0)
             .ok()
-            .and_then(|at| self.listed.get(at));
+            .and_then(|index| self.listed.get(index));
         listed.map_or(&[], Vec::as_slice)
     }
 
@@ -89,7 +93,9 @@ impl Views {
         let ending = self.present();
         let checks = body.checks(ending).map_err(|error| error.to_string())?;
         let view = body.view(ending.chain(), opening);
-        self.push(view.map_err(|error| error.to_string())?, body);
+        let view = view.map_err(|error| error.to_string())?;
+
+        self.push(view, body);
         Ok(checks)
     }
 
@@ -106,40 +112,42 @@ impl Views {
     pub(super) fn signed(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.get(id);
         let view = view.ok_or_else(|| format!("from view {id}, which no earlier block started"))?;
+
         let opening = view.opening().height;
-        if height > opening || height == Height(0) {
-            Ok(view)
-        } else {
-            Err(format!(
+        if height <= opening && height != Height(0) {
+            return Err(format!(
                 "from view {id}, which only starts after block {opening}"
-            ))
+            ));
         }
+        Ok(view)
     }
 
     /// Like `signed`, but for a log record of this member's own vote or lock. It also requires that
     /// the view's starting block was certified earlier in the log.
     pub(super) fn promised(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.signed(id, height)?;
-        if id <= self.opened {
-            Ok(view)
-        } else {
-            Err(format!(
+        if id > self.opened {
+            return Err(format!(
                 "from view {id}, which no earlier certificate started"
-            ))
+            ));
         }
+        Ok(view)
     }
 
     /// Returns the view of a block certificate, checking that the height lies within that view.
     pub(super) fn certifier(&self, ballot: &Ballot) -> Result<&View, String> {
         let view = self.signed(ballot.view, ballot.height)?;
+
         let last = self.get(ballot.view.next()).map(|next| next.opening());
-        match last.filter(|last| ballot.height > last.height) {
-            None => Ok(view),
-            Some(last) => Err(format!(
+        if let Some(last) = last
+            && ballot.height > last.height
+        {
+            return Err(format!(
                 "from view {}, which ended with block {}",
                 ballot.view, last.height
-            )),
+            ));
         }
+        Ok(view)
     }
 
     /// Returns whether `ballot` is for the reconfiguration block that ended the ballot's own view

@@ -52,7 +52,8 @@ impl Votes {
             | VoterRecord::Persisted(height, _)
             | VoterRecord::Forgotten(height) => *height,
         };
-        let signed = match record {
+
+        let signed_height = match record {
             // A leader-change report (STOP-DATA) names the height on which it builds (`base`). The
             // block at `base` may be the one that started this view, and so belong to the previous
             // view. Use the height after `base`, which always belongs to this view.
@@ -66,9 +67,10 @@ impl Votes {
             | VoterRecord::Written(..)
             | VoterRecord::Persisted(..) => at,
         };
-        let view = views.promised(id, signed);
+        let view = views.promised(id, signed_height);
         let view = view.map_err(|what| (at, format!("a promise {what}")))?;
-        let signed = match record {
+
+        let checks = match record {
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) => Ok(Vec::new()),
             VoterRecord::Proposed(height, lock) => {
                 self.check_no_conflict(*height, id, Kind::Propose, lock)
@@ -91,7 +93,10 @@ impl Votes {
                 Ok(Vec::new())
             }
         };
-        signed.map(|checks| (at, checks)).map_err(|what| (at, what))
+        match checks {
+            Ok(checks) => Ok((at, checks)),
+            Err(what) => Err((at, what)),
+        }
     }
 
     fn check_no_conflict(
@@ -104,7 +109,9 @@ impl Votes {
         if height < self.floor {
             return Ok(Vec::new());
         }
-        let (regency, digest) = (lock.regency, lock.digest);
+
+        let regency = lock.regency;
+        let digest = lock.digest;
         let place = (height, view, kind, regency);
         let before = *self.signed.entry(place).or_insert(digest);
         if before != digest {
@@ -121,8 +128,10 @@ impl Votes {
         if ballot.kind != Kind::Write {
             return Err("the lock record does not contain a certificate of WRITE votes".into());
         }
+
         let checks = lock.checks(view);
         let checks = checks.map_err(|error| format!("a lock: {error}"))?;
+
         let accepted = Lock {
             regency: ballot.regency,
             digest: ballot.digest,
@@ -140,6 +149,7 @@ impl Votes {
         if height < self.floor || self.is_headless {
             return Ok(Vec::new());
         }
+
         match self.headers.get(&height) {
             Some((of, header)) if *of != view => Err(format!(
                 "the vote names the wrong view: PERSIST in view {view} is for header {header}, \
@@ -168,6 +178,7 @@ impl Votes {
         let wrong = |what: String| (height, format!("proposal: {what}"));
         let proposal = Proposal::from_bytes(&payload.bytes);
         let proposal = proposal.map_err(|error| wrong(error.to_string()))?;
+
         let ahead_max = context.genesis.parameters.ahead_max;
         let view = views.promised(proposal.view, height).map_err(wrong)?;
         let checked = proposal.check(view, height, ahead_max);
@@ -175,8 +186,10 @@ impl Votes {
         if proposal.digest() != payload.digest {
             return Err(wrong("its contents do not match its digest".into()));
         }
+
         let body = (proposal.body.root(), proposal.body.is_control());
         self.bodies.insert((height, payload.digest), body);
+
         let Some(carried) = &proposal.carried else {
             return Ok((height, Vec::new()));
         };
@@ -199,11 +212,13 @@ impl Votes {
                 "the decision record does not contain a certificate of ACCEPT votes".into(),
             ));
         }
+
         let checks = views.promised(ballot.view, height).and_then(|view| {
             let checks = decision.checks(view);
             checks.map_err(|error| error.to_string())
         });
         let checks = checks.map_err(|what| (height, format!("a decision: {what}")))?;
+
         self.decided.insert((height, ballot.view, ballot.digest));
         Ok((height, checks))
     }
@@ -223,21 +238,24 @@ impl Votes {
         if self.headers.len() > HEADERS_MAX {
             self.headers.pop_first();
         }
+
         let above = (height.next(), ViewId(0), Digest::ZERO);
         let open = self.decided.split_off(&above);
         let decided = std::mem::replace(&mut self.decided, open);
         // Ignore decisions that an earlier view made for this height. They have no effect, because
         // that view ended at a lower height.
-        let here = { decided.iter() }.filter(|(at, view, _)| (*at, *view) == (height, header.view));
-        let bodies = here.filter_map(|(at, _, digest)| self.bodies.get(&(*at, *digest)));
+        let here = decided
+            .iter()
+            .filter(|(at, view, _)| (*at, *view) == (height, header.view));
+        let mut bodies = here.filter_map(|(at, _, digest)| self.bodies.get(&(*at, *digest)));
+
         // If a decided control block (such as a reconfiguration) turns out to have no effect, the
         // member stores an empty block in its place.
         let empty = Body::Transactions(Vec::new()).root();
-        let is_other = |(root, is_control): &&(Digest, bool)| {
+        let is_other = |(root, is_control): &(Digest, bool)| {
             *root != header.body && !(*is_control && header.body == empty)
         };
-        let wrong = bodies.filter(is_other).count();
-        if wrong > 0 {
+        if bodies.any(is_other) {
             return Err("its body differs from the body that consensus decided".into());
         }
         Ok(())
@@ -263,12 +281,14 @@ pub(super) fn fault(context: &Context, views: &Views, fault: &Fault) -> Checked 
     let Some(evidence) = &fault.evidence else {
         return Err((Height(0), "a fault without evidence".into()));
     };
+
     let (height, _) = evidence.place();
     let id = evidence.view();
     let view = views.get(id).ok_or_else(|| {
         let what = format!("the log has evidence from view {id}, which no earlier block started");
         (height, what)
     })?;
+
     let law = Law {
         view,
         bounds: &context.bounds,

@@ -94,6 +94,7 @@ pub(super) fn walk(
     if !log.dir.is_dir() {
         return Ok(Walked::nothing(context));
     }
+
     let is_pruned = is_pruned(&log.dir);
     let (walked, is_foreign, wrong, report) = thread::scope(|scope| {
         let (checker, workers) = Checker::start(scope);
@@ -108,17 +109,20 @@ pub(super) fn walk(
         let (walked, is_foreign) = walk.finish();
         (walked, is_foreign, workers.join(), report)
     });
+
     let report = report?;
-    if !is_foreign {
-        if is_pruned && kept.bases.is_empty() {
-            let what = "the file is missing: the log starts at a later one, and no valid snapshot \
-                covers the earlier blocks";
-            findings.add(log_file(1), Place::Height(Height(1)), what);
-        }
-        report_damage(log, report, findings);
-        wrong
-            .into_iter()
-            .for_each(|subject| report_signature(subject, findings));
+    if is_foreign {
+        return Ok(walked);
+    }
+
+    if is_pruned && kept.bases.is_empty() {
+        let what = "the file is missing: the log starts at a later one, and no valid snapshot \
+                    covers the earlier blocks";
+        findings.add(log_file(1), Place::Height(Height(1)), what);
+    }
+    report_damage(log, report, findings);
+    for subject in wrong {
+        report_signature(subject, findings);
     }
     Ok(walked)
 }
@@ -138,6 +142,7 @@ fn report_damage(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
         let offset = u32::try_from(problem.offset).unwrap_or(u32::MAX);
         let position = number.map(|file| Position { file, offset });
         let damage = position.and_then(|position| detailed.damage.get(&position));
+
         let is_torn = || {
             let path = log.dir.join(&problem.file);
             damage == Some(&FrameDamage::Checksum) && locate::is_torn(&path, problem.offset)
@@ -154,7 +159,8 @@ fn report_damage(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
 
 /// Reports an invalid signature.
 fn report_signature(subject: Subject, findings: &mut Findings) {
-    let (position, mut what) = (subject.position(), subject.fault().to_owned());
+    let position = subject.position();
+    let mut what = subject.fault().to_owned();
     let place = match subject {
         Subject::Batch(digest, _) => {
             what = format!("batch {digest}: {what}");
@@ -237,6 +243,7 @@ impl<'a> Walk<'a> {
         if self.is_foreign {
             return;
         }
+
         match log_records::decode(record.kind, record.payload) {
             Ok(decoded) => self.take(decoded, record.position),
             Err(error) => {
@@ -296,10 +303,12 @@ impl<'a> Walk<'a> {
 
     fn batch(&mut self, name: Name, bytes: Bytes, position: Position) {
         self.known(name, position);
+
         let chain = self.context.founders.chain();
         match CheckedBatch::decode(bytes.clone(), chain, &self.context.bounds) {
             Err(error) => {
-                let (height, what) = (self.last.header.height.next(), format!("batch: {error}"));
+                let height = self.last.header.height.next();
+                let what = format!("batch: {error}");
                 self.findings.at(position, height, what);
             }
             Ok((batch, checks)) => {
@@ -312,19 +321,25 @@ impl<'a> Walk<'a> {
     }
 
     fn block(&mut self, block: Block, position: Position) {
-        let (height, ours) = (block.header.height, *self.context.founders.chain());
+        let height = block.header.height;
+        let ours = *self.context.founders.chain();
         if block.header.chain != ours {
             let found = block.header.chain;
             let what = format!(
                 "found a block of chain {found}, but the genesis file defines chain {ours}"
             );
+
             self.findings.clear();
             self.findings.at(position, height, what);
-            (self.is_foreign, self.compare) = (true, None);
-            return self.replay.stop();
+            self.is_foreign = true;
+            self.compare = None;
+            self.replay.stop();
+            return;
         }
+
         self.counts.blocks += 1;
         self.counts.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
+
         if height > self.last.header.height.next() {
             // If there is no snapshot, the gap is reported below.
             self.rebase(height);
@@ -332,11 +347,13 @@ impl<'a> Walk<'a> {
         if height <= self.base {
             return self.pass(&block, position);
         }
+
         let tip = self.last.header.height;
         if height <= tip {
             let what = format!("block {height} appears after block {tip}");
             return self.findings.at(position, height, what);
         }
+
         let digest = block.header.digest();
         let linked = self.links(&block, digest);
         // Record the committee change even if this block does not link to the previous one, because
@@ -346,11 +363,13 @@ impl<'a> Walk<'a> {
             self.findings.at(position, at, what);
             self.replay.stop();
         }
+
         self.last = Tip {
             header: block.header.clone(),
             digest,
         };
         self.known(Name::Block(height), position);
+
         match self.groups(&block, position) {
             Err(what) => {
                 self.findings.at(position, height, what);
@@ -368,7 +387,9 @@ impl<'a> Walk<'a> {
             digest: tip_digest,
         } = &self.last;
         let Block { header, body } = block;
-        let (height, want) = (header.height, tip.height.next());
+        let height = header.height;
+        let want = tip.height.next();
+
         self.votes
             .block(block, digest)
             .map_err(|what| (height, what))?;
@@ -376,10 +397,12 @@ impl<'a> Walk<'a> {
             let what = format!("block {want} is missing: block {height} is in its place");
             return Err((want, what));
         }
+
         let wrong = |what: String| Err((height, what));
         if let Err(error) = header.follows(tip, tip_digest) {
             return wrong(error.to_string());
         }
+
         let present = self.views.present().id();
         if header.view != present {
             let got = header.view;
@@ -387,6 +410,7 @@ impl<'a> Walk<'a> {
                 "it belongs to view {got}, but the previous blocks lead to view {present}"
             ));
         }
+
         if header.body != body.root() {
             return wrong("its body does not match its header".into());
         }
@@ -406,6 +430,7 @@ impl<'a> Walk<'a> {
         let Body::Reconfiguration(body) = &block.body else {
             return Ok(());
         };
+
         let height = block.header.height;
         let made = self.views.make(body, Opening { height, digest });
         let checks =
@@ -416,7 +441,9 @@ impl<'a> Walk<'a> {
 
     /// Returns the groups of transactions in a block's batches.
     fn groups(&mut self, block: &Block, position: Position) -> Result<Vec<Group>, String> {
-        let (chain, bounds) = (*self.context.founders.chain(), self.context.bounds);
+        let chain = *self.context.founders.chain();
+        let bounds = self.context.bounds;
+
         let mut groups = Vec::new();
         for batch in block.body.batches() {
             let digest = batch.digest();
@@ -430,6 +457,7 @@ impl<'a> Walk<'a> {
             let bytes = bytes.ok_or_else(|| {
                 format!("it refers to batch {digest}, which is not in the log before it")
             })?;
+
             let decoded = CheckedBatch::decode(bytes, &chain, &bounds);
             let (batch, checks) = decoded.map_err(|error| format!("batch {digest}: {error}"))?;
             if !is_checked {
@@ -446,6 +474,7 @@ impl<'a> Walk<'a> {
         if let Err(error) = self.replay.inherit(self.context, self.on_bytes) {
             return self.findings.at(position, height, error);
         }
+
         match self.replay.apply(block, groups) {
             Err(what) => self.findings.at(position, height, what),
             Ok(applied) => {
@@ -463,10 +492,12 @@ impl<'a> Walk<'a> {
         if height <= self.base {
             return;
         }
+
         let checks = self.views.certifier(&ballot).and_then(|view| {
             let checks = certificate.checks(view);
             checks.map_err(|error| error.to_string())
         });
+
         let checked = match checks {
             Err(what) => Err(format!("a certificate: {what}")),
             Ok(_) if ballot.kind != Kind::Persist => Err(format!(
@@ -490,15 +521,16 @@ impl<'a> Walk<'a> {
                 )),
             },
         };
-        match checked {
-            Err(what) => self.findings.at(position, height, what),
-            Ok(checks) => {
-                self.checker.add(Subject::Votes(height, position), checks);
-                self.counts.certified = self.counts.certified.max(Some(height));
-                self.views.certified(&ballot);
-                self.votes.forget_below(height.minus(PROMISES_KEPT));
-            }
-        }
+
+        let checks = match checked {
+            Ok(checks) => checks,
+            Err(what) => return self.findings.at(position, height, what),
+        };
+
+        self.checker.add(Subject::Votes(height, position), checks);
+        self.counts.certified = self.counts.certified.max(Some(height));
+        self.views.certified(&ballot);
+        self.votes.forget_below(height.minus(PROMISES_KEPT));
     }
 
     /// Runs the checks that need the end of the log. Also returns whether the log belongs to
@@ -509,6 +541,7 @@ impl<'a> Walk<'a> {
             // The log has no blocks above the snapshot yet.
             self.rebase(filled.next());
         }
+
         if let Some(compare) = self.compare.take() {
             let newest = self.kept.bases.last().map(|held| held.taken.height);
             compare.finish(
@@ -518,6 +551,7 @@ impl<'a> Walk<'a> {
                 self.findings,
             );
         }
+
         let (height, digest) = self.replay.good();
         let last = self.last.header.height;
         if self.replay.is_stopped() && !self.is_foreign {
@@ -526,6 +560,7 @@ impl<'a> Walk<'a> {
                  to {last}"
             ));
         }
+
         let walked = Walked {
             height,
             digest,

@@ -77,12 +77,16 @@ impl DiskMemory {
         if held.failure.is_some() {
             return T::default();
         }
+
         let rows = held.table.rows();
-        let done = rows.and_then(|mut rows| act(&mut rows, &mut held.counts));
-        done.unwrap_or_else(|error| {
-            (held.failure, held.counts) = (Some(error), Counts::default());
-            T::default()
-        })
+        match rows.and_then(|mut rows| act(&mut rows, &mut held.counts)) {
+            Ok(result) => result,
+            Err(error) => {
+                held.failure = Some(error);
+                held.counts = Counts::default();
+                T::default()
+            }
+        }
     }
 }
 
@@ -92,13 +96,18 @@ impl ExternalMemory for DiskMemory {
             let mut taken = Vec::new();
             for group in groups {
                 let before = taken.len();
-                for sequence in group.transactions.iter().map(|it| it.sequence) {
+                for transaction in &group.transactions {
+                    let sequence = transaction.sequence;
                     let Some(value) = rows.remove(&entry_key(&group.client, sequence))? else {
                         continue;
                     };
+
                     let expiry = Height(u64::from_be_bytes(field(&value, 0)?));
                     counts.len -= 1;
-                    counts.by_expiry.entry(expiry).and_modify(|it| *it -= 1);
+                    counts
+                        .by_expiry
+                        .entry(expiry)
+                        .and_modify(|count| *count -= 1);
                     taken.push(ExternalEntry {
                         name: (group.client, sequence),
                         operation: Digest(field(&value, 8)?),
@@ -114,18 +123,24 @@ impl ExternalMemory for DiskMemory {
     fn put(&self, entries: &[ExternalEntry]) {
         self.with(|rows, counts| {
             for run in entries.chunk_by(|a, b| (a.name.0, a.expiry) == (b.name.0, b.expiry)) {
-                let (client, expiry) = (&run[0].name.0, run[0].expiry);
-                let (mut reminder, height) = (client.as_bytes().to_vec(), expiry.0.to_be_bytes());
+                let client = &run[0].name.0;
+                let expiry = run[0].expiry;
+                let mut reminder = client.as_bytes().to_vec();
+                let height = expiry.0.to_be_bytes();
+
                 for entry in run {
                     let value = [&height[..], entry.operation.as_bytes()].concat();
                     rows.put(&entry_key(client, entry.name.1), &value)?;
                     reminder.extend(entry.name.1.to_be_bytes());
                 }
+
                 counts.len += run.len();
                 *counts.by_expiry.entry(expiry).or_default() += run.len();
                 counts.reminders += 1;
+
                 let key = [&[REMINDER][..], &height, &counts.reminders.to_be_bytes()];
                 rows.put(&key.concat(), &reminder)?;
+
                 let (count, last) = read_client(rows, client)?;
                 write_client(rows, client, count + run.len() as u64, last.max(expiry))?;
             }
@@ -140,12 +155,15 @@ impl ExternalMemory for DiskMemory {
             {
                 counts.len -= ended.remove();
             }
+
             while let Some((key, reminder)) = rows.first()?
                 && key.starts_with(&[REMINDER])
                 && u64::from_be_bytes(field(&key, 1)?) < height.0
             {
                 rows.remove(&key)?;
-                let (client, mut count) = (PublicKey(Digest(field(&reminder, 0)?)), 0);
+
+                let client = PublicKey(Digest(field(&reminder, 0)?));
+                let mut count = 0;
                 for sequence in reminder[32..].as_chunks::<8>().0 {
                     let key = entry_key(&client, u64::from_be_bytes(*sequence));
                     match rows.remove(&key)? {
@@ -156,6 +174,7 @@ impl ExternalMemory for DiskMemory {
                         None => {}
                     }
                 }
+
                 uncount(rows, &client, count)?;
             }
             Ok(())
@@ -205,6 +224,7 @@ fn write_client(
     if count == 0 {
         return rows.remove(&client_key(client)).map(drop);
     }
+
     let value = [count, last.0].map(u64::to_be_bytes);
     rows.put(&client_key(client), value.as_flattened())
 }
@@ -214,6 +234,7 @@ fn uncount(rows: &mut TemporaryRows<'_>, client: &PublicKey, removed: u64) -> io
     if removed == 0 {
         return Ok(());
     }
+
     let (count, last) = read_client(rows, client)?;
     write_client(rows, client, count - removed, last)
 }

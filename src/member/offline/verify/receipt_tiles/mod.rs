@@ -68,6 +68,7 @@ pub(super) fn compare(
         found,
     };
     check.pins()?;
+
     let levels = (0..TILE_LEVELS).take_while(|level| check.size >> (level * TILE_LEVELS) > 0);
     let levels =
         u8::try_from(levels.count()).expect("the number of tree levels must fit into a byte");
@@ -76,6 +77,7 @@ pub(super) fn compare(
         check.report(key, EXTRA);
         Ok(())
     })?;
+
     for level in (0..levels).rev() {
         check.level(level)?;
     }
@@ -137,7 +139,9 @@ impl TileCheck<'_> {
     ) -> Result<(), TableError> {
         let mut range = range.clone();
         while !range.is_empty() {
-            let rows = { self.tables }.scan(TILES, &range, Direction::Forward, ROWS_AT_ONCE)?;
+            let rows = self
+                .tables
+                .scan(TILES, &range, Direction::Forward, ROWS_AT_ONCE)?;
             let Some((last, _)) = rows.last() else { break };
             range.from = [&last[..], &[0]].concat();
             for row in rows {
@@ -157,23 +161,28 @@ impl TileCheck<'_> {
             .map(|level| (level, (base >> level) - 1))
             .map(|(level, index)| (pin_key(level, index), (level, index)))
             .collect();
+
         self.scan(&Range::starting_at(&[PIN]), |check, (key, row)| {
             match (missing.remove(&key), <[u8; 32]>::try_from(&row[..])) {
                 (None, _) => check.report(key, EXTRA),
                 (Some(_), Err(_)) => check.report(key, OTHER),
-                (Some(place), Ok(node)) => drop(check.pins.insert(place, Digest(node))),
+                (Some(place), Ok(node)) => {
+                    check.pins.insert(place, Digest(node));
+                }
             }
             Ok(())
         })?;
-        missing
-            .into_keys()
-            .for_each(|key| self.report(key, MISSING));
+
+        for key in missing.into_keys() {
+            self.report(key, MISSING);
+        }
         Ok(())
     }
 
     fn of_level(&self, level: u8) -> Level {
         let shift = level * TILE_LEVELS;
-        let (held, nodes) = (self.base >> shift, self.size >> shift);
+        let held = self.base >> shift;
+        let nodes = self.size >> shift;
         // Once the tree has grown, the snapshot's last node at this level is also stored in an
         // ordinary row of hashes.
         let of_edge = u64::from(self.has_grown && held & 1 == 1);
@@ -194,6 +203,7 @@ impl TileCheck<'_> {
             let count = at.nodes - index * TILE_HASHES;
             self.check_subtree(at, index, (0..count).map(|_| None).collect())?;
         }
+
         let gone = match level {
             0 => self.pruned / TILE_HASHES,
             _ => 0,
@@ -206,6 +216,7 @@ impl TileCheck<'_> {
                 check.report(key, EXTRA);
                 return Ok(());
             };
+
             check.missing(level, next.min(index)..index);
             next = next.max(index + 1);
             check.row(at, index, &row)
@@ -215,8 +226,9 @@ impl TileCheck<'_> {
     }
 
     fn missing(&mut self, level: u8, rows: IndexRange) {
-        let named = rows.clone().take(MISSING_NAMED_MAX);
-        named.for_each(|index| self.report(key(level, index), MISSING));
+        for index in rows.clone().take(MISSING_NAMED_MAX) {
+            self.report(key(level, index), MISSING);
+        }
         if level > 0 {
             self.wrong.extend(rows.map(|index| (level, index)));
         }
@@ -230,11 +242,13 @@ impl TileCheck<'_> {
         let nodes: Vec<Option<Digest>> = hashes(row).iter().map(known).collect();
         let mut placed = (0..).zip(&nodes);
         let is_formed = placed.all(|(place, node): (u64, _)| (place < holes) == node.is_none());
+
         if !is_formed || row.len() as u64 != count * 32 {
             self.wrong.insert((at.level, index));
             self.report(key(at.level, index), OTHER);
             return Ok(());
         }
+
         self.check_subtree(at, index, nodes)
     }
 
@@ -249,29 +263,33 @@ impl TileCheck<'_> {
         let is_row = nodes.iter().any(Option::is_some);
         let bottom = at.level * TILE_LEVELS;
         let mut differing = Vec::new();
+
         for up in 0..TILE_LEVELS {
-            let (level, first) = (bottom + up, (index * TILE_HASHES) >> up);
+            let level = bottom + up;
+            let first = (index * TILE_HASHES) >> up;
             for (place, node) in (first..).zip(&mut nodes) {
                 let place = (level, place);
                 let pin = self.pins.get(&place).copied();
                 let edge = self.edge.get(&place).copied();
-                let made = [*node, pin, edge].into_iter().flatten();
-                if made.collect::<BTreeSet<_>>().len() > 1 {
+                let copies = [*node, pin, edge].into_iter().flatten();
+                if copies.collect::<BTreeSet<_>>().len() > 1 {
                     differing.push(place);
                 }
                 *node = node.or(pin);
             }
+
             let pairs = nodes.as_chunks::<2>().0.iter();
             let made = pairs.map(|[left, right]| Some(node_hash(left.as_ref()?, right.as_ref()?)));
             nodes = made.collect();
         }
+
         if let [Some(root)] = nodes[..]
-            && self
-                .above(at.level + 1, index)?
-                .is_some_and(|above| above != root)
+            && let Some(above) = self.above(at.level + 1, index)?
+            && above != root
         {
             differing.push((bottom + TILE_LEVELS, index));
         }
+
         if !differing.is_empty() {
             self.differs(at.level, index, is_row, &differing);
         }
@@ -288,11 +306,13 @@ impl TileCheck<'_> {
                 && places.any(|(top, place)| at <= *top && index >> (top - at) == *place)
         };
         let pins: Vec<(u8, u64)> = self.pins.keys().filter(is_under).copied().collect();
+
         let what = if is_row && !pins.is_empty() {
             NO_MATCH
         } else {
             OTHER
         };
+
         if is_row {
             self.wrong.insert((level, index));
             self.report(key(level, index), what);
@@ -304,11 +324,13 @@ impl TileCheck<'_> {
 
     /// Returns a hash from the row above, unless that row is known to be wrong.
     fn above(&mut self, level: u8, index: u64) -> Result<Option<Digest>, TableError> {
-        let (row, place) = ((level, index / TILE_HASHES), index % TILE_HASHES);
+        let row = (level, index / TILE_HASHES);
+        let place = index % TILE_HASHES;
         if self.wrong.contains(&row) {
             self.is_cut_short = true;
             return Ok(None);
         }
+
         if self.above.as_ref().is_none_or(|(held, _)| *held != row) {
             let found = self.tables.get(TILES, &key(row.0, row.1))?;
             self.above = Some((row, found.as_deref().map(hashes).unwrap_or_default()));
