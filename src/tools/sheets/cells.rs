@@ -7,8 +7,10 @@
 //!
 //! Invariants:
 //! - Under any of the usual separators, no cell starts with a character that starts a formula,
-//!   unless the whole cell is a negative number.
-//! - Unless a cell was too long, [`recover`] returns its bytes.
+//!   unless the whole cell is a negative number. Tested by
+//!   `no_separator_finds_a_formula_and_the_right_one_finds_the_text`.
+//! - Unless a cell was too long, [`recover`] returns its bytes. Tested by
+//!   `no_separator_finds_a_formula_and_the_right_one_finds_the_text`.
 
 use std::borrow::Cow;
 
@@ -50,8 +52,9 @@ impl Writer {
     /// Adds a cell with arbitrary bytes to the current row.
     pub fn cell(&mut self, bytes: &[u8]) {
         let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\r' | '\n');
-        let is_printable = || bytes.iter().all(|it| matches!(it, b' '..=b'~'));
-        let is_number = |it: &str| is_plain_number(it, self.locale.decimal);
+        let is_printable = || bytes.iter().all(|byte| matches!(byte, b' '..=b'~'));
+        let is_number = |text: &str| is_plain_number(text, self.locale.decimal);
+
         match str::from_utf8(bytes) {
             // A sum would silently leave out a negative number that is marked as text. The first
             // cell is marked anyway, because under another separator it continues with the rest.
@@ -87,14 +90,16 @@ impl Writer {
             || text.starts_with(BINARY)
             || is_changed_as_number(text, self.locale.decimal)
             || is_changed_as_word(text);
+
         let separator = self.locale.separator;
         let pieces = text.split_inclusive(|c| is_foreign_break(c, separator));
         for (index, piece) in pieces.enumerate() {
-            if index == 0 && needs_mark || piece.starts_with('\'') || self.is_formula(piece) {
+            if (index == 0 && needs_mark) || piece.starts_with('\'') || self.is_formula(piece) {
                 self.cell.push('\'');
             }
             self.cell.push_str(piece);
         }
+
         self.end_cell();
     }
 
@@ -108,15 +113,21 @@ impl Writer {
         if self.cell.len() > CELL_UNITS_MAX {
             self.truncate();
         }
-        if std::mem::replace(&mut self.is_in_row, true) {
+
+        if self.is_in_row {
             self.text.push(self.locale.separator.into());
         }
+        self.is_in_row = true;
+
         self.text.push('"');
         for piece in self.cell.split_inclusive('"') {
             self.text.push_str(piece);
-            self.text.extend(piece.ends_with('"').then_some('"'));
+            if piece.ends_with('"') {
+                self.text.push('"');
+            }
         }
         self.text.push('"');
+
         self.cell.clear();
     }
 
@@ -146,7 +157,7 @@ impl Writer {
 pub(crate) fn recover(cell: &str, separator: u8) -> Vec<u8> {
     let binary = cell
         .strip_prefix(BINARY)
-        .and_then(|it| hex::decode(it).ok());
+        .and_then(|digits| hex::decode(digits).ok());
     binary.unwrap_or_else(|| unmarked(cell, separator).into_owned().into_bytes())
 }
 
@@ -155,9 +166,10 @@ pub(crate) fn unmarked(cell: &str, separator: u8) -> Cow<'_, str> {
     if !cell.contains('\'') {
         return cell.into();
     }
+
     let pieces = cell.split_inclusive(|c| is_foreign_break(c, separator));
     pieces
-        .map(|it| it.strip_prefix('\'').unwrap_or(it))
+        .map(|piece| piece.strip_prefix('\'').unwrap_or(piece))
         .collect()
 }
 
@@ -180,6 +192,7 @@ fn is_changed_as_number(text: &str, decimal: char) -> bool {
     let is_time_letter = |word: &str| matches!(word, "t" | "a" | "p" | "T" | "A" | "P");
     // Only a time, which has a colon or a space, can contain a single letter other than `e`.
     let is_label = || !text.contains([':', ' ']) && text.split(is_numeric).any(is_time_letter);
+
     // Our own timestamps end with Z, and are the most common cells that start with digits.
     !text.ends_with('Z')
         && !is_plain_number(text, decimal)
@@ -193,6 +206,7 @@ fn is_plain_number(text: &str, decimal: char) -> bool {
     if text.len() > DIGITS_MAX + 1 {
         return false;
     }
+
     let (whole, fraction) = text.split_once(decimal).unwrap_or((text, "0"));
     is_digits(whole)
         && is_digits(fraction)

@@ -52,7 +52,9 @@ impl FromStr for Kind {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = KINDS.iter().find(|it| it.1.eq_ignore_ascii_case(text));
+        let found = KINDS
+            .iter()
+            .find(|(_, name)| name.eq_ignore_ascii_case(text));
         let kind = found.map(|(kind, _)| *kind);
         kind.ok_or("a type is text, number, date, boolean or json")
     }
@@ -67,7 +69,7 @@ impl fmt::Display for Kind {
 
 pub(crate) fn boolean(cell: &str) -> Option<&'static str> {
     let mut words = ["true", "false"].into_iter();
-    words.find(|it| it.eq_ignore_ascii_case(cell))
+    words.find(|word| word.eq_ignore_ascii_case(cell))
 }
 
 /// A cell and its line, for a message.
@@ -111,6 +113,7 @@ impl Survey {
         if number::is_digits(cell) {
             return;
         }
+
         let example = || (line, cell.to_owned());
         match (number::parse(cell, '.'), number::parse(cell, ',')) {
             (Some(point), None) if point.has_fraction => self.points += 1,
@@ -135,6 +138,7 @@ impl Survey {
             }
             _ => {}
         }
+
         self.dates += 1;
     }
 
@@ -153,9 +157,16 @@ impl Survey {
 
     /// Returns the decimal sign, or a cell that leaves it open.
     fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
-        let unclear_point = self.unclear_point.as_ref().filter(|_| may_have_commas);
-        match self.unclear_groups.as_ref().or(unclear_point) {
-            _ if self.commas > self.points => Ok(','),
+        if self.commas > self.points {
+            return Ok(',');
+        }
+
+        let unclear = match &self.unclear_groups {
+            Some(example) => Some(example),
+            None if may_have_commas => self.unclear_point.as_ref(),
+            None => None,
+        };
+        match unclear {
             Some(example) if self.points == 0 => Err(example.clone()),
             Some(_) | None => Ok('.'),
         }
@@ -163,8 +174,11 @@ impl Survey {
 
     /// Returns the order of day and month, or a cell that leaves it open.
     fn order(&self) -> Result<Order, (u64, String)> {
+        if self.months_first > self.days_first {
+            return Ok(Order::MonthFirst);
+        }
+
         match &self.unclear_date {
-            _ if self.months_first > self.days_first => Ok(Order::MonthFirst),
             Some(example) if self.days_first == 0 => Err(example.clone()),
             Some(_) | None => Ok(Order::DayFirst),
         }
@@ -195,34 +209,40 @@ impl Columns {
         options: &Options,
     ) -> Result<Self, Error> {
         let mut columns = Self::named(header, options)?;
+
         let mut surveys = Vec::from_iter(header.cells.iter().map(|_| Survey::default()));
         let mut totals_line = None;
         while rows.advance_below(header)? {
             if rows.has_swallowed_row(header.separator) {
                 return Err(Problem::OpenQuote.at(rows.line));
             }
+
             for (survey, cell) in surveys.iter_mut().zip(rows.cells()) {
                 if !cell.trim().is_empty() {
                     survey.add(rows.line, &tidy(cell));
                 }
             }
+
             let key = rows.cell(columns.key_index).trim().trim_end_matches(':');
-            let is_total = TOTALS.iter().any(|it| it.eq_ignore_ascii_case(key));
+            let is_total = TOTALS.iter().any(|word| word.eq_ignore_ascii_case(key));
             totals_line = is_total.then_some(rows.line);
         }
+
         // Stating the type of the key column confirms that its cells are meant as they are.
-        let is_key = |it: &&Column| it.index == columns.key_index;
-        let is_confirmed = columns
+        let key_column = columns
             .all
             .iter()
-            .find(is_key)
-            .is_some_and(|it| it.is_stated);
-        if let Some(line) = totals_line.filter(|_| !is_confirmed) {
+            .find(|column| column.index == columns.key_index);
+        let is_confirmed = key_column.is_some_and(|column| column.is_stated);
+        if let Some(line) = totals_line
+            && !is_confirmed
+        {
             return Err(Problem::Totals.at(line));
         }
+
         // Some programs put commas between cells even in a locale with a decimal comma.
         let may_have_commas =
-            header.separator != b',' || surveys.iter().any(|it| it.commas > it.points);
+            header.separator != b',' || surveys.iter().any(|survey| survey.commas > survey.points);
         for column in &mut columns.all {
             let survey = &surveys[column.index];
             if !column.is_stated && column.index != columns.key_index {
@@ -244,23 +264,30 @@ impl Columns {
         };
         let mut all = Vec::from_iter(header.cells.iter().enumerate().map(column));
         let index_of = |name: &str| {
-            let (wanted, mut cells) = (field_name(name), header.cells.iter());
-            let index = cells.position(|it| field_name(it) == wanted);
+            let wanted = field_name(name);
+            let index = header
+                .cells
+                .iter()
+                .position(|heading| field_name(heading) == wanted);
             index.ok_or_else(|| header.lacks(name))
         };
+
         let mut names = std::collections::BTreeSet::new();
-        if let Some(twin) = all
-            .iter()
-            .find(|it| !it.name.is_empty() && !names.insert(&it.name))
-        {
-            let name = twin.name.clone();
-            return Err(Problem::RepeatedColumn { name }.at(header.line));
+        for column in &all {
+            if !column.name.is_empty() && !names.insert(&column.name) {
+                let name = column.name.clone();
+                return Err(Problem::RepeatedColumn { name }.at(header.line));
+            }
         }
+
         for (name, kind) in &options.types {
             let column = &mut all[index_of(name)?];
-            (column.name, column.kind, column.is_stated) = (name.clone(), *kind, true);
+            column.name = name.clone();
+            column.kind = *kind;
+            column.is_stated = true;
         }
-        all.retain(|it| !it.name.is_empty());
+
+        all.retain(|column| !column.name.is_empty());
         all.sort_by(|one, other| one.name.cmp(&other.name));
         let key_index = index_of(&options.key_column)?;
         Ok(Self { all, key_index })
@@ -269,8 +296,10 @@ impl Columns {
     /// Lists the fields with their types, in the form that `--types` accepts.
     pub(crate) fn describe(&self) -> String {
         let mut columns = Vec::from_iter(&self.all);
-        columns.sort_by_key(|it| it.index);
-        let pairs = columns.iter().map(|it| format!("{}={}", it.name, it.kind));
+        columns.sort_by_key(|column| column.index);
+        let pairs = columns
+            .iter()
+            .map(|column| format!("{}={}", column.name, column.kind));
         Vec::from_iter(pairs).join(",")
     }
 
@@ -284,6 +313,7 @@ impl Columns {
                 column.push(&cell, &mut out)?;
             }
         }
+
         out.push(b'}');
         Ok(out)
     }
@@ -298,13 +328,19 @@ impl Column {
     ) -> Result<(), Error> {
         let column = self.name.clone();
         if self.kind == Kind::Number {
-            let stated = options.locale.map(|it| Ok(it.decimal));
-            self.decimal = (stated.unwrap_or_else(|| survey.decimal(may_have_commas)))
-                .map_err(|(line, cell)| Problem::AmbiguousNumber { column, cell }.at(line))?;
+            self.decimal = match options.locale {
+                Some(locale) => locale.decimal,
+                None => survey
+                    .decimal(may_have_commas)
+                    .map_err(|(line, cell)| Problem::AmbiguousNumber { column, cell }.at(line))?,
+            };
         } else if self.kind == Kind::Date {
-            let stated = options.locale.and_then(|it| it.order).map(Ok);
-            self.order = (stated.unwrap_or_else(|| survey.order()))
-                .map_err(|(line, cell)| Problem::AmbiguousDate { column, cell }.at(line))?;
+            self.order = match options.locale.and_then(|locale| locale.order) {
+                Some(order) => order,
+                None => survey
+                    .order()
+                    .map_err(|(line, cell)| Problem::AmbiguousDate { column, cell }.at(line))?,
+            };
         }
         Ok(())
     }
@@ -315,15 +351,19 @@ impl Column {
             cell: cell.to_owned(),
             expected,
         };
+
         if cell.contains('\0') {
             let column = self.name.clone();
             return Err(Problem::Control { column });
         }
+
         let is_stated_number = self.is_stated && self.kind == Kind::Number;
         if !is_stated_number && number::is_rounded(cell) {
-            let (column, cell) = (self.name.clone(), cell.to_owned());
+            let column = self.name.clone();
+            let cell = cell.to_owned();
             return Err(Problem::Rounded { column, cell });
         }
+
         match self.kind {
             Kind::Text => json::push_string(cell, out),
             Kind::Number => {

@@ -35,7 +35,8 @@ impl Fields {
         let Some(object) = object_in(value) else {
             return;
         };
-        let new = object.keys().filter(|it| !self.0.contains(*it)).count();
+
+        let new = object.keys().filter(|name| !self.0.contains(*name)).count();
         // Apostrophes can double the length of a heading.
         let is_fit = |name: &String| {
             2 * (FIELD.len() + name.len()) <= HEADING_BYTES_MAX && !name.contains(char::is_control)
@@ -54,13 +55,16 @@ impl Fields {
 
     /// Writes the column `value`, followed by the columns of the fields.
     pub fn write(&self, value: &[u8], writer: &mut Writer) {
-        let object = Some(value)
-            .filter(|_| !self.0.is_empty())
-            .and_then(object_in);
-        let object = object.filter(|it| it.keys().all(|name| self.0.contains(name)));
+        let object = if self.0.is_empty() {
+            None
+        } else {
+            object_in(value)
+        };
+        let object = object.filter(|object| object.keys().all(|name| self.0.contains(name)));
+
         writer.cell(if object.is_some() { b"" } else { value });
         for name in &self.0 {
-            match object.as_ref().and_then(|it| it.get(name)) {
+            match object.as_ref().and_then(|object| object.get(name)) {
                 Some(field) => write_field(field.get(), writer),
                 None => writer.verbatim(""),
             }
@@ -71,12 +75,16 @@ impl Fields {
 /// Returns the fields of `value`, if it has some and an import would accept them.
 fn object_in(value: &[u8]) -> Option<Object<'_>> {
     let object = json::object(str::from_utf8(value).ok()?).ok()?;
-    (!object.is_empty() && json::of_object(&object).is_ok()).then_some(object)
+    if object.is_empty() || json::of_object(&object).is_err() {
+        return None;
+    }
+    Some(object)
 }
 
 fn write_field(field: &str, writer: &mut Writer) {
     let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
     let digits = || field.bytes().filter(u8::is_ascii_digit).count();
+
     if field.starts_with('"')
         && let Ok(text) = serde_json::from_str::<String>(field)
         && !text.is_empty()
@@ -87,7 +95,7 @@ fn write_field(field: &str, writer: &mut Writer) {
         writer.text(&text, is_typed || text.starts_with(JSON));
     } else if boolean(field).is_some() {
         writer.verbatim(field);
-    } else if field.bytes().all(|it| b"-.0123456789".contains(&it)) && digits() <= DIGITS_MAX {
+    } else if field.bytes().all(|byte| b"-.0123456789".contains(&byte)) && digits() <= DIGITS_MAX {
         let decimal = writer.locale.decimal.to_string();
         writer.verbatim(&field.replace('.', &decimal));
     } else {
@@ -112,12 +120,14 @@ pub(crate) struct Export {
 impl Export {
     /// Returns the columns if `header` is that of an export, from which some may have been removed.
     pub(crate) fn recognise(header: &Header, options: &Options) -> Result<Option<Self>, Error> {
-        let names = Vec::from_iter(header.cells.iter().map(|it| field_name(it)));
-        let index_of = |name: &str| names.iter().position(|it| it == name);
-        let has_fields = names.iter().any(|it| it.starts_with(FIELD));
-        if !(has_fields && index_of("key").is_some() || names == HEADINGS) {
+        let names = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
+        let index_of = |name: &str| names.iter().position(|other| other == name);
+        let has_fields = names.iter().any(|name| name.starts_with(FIELD));
+        let is_export = (has_fields && index_of("key").is_some()) || names == HEADINGS;
+        if !is_export {
             return Ok(None);
         }
+
         let mut fields = BTreeMap::new();
         for (index, heading) in header.cells.iter().enumerate() {
             let name = unmarked(heading, header.separator).into_owned();
@@ -129,13 +139,19 @@ impl Export {
                 return Err(Problem::ForeignColumn { name }.at(header.line));
             }
         }
+
         let key_column = field_name(&options.key_column);
-        let in_value = index_of(&format!("{FIELD}{key_column}")).filter(|_| key_column != "key");
+        let in_value = if key_column == "key" {
+            None
+        } else {
+            index_of(&format!("{FIELD}{key_column}"))
+        };
         let key_index = in_value.or(index_of(&key_column));
+
         let usual = if header.separator == b';' { ',' } else { '.' };
         Ok(Some(Self {
             separator: header.separator,
-            decimal: options.locale.map_or(usual, |it| it.decimal),
+            decimal: options.locale.map_or(usual, |locale| locale.decimal),
             key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
             origin: index_of("key").zip(index_of("version")),
             state_index: index_of("state"),
@@ -153,20 +169,25 @@ impl Export {
     /// Returns the key of the current row, without the prefix.
     pub(crate) fn name(&self, rows: &Rows<impl Read>) -> Vec<u8> {
         let cell = rows.cell(self.key_index);
-        let is_field = self.fields.values().any(|it| *it == self.key_index);
-        match cell.strip_prefix(JSON).filter(|_| is_field) {
-            Some(long) if number::is_digits(long) => long.into(),
-            Some(_) => Vec::new(),
-            None => recover(cell, self.separator),
+        let is_field = self.fields.values().any(|index| *index == self.key_index);
+        if is_field && let Some(long) = cell.strip_prefix(JSON) {
+            return if number::is_digits(long) {
+                long.into()
+            } else {
+                Vec::new()
+            };
         }
+        recover(cell, self.separator)
     }
 
     /// Returns the version of `key` that the current row was exported from, or `None` if the row is
     /// being copied to another key. A row without a number, such as an added one, has version 0.
     pub(crate) fn version(&self, rows: &Rows<impl Read>, key: &[u8]) -> Option<u64> {
         let (key_index, version_index) = self.origin?;
-        let is_same_key = recover(rows.cell(key_index), self.separator) == key;
-        is_same_key.then(|| rows.cell(version_index).trim().parse().unwrap_or(0))
+        if recover(rows.cell(key_index), self.separator) != key {
+            return None;
+        }
+        Some(rows.cell(version_index).trim().parse().unwrap_or(0))
     }
 
     pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {
@@ -174,10 +195,11 @@ impl Export {
         let whole = cell(self.value_index);
         if !matches!(cell(self.state_index), "" | "present")
             || whole.starts_with("forgettable:")
-            || rows.cells().any(|it| it.ends_with(TRUNCATED))
+            || rows.cells().any(|cell| cell.ends_with(TRUNCATED))
         {
             return Err(Problem::Incomplete);
         }
+
         let mut out = Vec::new();
         for (name, index) in &self.fields {
             if !rows.cell(*index).is_empty() {
@@ -185,28 +207,35 @@ impl Export {
                 self.push_field(name, rows.cell(*index), &mut out)?;
             }
         }
+
         if out.is_empty() {
             return Ok(recover(whole, self.separator));
         }
+        if !whole.is_empty() {
+            return Err(Problem::TwoValues);
+        }
         out.push(b'}');
-        whole.is_empty().then_some(out).ok_or(Problem::TwoValues)
+        Ok(out)
     }
 
     fn push_field(&self, name: &str, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
         let bytes = recover(cell, self.separator);
         let text = String::from_utf8_lossy(&bytes);
-        let (column, is_marked) = (|| format!("{FIELD}{name}"), cell.starts_with('\''));
-        if let Some(field) = text.strip_prefix(JSON).filter(|_| !is_marked) {
+        let column = || format!("{FIELD}{name}");
+        let is_marked = cell.starts_with('\'');
+
+        if !is_marked && let Some(field) = text.strip_prefix(JSON) {
             json::push_value(field, out)?;
         } else if let Some(word) = boolean(cell) {
             out.extend_from_slice(word.as_bytes());
         } else if number::is_rounded(cell) {
-            let (column, cell) = (column(), cell.to_owned());
+            let column = column();
+            let cell = cell.to_owned();
             return Err(Problem::Rounded { column, cell });
         } else if number::is_numeric(cell) && !number::is_code(cell.trim()) {
             // Exports have no grouping, so `1.234` may come from a locale with the other sign.
             let number = number::parse(cell.trim(), self.decimal);
-            let number = number.filter(|it| it.has_fraction || !it.is_grouped);
+            let number = number.filter(|number| number.has_fraction || !number.is_grouped);
             let number = number.ok_or_else(|| Problem::ExportedNumber {
                 column: column(),
                 cell: cell.to_owned(),

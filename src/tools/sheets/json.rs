@@ -82,10 +82,12 @@ pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
 /// order of their fields and zeros at the end of fractions, which a spreadsheet drops.
 pub fn is_same_value(one: &[u8], other: &[u8]) -> bool {
     let trimmed = |bytes| {
-        let (object, out) = (object(str::from_utf8(bytes).ok()?).ok()?, &mut Vec::new());
+        let object = object(str::from_utf8(bytes).ok()?).ok()?;
+        let out = &mut Vec::new();
         Canonical { out, trims: true }.object(&object, 0).ok()?;
         Some(std::mem::take(out))
     };
+
     one == other || trimmed(one).is_some_and(|one| Some(one) == trimmed(other))
 }
 
@@ -102,13 +104,16 @@ impl Canonical<'_> {
             let reason = format!("it is nested more than {DEPTH_MAX} levels deep");
             return Err(Problem::Json { reason });
         }
+
         if text.starts_with('{') {
             self.object(&object(text)?, depth)?;
         } else if text.starts_with('[') {
             let items: Vec<&RawValue> = serde_json::from_str(text).map_err(invalid)?;
             self.out.push(b'[');
             for (index, item) in items.into_iter().enumerate() {
-                self.out.extend((index > 0).then_some(b','));
+                if index > 0 {
+                    self.out.push(b',');
+                }
                 self.value(item, depth + 1)?;
             }
             self.out.push(b']');
@@ -127,7 +132,9 @@ impl Canonical<'_> {
     fn object(&mut self, object: &Object<'_>, depth: usize) -> Result<(), Problem> {
         self.out.push(b'{');
         for (index, (name, value)) in object.iter().enumerate() {
-            self.out.extend((index > 0).then_some(b','));
+            if index > 0 {
+                self.out.push(b',');
+            }
             push_string(name, self.out);
             self.out.push(b':');
             self.value(value, depth + 1)?;

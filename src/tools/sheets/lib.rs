@@ -7,8 +7,11 @@
 //!
 //! Invariants:
 //! - A cell that could mean two things is an error, because a write to the ledger is permanent.
-//! - Memory does not grow with the number of rows.
-//! - Reading an export gives the values that were exported, unless a cell was truncated.
+//!   Tested by `a_mistake_is_reported_with_its_line_and_a_next_step`.
+//! - Rows are not collected in memory. Only the sorter's buffers grow with their number, by 4 KiB
+//!   for every 8 MiB of keys. Enforced by `Reader`, `Spool` and `Sorter`.
+//! - Reading an export gives the values that were exported, unless a cell was truncated. Tested by
+//!   `importing_an_export_gives_the_same_values`.
 
 mod cells;
 mod columns;

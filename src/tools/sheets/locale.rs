@@ -45,11 +45,13 @@ impl FromStr for Locale {
         let tag = text.split('.').next().unwrap_or_default();
         let tag = tag.trim().to_ascii_lowercase().replace('_', "-");
         let (language, country) = tag.split_once('-').unwrap_or((&tag, ""));
-        let has = |list: &str, item: &str| list.split(' ').any(|it| it == item);
+
+        let has = |list: &str, item: &str| list.split(' ').any(|listed| listed == item);
         let is_known = has(COMMA_LANGUAGES, language) || has(POINT_LANGUAGES, language);
         if !is_known || !matches!(country.len(), 0 | 2) {
             return Err("name a locale that writes numbers like yours, such as en-US or de-DE");
         }
+
         let mut locale = if has(COMMA_LANGUAGES, language) == has(EXCEPTIONS, &tag) {
             Self::COMMAS
         } else {
@@ -58,6 +60,7 @@ impl FromStr for Locale {
         if matches!(country, "ch" | "li") {
             locale.separator = b';';
         }
+
         if tag == "en-us" {
             locale.order = Some(Order::MonthFirst);
         } else if !has(WITHOUT_ORDER, &tag) && (language == "en" || !has(WITHOUT_ORDER, language)) {

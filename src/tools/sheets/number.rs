@@ -17,7 +17,7 @@ pub(crate) struct Number {
 }
 
 pub(crate) fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Reads `cell` as a number whose decimal sign is `decimal`.
@@ -26,6 +26,7 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == decimal) {
         return None;
     }
+
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         // `12E3` is more likely a code than a number.
         Some((left, right)) if left.contains(decimal) || right.starts_with(['+', '-']) => {
@@ -34,14 +35,20 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
         Some(_) => return None,
         None => (unsigned, 0),
     };
+
     let (whole, fraction) = match mantissa.split_once(decimal) {
-        Some((whole, fraction)) => (whole, Some(fraction).filter(|it| is_digits(it))?),
+        Some((whole, fraction)) if is_digits(fraction) => (whole, fraction),
+        Some(_) => return None,
         None => (mantissa, ""),
     };
+
     let grouping = whole.chars().find(|c| !c.is_ascii_digit());
-    if exponent.unsigned_abs() > EXPONENT_MAX || grouping.is_some_and(|it| !has_groups(whole, it)) {
+    if exponent.unsigned_abs() > EXPONENT_MAX
+        || grouping.is_some_and(|separator| !has_groups(whole, separator))
+    {
         return None;
     }
+
     let mut digits: String = whole.chars().filter(char::is_ascii_digit).collect();
     let point = digits.len() as isize + exponent as isize;
     digits.push_str(fraction);
@@ -55,10 +62,10 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
 
 fn has_groups(whole: &str, grouping: char) -> bool {
     let mut groups = whole.split(grouping);
-    let is_first = |it: &str| is_digits(it) && it.len() <= 3 && !it.starts_with('0');
+    let is_first = |group: &str| is_digits(group) && group.len() <= 3 && !group.starts_with('0');
     GROUPING.contains(&grouping)
         && groups.next().is_some_and(is_first)
-        && groups.all(|it| is_digits(it) && it.len() == 3)
+        && groups.all(|group| is_digits(group) && group.len() == 3)
 }
 
 /// Puts the decimal point after `point` of the digits, and adds zeros if that is outside them.
@@ -68,10 +75,12 @@ fn with_point(sign: &str, mut digits: String, point: isize) -> String {
     }
     let point = point.max(0).unsigned_abs();
     digits.extend(std::iter::repeat_n('0', point.saturating_sub(digits.len())));
+
     let (whole, fraction) = digits.split_at(point);
-    let whole = Some(whole.trim_start_matches('0')).filter(|it| !it.is_empty());
+    let whole = whole.trim_start_matches('0');
+    let whole = if whole.is_empty() { "0" } else { whole };
     let point = if fraction.is_empty() { "" } else { "." };
-    [sign, whole.unwrap_or("0"), point, fraction].concat()
+    [sign, whole, point, fraction].concat()
 }
 
 /// Returns whether `cell` is a number in some locale, also with a currency or an accountant's sign.
@@ -84,7 +93,7 @@ pub(crate) fn is_numeric(cell: &str) -> bool {
 pub(crate) fn is_code(cell: &str) -> bool {
     let has_leading_zero = matches!(cell.as_bytes(), [b'0', b'0'..=b'9', ..]);
     let is_long = cell.len() > DIGITS_MAX && is_digits(cell.trim_start_matches('-'));
-    is_long || has_leading_zero && is_numeric(cell)
+    is_long || (has_leading_zero && is_numeric(cell))
 }
 
 /// Returns whether `cell` is what Excel saves in place of a long number, such as `4.00638E+12`.
@@ -100,6 +109,7 @@ pub(crate) fn is_rounded(cell: &str) -> bool {
     else {
         return false;
     };
+
     let exponent = usize::from(tens - b'0') * 10 + usize::from(ones - b'0');
     let fraction_digits = cell.len().saturating_sub("1.E+00".len());
     exponent >= WHOLE_DIGITS_MAX && exponent > fraction_digits && is_numeric(cell)

@@ -41,12 +41,12 @@ pub struct Entry {
 /// can report several mistakes at once, and ends after an error that makes the rest unreadable.
 pub struct Reader<R> {
     /// `None` after the end.
-    source: Option<Source<R>>,
+    format: Option<Format<R>>,
     options: Options,
     notes: Vec<String>,
 }
 
-enum Source<R> {
+enum Format<R> {
     Csv(Box<Rows<R>>, Header, Layout),
     /// JSON Lines, with the number of lines read.
     Lines(Box<BufReader<Text<R>>>, u64),
@@ -70,16 +70,16 @@ impl<R: Read + Seek> Reader<R> {
         let mut notes = Vec::new();
         let (decoding, sample) = Decoding::find(&mut input, options.encoding, &mut notes)?;
         input.rewind()?;
-        let (start, opens_object) = (sample.trim_start(), |it: &str| it.starts_with('{'));
-        if start
-            .strip_prefix('[')
-            .map(str::trim_start)
-            .is_some_and(opens_object)
+
+        let start = sample.trim_start();
+        if let Some(items) = start.strip_prefix('[')
+            && items.trim_start().starts_with('{')
         {
             return Err(Problem::JsonArray.into());
         }
-        let source = if opens_object(start) {
-            Source::Lines(Box::new(BufReader::new(Text::new(input, decoding))), 0)
+
+        let format = if start.starts_with('{') {
+            Format::Lines(Box::new(BufReader::new(Text::new(input, decoding))), 0)
         } else {
             let header = Header::find(&sample, &options.key_column)?;
             if header.skipped > 0 {
@@ -88,6 +88,7 @@ impl<R: Read + Seek> Reader<R> {
                     "the header is on line {line}, so the text above it is skipped"
                 ));
             }
+
             let layout = match Export::recognise(&header, &options)? {
                 Some(export) => Layout::Export(export),
                 None => {
@@ -95,17 +96,20 @@ impl<R: Read + Seek> Reader<R> {
                     Layout::Ordinary(Columns::survey(rows, &header, &options)?)
                 }
             };
+
             input.rewind()?;
             let rows = Rows::new(Text::new(input, decoding), header.separator);
-            Source::Csv(Box::new(rows), header, layout)
+            Format::Csv(Box::new(rows), header, layout)
         };
-        if let Source::Csv(_, _, Layout::Ordinary(columns)) = &source {
+
+        if let Format::Csv(_, _, Layout::Ordinary(columns)) = &format {
             notes.push(format!("the types are {}", columns.describe()));
         } else if !options.types.is_empty() {
             notes.push("--types has no effect, because this file has its own types".into());
         }
+
         Ok(Self {
-            source: Some(source),
+            format: Some(format),
             options,
             notes,
         })
@@ -121,12 +125,13 @@ impl<R: Read> Iterator for Reader<R> {
     type Item = Row;
 
     fn next(&mut self) -> Option<Row> {
-        let next = match self.source.as_mut()? {
-            Source::Csv(rows, header, layout) => next_row(rows, header, layout, &self.options),
-            Source::Lines(text, line) => next_line(text, line, &self.options),
+        let next = match self.format.as_mut()? {
+            Format::Csv(rows, header, layout) => next_row(rows, header, layout, &self.options),
+            Format::Lines(text, line) => next_line(text, line, &self.options),
         };
+
         if !matches!(next, Ok(Some(_))) {
-            self.source = None;
+            self.format = None;
         }
         next.unwrap_or_else(|error| Some(Err(error)))
     }
@@ -142,6 +147,7 @@ fn next_row(
         if let Err(problem) = header.check_width(rows) {
             return Ok(Some(Err(problem.at(rows.line))));
         }
+
         let (name, value) = match layout {
             Layout::Export(export) if export.is_gone(rows) => continue,
             Layout::Export(export) => (Ok(export.name(rows)), export.value(rows)),
@@ -150,8 +156,11 @@ fn next_row(
                 (typed_name(name, options), columns.value(rows))
             }
         };
+
         let mut row = entry(rows.line, name, value, options);
-        if let (Ok(entry), Layout::Export(export)) = (&mut row, layout) {
+        if let Ok(entry) = &mut row
+            && let Layout::Export(export) = layout
+        {
             entry.exported_version = export.version(rows, &entry.key);
         }
         return Ok(Some(row));
@@ -177,21 +186,25 @@ fn next_line(
             return Ok(None);
         }
     }
+
     let object = match json::object(row.trim()) {
         Ok(object) => object,
         Err(problem) => return Ok(Some(Err(problem.at(*line)))),
     };
+
     let similar = || {
         let wanted = field_name(&options.key_column);
         let found = object.iter().find(|(name, _)| field_name(name) == wanted);
         found.map(|(_, value)| value)
     };
     let field = object.get(&options.key_column).or_else(similar);
-    let name = match field.map_or("", |it| it.get()) {
+    let name = match field.map_or("", |field| field.get()) {
         number if number.starts_with(|c: char| c.is_ascii_digit() || c == '-') => number.into(),
         other => serde_json::from_str(other).unwrap_or_default(),
     };
-    let (name, value) = (typed_name(name, options), json::of_object(&object));
+
+    let name = typed_name(name, options);
+    let value = json::of_object(&object);
     Ok(Some(entry(*line, name, value, options)))
 }
 
@@ -215,6 +228,7 @@ fn entry(
         let column = options.key_column.clone();
         return Err(Problem::NoKey { column }.at(line));
     }
+
     let key = [options.prefix.as_bytes(), &name].concat();
     let value = value.map_err(|problem| Error {
         key: Some(String::from_utf8_lossy(&key).into_owned()),

@@ -53,12 +53,14 @@ impl<R: Read> Rows<R> {
             if !read.map_err(|error| unreadable(error, start))? {
                 return Ok(false);
             }
+
             let breaks = self.record.as_slice().matches('\n').count() as u64;
             let first = self.reader.position().line() - breaks;
             // The text ends with a line feed, so only an open quote makes a row reach its end.
             if self.reader.get_ref().has_ended() {
                 return Err(Problem::OpenQuote.at(first));
             }
+
             self.line = first - 1;
             if !self.record.as_slice().trim().is_empty() {
                 return Ok(true);
@@ -98,7 +100,11 @@ impl<R: Read> Rows<R> {
     pub(crate) fn cell(&self, index: usize) -> &str {
         let cell = self.record.get(index).unwrap_or_default();
         let is_last = index + 1 == self.record.len();
-        cell.strip_suffix('\r').filter(|_| is_last).unwrap_or(cell)
+        if is_last {
+            cell.strip_suffix('\r').unwrap_or(cell)
+        } else {
+            cell
+        }
     }
 
     pub(crate) fn cells(&self) -> impl Iterator<Item = &str> {
@@ -119,6 +125,7 @@ fn unreadable(error: csv::Error, line: u64) -> Error {
 /// form of its spaces and line breaks, and accents that are stored apart from their letters.
 pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
     let mut text = Cow::Borrowed(cell.trim());
+
     // The parser takes quotes literally if a space precedes them, as in `1, "Weber"`.
     if cell.starts_with(' ')
         && let Some(inner) = cell.trim().strip_prefix('"')
@@ -126,12 +133,14 @@ pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
     {
         text = inner.replace("\"\"", "\"").into();
     }
+
     if text.contains('\r') {
         text = text.replace("\r\n", "\n").into();
     }
     if text.contains('\u{a0}') {
         text = text.replace('\u{a0}', " ").into();
     }
+
     // Normalising other text would only replace variants of Chinese characters, which names use.
     let is_combining =
         |c| matches!(c, '\u{300}'..='\u{36f}' | '\u{1160}'..='\u{11ff}' | '\u{3099}' | '\u{309a}');
@@ -171,16 +180,23 @@ impl Candidate {
     /// Returns the first of the widest rows that have one of `names`, or of all if none has.
     fn find(sample: &str, separator: u8, names: &[String]) -> Option<Self> {
         let mut rows = Rows::new(Text::new(sample.as_bytes(), Decoding::PLAIN), separator);
-        let (mut best, mut best_rank) = (None::<Header>, (false, 0));
-        let (mut key_line, mut rival_line) = (None, None);
+        let mut best: Option<Header> = None;
+        let mut best_rank = (false, 0);
+        let mut key_line = None;
+        let mut rival_line = None;
+
         // The sample can end within a row, so errors are left to the pass over the whole file.
         for skipped in 0..HEADER_ROWS_MAX {
             if !rows.advance().unwrap_or(false) {
                 break;
             }
-            let has_key = rows.cells().any(|it| names.contains(&field_name(it)));
-            key_line = key_line.or(has_key.then_some(rows.line));
-            let width = rows.cells().filter(|it| !it.trim().is_empty()).count();
+
+            let has_key = rows.cells().any(|cell| names.contains(&field_name(cell)));
+            if has_key && key_line.is_none() {
+                key_line = Some(rows.line);
+            }
+            let width = rows.cells().filter(|cell| !cell.trim().is_empty()).count();
+
             // A row of data can be wider than the header, and have the key column's name in a cell.
             let is_settled = best_rank > (true, TITLE_CELLS_MAX);
             if (has_key, width) > best_rank && !is_settled {
@@ -191,7 +207,9 @@ impl Candidate {
                     cells: rows.cells().map(str::to_owned).collect(),
                     skipped,
                 });
-            } else if let Some(header) = best.as_ref().filter(|_| has_key && is_settled)
+            } else if has_key
+                && is_settled
+                && let Some(header) = &best
                 && skipped == header.skipped + 1
                 && rows.line > header.line + 1
                 && !rows.cells().eq(&header.cells)
@@ -199,6 +217,7 @@ impl Candidate {
                 rival_line = Some(rows.line);
             }
         }
+
         Some(Self {
             header: best?,
             width: best_rank.1,
@@ -217,32 +236,43 @@ impl Header {
         let names = [key_column, &format!("{FIELD}{key_column}")].map(field_name);
         let candidates = SEPARATORS
             .into_iter()
-            .filter_map(|it| Candidate::find(sample, it, &names));
-        let best = candidates.min_by_key(|it| (it.key_line.unwrap_or(u64::MAX), Reverse(it.width)));
+            .filter_map(|separator| Candidate::find(sample, separator, &names));
+        let best = candidates.min_by_key(|candidate| {
+            (
+                candidate.key_line.unwrap_or(u64::MAX),
+                Reverse(candidate.width),
+            )
+        });
         let Candidate {
             mut header,
             key_line,
             rival_line,
             ..
         } = best.ok_or(Problem::Empty)?;
+
         // Excel can add thousands of empty columns.
-        let named = header.cells.iter().rposition(|it| !it.trim().is_empty());
+        let named = header
+            .cells
+            .iter()
+            .rposition(|cell| !cell.trim().is_empty());
         header.cells.truncate(named.map_or(0, |last| last + 1));
-        let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
+
         if key_line.is_none() {
-            Err(header.lacks(key_column).into())
-        } else if let Some(other_line) = rival_line {
-            Err(Problem::TwoHeaders { other_line }.at(header.line))
-        } else if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
-            Err(Problem::LargeHeader.at(header.line))
-        } else {
-            Ok(header)
+            return Err(header.lacks(key_column).into());
         }
+        if let Some(other_line) = rival_line {
+            return Err(Problem::TwoHeaders { other_line }.at(header.line));
+        }
+        let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
+        if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
+            return Err(Problem::LargeHeader.at(header.line));
+        }
+        Ok(header)
     }
 
     /// Returns the problem that no column is called `name`.
     pub(crate) fn lacks(&self, name: &str) -> Problem {
-        let found = self.cells.iter().take(20).map(|it| shown(it.trim()));
+        let found = self.cells.iter().take(20).map(|cell| shown(cell.trim()));
         Problem::NoColumn {
             name: name.to_owned(),
             found: Vec::from_iter(found).join(", "),
@@ -254,15 +284,19 @@ impl Header {
         let is_named = |index| {
             self.cells
                 .get(index)
-                .is_some_and(|it: &String| !it.trim().is_empty())
+                .is_some_and(|heading: &String| !heading.trim().is_empty())
         };
+
         for (index, cell) in rows.cells().enumerate() {
             if !is_named(index) && !cell.trim().is_empty() {
-                let (number, cell) = (index + 1, cell.to_owned());
+                let number = index + 1;
+                let cell = cell.to_owned();
                 return Err(Problem::UnnamedColumn { number, cell });
             }
         }
-        let (cells, columns) = (rows.cell_count(), self.cells.len());
+
+        let cells = rows.cell_count();
+        let columns = self.cells.len();
         if (cells..columns).any(is_named) {
             return Err(Problem::ShortRow { cells, columns });
         }

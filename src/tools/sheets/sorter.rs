@@ -54,6 +54,7 @@ impl Sorter {
     /// Returns the keys in ascending order. Equal keys are ordered by their numbers.
     pub fn sorted(&mut self) -> io::Result<Sorted<'_>> {
         self.write_run()?;
+
         let file = &self.file;
         let open = |&(offset, count)| {
             let section = Section { file, offset };
@@ -63,7 +64,9 @@ impl Sorter {
             runs: self.runs.iter().map(open).collect(),
             heads: BinaryHeap::new(),
         };
-        (0..self.runs.len()).try_for_each(|run| sorted.refill(run))?;
+        for run in 0..self.runs.len() {
+            sorted.refill(run)?;
+        }
         Ok(sorted)
     }
 
@@ -71,6 +74,7 @@ impl Sorter {
         self.items.sort_unstable();
         let offset = self.file.stream_position()?;
         self.runs.push((offset, self.items.len()));
+
         let mut output = BufWriter::new(&self.file);
         for (key, number) in self.items.drain(..) {
             write_part(&key, &mut output)?;

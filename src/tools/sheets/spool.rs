@@ -73,6 +73,7 @@ impl Spool {
         self.file.write_all(&version.to_le_bytes())?;
         write_part(&entry.key, &mut self.file)?;
         write_part(&entry.value, &mut self.file)?;
+
         let offset = self.bytes;
         self.bytes += size_of_record(entry);
         Ok(offset)
@@ -98,12 +99,20 @@ impl Spool {
 
     /// Reads all entries.
     pub fn iter(&self) -> impl Iterator<Item = io::Result<Spooled>> {
-        let (file, mut offset) = (self.file.get_ref(), 0);
+        let file = self.file.get_ref();
+        let mut offset = 0;
         let mut input = BufReader::with_capacity(64 << 10, Section { file, offset });
+
         std::iter::from_fn(move || {
-            let record = (offset < self.bytes).then(|| read_record(&mut input, offset))?;
-            let end = record.as_ref().map(|it| offset + size_of_record(&it.entry));
-            offset = end.unwrap_or(self.bytes);
+            if offset >= self.bytes {
+                return None;
+            }
+
+            let record = read_record(&mut input, offset);
+            offset = match &record {
+                Ok(spooled) => offset + size_of_record(&spooled.entry),
+                Err(_) => self.bytes,
+            };
             Some(record)
         })
     }
@@ -114,9 +123,12 @@ fn size_of_record(entry: &Entry) -> u64 {
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
-    let (mark, line) = (read_number(input)?, read_number(input)?);
-    let exported_version = Some(read_number(input)?).filter(|it| *it != NO_VERSION);
-    let (key, value) = (read_part(input)?, read_part(input)?);
+    let mark = read_number(input)?;
+    let line = read_number(input)?;
+    let exported_version = Some(read_number(input)?).filter(|version| *version != NO_VERSION);
+    let key = read_part(input)?;
+    let value = read_part(input)?;
+
     Ok(Spooled {
         offset,
         mark,

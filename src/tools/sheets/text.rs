@@ -68,11 +68,14 @@ impl Decoding {
             ([0, 1..=0x7f, ..], ..) => UTF_16BE,
             _ => unmarked(input, notes)?,
         };
-        let (mut decoding, mut bytes) = (Self::of(encoding), Vec::new());
+
+        let mut decoding = Self::of(encoding);
+        let mut bytes = Vec::new();
         input.rewind()?;
         let mut start = Text::new(&mut *input, decoding).take(SAMPLE_BYTES);
         start.read_to_end(&mut bytes)?;
         let mut sample = String::from_utf8_lossy(&bytes).into_owned();
+
         let first_end = &sample[sample.find(['\r', '\n']).unwrap_or_default()..];
         if first_end.starts_with('\r') && !first_end.trim_start_matches('\r').starts_with('\n') {
             decoding.has_bare_returns = true;
@@ -89,7 +92,8 @@ fn unmarked(
 ) -> Result<&'static encoding_rs::Encoding, Error> {
     input.rewind()?;
     let mut text = Text::new(&mut *input, Decoding::PLAIN);
-    let (mut chunk, mut is_ascii) = (vec![0; CHUNK_BYTES], true);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut is_ascii = true;
     let mut error = loop {
         text.begin_row();
         match text.read(&mut chunk) {
@@ -98,9 +102,11 @@ fn unmarked(
             Err(error) => break Error::from(error),
         }
     };
+
     let Problem::Undecodable { likely, .. } = &mut *error.problem else {
         return Err(error);
     };
+
     input.rewind()?;
     let (guess, word) = guess(input)?;
     // A file that starts as UTF-8 is damaged or mixed, so no encoding is right for all of it.
@@ -108,6 +114,7 @@ fn unmarked(
         *likely = Some(guess.name());
         return Err(error);
     }
+
     notes.push(format!(
         "the file is read as Windows-1252. If {} is misspelled, name another --encoding",
         shown(&guess.decode_without_bom_handling(&word).0)
@@ -118,22 +125,29 @@ fn unmarked(
 /// Returns the most likely legacy encoding, and the first word that depends on it.
 fn guess(input: &mut impl Read) -> io::Result<(&'static encoding_rs::Encoding, Vec<u8>)> {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    let (mut word, mut count) = (None, 0);
-    let (mut chunk, mut follows_letters) = (Vec::new(), false);
+    let mut word = None;
+    let mut count = 0;
+    let mut chunk = Vec::new();
+    let mut follows_letters = false;
+
     while count < GUESS_CHUNKS_MAX {
         chunk.clear();
         let mut next = input.by_ref().take(CHUNK_BYTES as u64);
         if next.read_to_end(&mut chunk)? == 0 {
             break;
         }
+
         // The second byte of a character can be in the next chunk.
-        if std::mem::replace(&mut follows_letters, !chunk.is_ascii()) || follows_letters {
+        let is_relevant = follows_letters || !chunk.is_ascii();
+        follows_letters = !chunk.is_ascii();
+        if is_relevant {
             detector.feed(&chunk, false);
             count += 1;
-            let mut words = chunk.split(|it| it.is_ascii() && !it.is_ascii_alphabetic());
-            word = word.or_else(|| words.find(|it| !it.is_ascii()).map(<[u8]>::to_vec));
+            let mut words = chunk.split(|byte| byte.is_ascii() && !byte.is_ascii_alphabetic());
+            word = word.or_else(|| words.find(|word| !word.is_ascii()).map(<[u8]>::to_vec));
         }
     }
+
     Ok((
         detector.guess(None, Utf8Detection::Deny),
         word.unwrap_or_default(),
@@ -190,22 +204,26 @@ impl<R: Read> Text<R> {
     fn decode_chunk(&mut self) -> io::Result<()> {
         let mut raw = [0; CHUNK_BYTES];
         let length = self.input.read(&mut raw)?;
-        let (decoder, decoded) = (&mut self.decoder, &mut self.decoded);
+
+        let decoder = &mut self.decoder;
+        let decoded = &mut self.decoded;
         let room = decoder.max_utf8_buffer_length_without_replacement(length);
         decoded.clear();
         decoded.reserve(room.expect("a chunk is short"));
         let (result, _) =
             decoder.decode_to_string_without_replacement(&raw[..length], decoded, length == 0);
+
         if result != DecoderResult::InputEmpty {
             self.state = State::Broken;
         } else if length == 0 {
             decoded.push('\n');
             self.state = State::Ending;
         }
+
         if self.decoding.has_bare_returns {
             *decoded = decoded.replace('\r', "\n");
         }
-        self.line += decoded.bytes().filter(|it| *it == b'\n').count() as u64;
+        self.line += decoded.bytes().filter(|byte| *byte == b'\n').count() as u64;
         self.position = 0;
         Ok(())
     }
@@ -216,12 +234,15 @@ impl<R: Read> Read for Text<R> {
         if self.row_bytes > ROW_BYTES_MAX {
             return Err(io::Error::other(Error::from(Problem::LongRow)));
         }
+
         while self.position == self.decoded.len() {
             match self.state {
                 State::Reading => self.decode_chunk()?,
                 State::Broken => {
-                    let (encoding, likely) = (self.decoding.encoding.name(), None);
-                    let problem = Problem::Undecodable { encoding, likely };
+                    let problem = Problem::Undecodable {
+                        encoding: self.decoding.encoding.name(),
+                        likely: None,
+                    };
                     return Err(io::Error::other(problem.at(self.line)));
                 }
                 State::Ending | State::Ended => {
@@ -230,6 +251,7 @@ impl<R: Read> Read for Text<R> {
                 }
             }
         }
+
         let length = (&self.decoded.as_bytes()[self.position..]).read(buffer)?;
         self.position += length;
         self.row_bytes += length;
