@@ -6,9 +6,11 @@
 //! specifies both.
 //!
 //! Invariants:
-//! - A secret encrypts one file only, because the nonces are the numbers of the pieces.
+//! - A secret encrypts one file only, because the nonces are the numbers of the pieces. Enforced by
+//!   `upload`, which draws a new secret for each file.
 //! - A download succeeds only if its bytes have the document's size and digest. The writer knows
-//!   the secret, so a piece that decrypts proves nothing by itself.
+//!   the secret, so a piece that decrypts proves nothing by itself. Tested by
+//!   `every_change_to_the_pieces_or_the_value_is_noticed`.
 
 #[cfg(test)]
 mod tests;
@@ -39,7 +41,8 @@ impl<const N: usize> Serialize for Hex<N> {
 
 impl<'de, const N: usize> Deserialize<'de> for Hex<N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (text, mut bytes) = (String::deserialize(deserializer)?, [0; N]);
+        let text = String::deserialize(deserializer)?;
+        let mut bytes = [0; N];
         if hex::decode_to_slice(&text, &mut bytes).is_err() || hex::encode(bytes) != text {
             return Err(D::Error::custom("expected lower-case hexadecimal"));
         }
@@ -105,9 +108,11 @@ impl Document {
     /// Parses a value of the ledger, and returns `None` if it is not a document.
     pub fn from_json(value: &[u8]) -> Option<Self> {
         // Serde would also accept an array of the fields, and skips over invalid text.
-        let text = str::from_utf8(value)
-            .ok()
-            .filter(|it| it.trim_start().starts_with('{'))?;
+        let text = str::from_utf8(value).ok()?;
+        if !text.trim_start().starts_with('{') {
+            return None;
+        }
+
         let document: Self = serde_json::from_str(text).ok()?;
         (document.size <= DOCUMENT_BYTES_MAX).then_some(document)
     }
@@ -132,6 +137,7 @@ impl Document {
         let failed = |_| io::Error::other("the system's random number generator failed");
         let id = Hex(generate::<[u8; 16]>(&random).map_err(failed)?.expose());
         let secret = Hex(generate::<[u8; 32]>(&random).map_err(failed)?.expose());
+
         Self::upload_with(name, file, store, id, secret)
     }
 
@@ -150,6 +156,7 @@ impl Document {
                 .put(&piece_name(id, index), piece)
                 .map_err(Error::Store)
         })?;
+
         Ok(Self {
             id: Some(id),
             secret: Some(secret),
@@ -163,7 +170,8 @@ impl Document {
         mut file: impl Read,
         mut visit: impl FnMut(u64, Vec<u8>) -> Result<(), E>,
     ) -> Result<Self, E> {
-        let (mut hasher, mut size) = (Context::new(&SHA256), 0);
+        let mut hasher = Context::new(&SHA256);
+        let mut size = 0;
         for index in 0.. {
             let mut piece = Vec::with_capacity(PIECE_BYTES + TAG_BYTES);
             let length = file
@@ -174,15 +182,18 @@ impl Document {
             if size > DOCUMENT_BYTES_MAX {
                 return Err(io::Error::other("a document can have at most 1 TiB").into());
             }
+
             hasher.update(&piece);
             if length > 0 {
                 visit(index, piece)?;
             }
+
             // A file that grows must not get a short piece in its middle.
             if length < PIECE_BYTES {
                 break;
             }
         }
+
         Ok(Self {
             name: name.to_owned(),
             size,
@@ -199,7 +210,9 @@ impl Document {
         mut output: impl Write,
     ) -> Result<(), Error<S::Error>> {
         let (id, secret) = self.id.zip(self.secret).ok_or(Error::NotStored)?;
-        let (key, mut hasher) = (cipher(secret), Context::new(&SHA256));
+        let key = cipher(secret);
+        let mut hasher = Context::new(&SHA256);
+
         for index in 0..self.size.div_ceil(PIECE_BYTES as u64) {
             let name = piece_name(id, index);
             let length = (self.size - index * PIECE_BYTES as u64).min(PIECE_BYTES as u64) as usize;
@@ -207,16 +220,20 @@ impl Document {
             else {
                 return Err(Error::Missing { name });
             };
+
             let opened = key.open_in_place(nonce(index), Aad::from(id.0), &mut piece);
-            let Some(plain) = opened.ok().filter(|it| it.len() == length) else {
+            let Some(plain) = opened.ok().filter(|plain| plain.len() == length) else {
                 return Err(Error::Changed { name });
             };
+
             hasher.update(plain);
             output.write_all(plain)?;
         }
-        (finish(hasher) == self.sha256)
-            .then_some(())
-            .ok_or(Error::Mismatch)
+
+        if finish(hasher) != self.sha256 {
+            return Err(Error::Mismatch);
+        }
+        Ok(())
     }
 
     /// Returns whether both describe the same bytes, under whichever names.
