@@ -22,6 +22,12 @@ pub fn tiered<T>(quick: T, long: T) -> T {
     if is_long { long } else { quick }
 }
 
+/// Returns the number of members for a test whose subject is not the committee: one, which costs
+/// far less processor time, and four under `./test --long`, which also finds races between members.
+pub fn members() -> usize {
+    tiered(1, 4)
+}
+
 /// Reports that a test cannot run on this machine. Under `./test`, which installs everything that
 /// the tests need, this fails the test.
 #[track_caller]
