@@ -14,6 +14,9 @@
 //! | `LANGUAGE FILE` | writes it to this file of the folder, for commands that follow |
 //! | anything else | leaves it alone |
 //!
+//! `./test` runs some pages with fewer members than they show, and `./test --long` runs them all as
+//! they are written.
+//!
 //! Every verb and flag of `consortium` that a page names, in a block or in a sentence, exists.
 
 use std::collections::BTreeSet;
@@ -22,6 +25,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use consortium_testing::tiered;
 use typing::{flags, has_word, help, run, run_next_steps, run_page, text, verbs};
 
 mod typing;
@@ -34,6 +38,45 @@ const APPLICATION: &str = "docs/use/write-an-application.md";
 /// Typed by the tests of `examples/engine`.
 const ENGINE: &str = "docs/use/write-an-engine.md";
 
+/// The pages whose subject is not the committee, with the number of members that they use.
+const MEMBERS_USED: &[(&str, usize)] = &[
+    ("docs/operate/archive.md", 1),
+    ("docs/operate/backup.md", 1),
+    ("docs/operate/checkpoints.md", 2),
+    ("docs/reference/command-line.md", 1),
+    ("docs/use/agreements.md", 2),
+    ("docs/use/audiences.md", 2),
+    ("docs/use/changes.md", 2),
+    ("docs/use/closing.md", 1),
+    ("docs/use/deliver.md", 2),
+    ("docs/use/documents.md", 2),
+    ("docs/use/export.md", 1),
+    ("docs/use/forgetting.md", 2),
+    ("docs/use/http.md", 1),
+    ("docs/use/postgres.md", 2),
+    ("docs/use/proofs.md", 1),
+    ("docs/use/python.md", 1),
+    ("docs/use/write-a-client.md", 1),
+];
+
+/// Returns the page with a `dev` command that starts only the members in [`MEMBERS_USED`].
+fn with_fewest_members(path: &str, page: &str) -> String {
+    let Some(&(_, count)) = MEMBERS_USED.iter().find(|(listed, _)| *listed == path) else {
+        return page.to_owned();
+    };
+    let names = ["alice", "bob", "carol", "dave"];
+    let dev_with = |count: usize| {
+        [
+            format!("dev --members {count} "),
+            format!("dev --names {} ", names[..count].join(",")),
+        ]
+    };
+    let mut commands = dev_with(names.len()).into_iter().zip(dev_with(count));
+    let found = commands.find(|(shown, _)| page.contains(shown));
+    let (shown, smaller) = found.unwrap_or_else(|| panic!("{path} starts no four members"));
+    page.replace(&shown, &smaller)
+}
+
 /// Declares a test for each page, and the list of all.
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {
@@ -42,7 +85,7 @@ macro_rules! pages {
             #[test]
             fn $test() {
                 let text = read(Path::new($path));
-                run_page($path, &text);
+                run_page($path, &tiered(with_fewest_members($path, &text), text));
             }
         )*
     };
