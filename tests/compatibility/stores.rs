@@ -120,7 +120,16 @@ fn repeats_its_answers(place: &Place) {
 #[test]
 fn an_application_of_the_first_release_runs_unchanged() {
     let place = Place::new();
-    let words = ["dev", "--dir", "ledger", "--application", "accounts"];
+    let count = consortium_testing::members().to_string();
+    let words = [
+        "dev",
+        "--dir",
+        "ledger",
+        "--application",
+        "accounts",
+        "--members",
+        &count,
+    ];
     let program = accounts();
     let _dev = Dev::run(place.other(&program, &words));
     let submit = |operation: Value| {
@@ -142,7 +151,7 @@ fn an_application_of_the_first_release_runs_unchanged() {
     let certified = ["get", "--dir", "ledger", "--certified", "bea"];
     let shown = place.other(&program, &certified).output();
     assert_eq!(shown.expect("it runs").stdout, b"7\n");
-    place.agree(&["--dir", "ledger"], MEMBERS);
+    place.agree(&["--dir", "ledger"], consortium_testing::members());
 }
 
 /// Opens the ledger in the archive `name`, holds it against what was true then, and stops it.

@@ -22,6 +22,11 @@ const EXIT_LIMIT: Duration = Duration::from_secs(60);
 /// A failed test prints this many of the last lines of each member's log.
 const LOG_LINES: usize = 60;
 
+/// Returns the number of members for a test that needs two companies, but no faulty member.
+pub(crate) fn two_or_more() -> usize {
+    consortium_testing::members().max(2)
+}
+
 /// The temporary directory in which a test runs the program.
 pub(crate) struct Place(tempfile::TempDir);
 
@@ -88,6 +93,14 @@ impl Place {
         String::from_utf8(output.stdout).expect("text")
     }
 
+    /// Returns the host and port of the API of the member in `dir`.
+    pub(crate) fn api_address(&self, dir: &str) -> String {
+        // Reading the file is much cheaper than `config print`.
+        let settings = fs::read_to_string(self.path(dir).join("member.toml"));
+        let settings: toml::Table = settings.expect("a member").parse().expect("valid settings");
+        settings["listen_api"].as_str().expect("an address").into()
+    }
+
     /// Posts an operation as JSON to the member in `dir`, which signs it. Returns the status and
     /// the body of the response.
     pub(crate) fn post(&self, dir: &str, operation: &Value) -> (u16, Value) {
@@ -107,8 +120,7 @@ impl Place {
         media: &str,
         body: &[u8],
     ) -> (u16, Value) {
-        let settings = self.json(&["config", "print", "--dir", dir]);
-        let address = settings["listen_api"].as_str().expect("an address");
+        let address = self.api_address(dir);
         let head = format!(
             "POST /v1/transactions{query} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
              content-type: {media}\r\ncontent-length: {}\r\n\r\n",
@@ -273,8 +285,19 @@ impl Drop for Running {
 pub(crate) struct Dev(pub(crate) Running);
 
 impl Dev {
+    /// Resumes the ledger in `place`, or founds one. A new ledger has the default number of members
+    /// for tests, unless `more` has `--members` or `--names`.
     pub(crate) fn start(place: &Place, more: &[&str]) -> Self {
+        let has_size = more.contains(&"--members") || more.contains(&"--names");
+        if !has_size && !place.path("ledger").exists() {
+            return Self::with_members(place, consortium_testing::members(), more);
+        }
         Self::run(place.program(&[&["dev", "--dir", "ledger"], more].concat()))
+    }
+
+    /// Founds a ledger of `count` members.
+    pub(crate) fn with_members(place: &Place, count: usize, more: &[&str]) -> Self {
+        Self::start(place, &[&["--members", &count.to_string()], more].concat())
     }
 
     /// Starts a `dev` command, and waits until the ledger is ready.

@@ -1,8 +1,6 @@
 //! A ledger of real processes whose committee changes. It counts the acknowledged writes, so that a
 //! test can check at the end that every member has all of them.
 
-use std::fs;
-
 use serde_json::Value;
 
 use crate::support::{Place, Running};
@@ -18,19 +16,24 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Starts four founders whose committee rotates every `rotation_blocks` blocks.
     pub(crate) fn start(rotation_blocks: u32) -> Self {
+        Self::with_members(4, rotation_blocks)
+    }
+
+    /// Like [`Ledger::start`], with `count` founders.
+    pub(crate) fn with_members(count: usize, rotation_blocks: u32) -> Self {
         let place = Place::new();
         let rotation_blocks = rotation_blocks.to_string();
         let args = [
             "init",
             "--members",
-            "4",
+            &count.to_string(),
             "--dir",
             "ledger",
             "--rotation-blocks",
             &rotation_blocks,
         ];
         place.done(&args);
-        let names = (0..4).map(|number| format!("ledger/member-{number}"));
+        let names = (0..count).map(|number| format!("ledger/member-{number}"));
         let running = names
             .map(|name| (name.clone(), place.start(&name)))
             .collect();
@@ -52,11 +55,7 @@ impl Ledger {
     }
 
     pub(crate) fn api(&self, name: &str) -> String {
-        // Reading the file is much cheaper than `config print`, and most commands need all of them.
-        let settings = fs::read_to_string(self.place.path(name).join("member.toml"));
-        let settings: toml::Table = settings.expect("a member").parse().expect("valid settings");
-        let address = settings["listen_api"].as_str().expect("an address");
-        format!("http://{address}")
+        format!("http://{}", self.place.api_address(name))
     }
 
     pub(crate) fn done(&self, args: &[&str]) -> Value {

@@ -5,8 +5,11 @@
 //! folder. Elsewhere: long campaigns (`examples/campaign`).
 
 use std::io::{BufRead, BufReader};
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
+
+use consortium_testing::tiered;
 
 use crate::judge::judge;
 use crate::load::{Load, Size};
@@ -31,16 +34,16 @@ struct Run {
 
 impl Run {
     fn start() -> Self {
-        Self::start_with(|_| {})
+        Self::start_with(SIZE, |_| {})
     }
 
-    fn start_with(furnish: impl FnOnce(&Members)) -> Self {
+    fn start_with(size: Size, furnish: impl FnOnce(&Members)) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let program = Path::new(env!("CARGO_BIN_EXE_consortium"));
         let mut members = Members::make(program, &folder.path().join("ledger"), MEMBERS, 8);
         furnish(&members);
         members.start_all();
-        let load = Load::start("run", &members.genesis(), &members.apis(), SIZE);
+        let load = Load::start("run", &members.genesis(), &members.apis(), size);
         load.wait_for(ENOUGH);
         Self {
             members,
@@ -62,12 +65,9 @@ impl Run {
     }
 }
 
-#[test]
-fn a_small_member_fits_into_a_data_limit_of_512_mib() {
-    let run = Run::start();
+fn a_small_member_fits_into_a_data_limit_of_512_mib(run: &Run) {
     let mapped_mib = run.members.data_mib(0).expect("the member runs");
     assert!(mapped_mib < 512, "{mapped_mib} MiB are mapped");
-    run.finish();
 }
 
 #[test]
@@ -84,6 +84,7 @@ fn a_killed_leader_is_replaced_and_comes_back() {
 #[test]
 fn a_killed_follower_comes_back_and_catches_up() {
     let mut run = Run::start();
+    a_small_member_fits_into_a_data_limit_of_512_mib(&run);
     let follower = (run.members.leader() + 1) % MEMBERS;
     run.members.kill(follower);
     run.goes_on();
@@ -117,7 +118,7 @@ fn a_paused_follower_catches_up() {
 #[test]
 fn all_members_killed_at_once_go_on_with_what_was_acknowledged() {
     let mut run = Run::start();
-    for _ in 0..3 {
+    for _ in 0..tiered(1, 3) {
         (0..MEMBERS).for_each(|number| run.members.kill(number));
         run.members.start_all();
         run.goes_on();
@@ -128,7 +129,9 @@ fn all_members_killed_at_once_go_on_with_what_was_acknowledged() {
 /// A member says more the further its start is; at each of these lines it is killed.
 #[test]
 fn a_member_killed_while_it_starts_starts_again() {
-    let mut run = Run::start();
+    // The test mostly waits for log lines, and an unlimited load would keep the members busy.
+    let per_second = tiered(NonZeroU32::new(20), None);
+    let mut run = Run::start_with(Size { per_second, ..SIZE }, |_| {});
     let killed = (run.members.leader() + 1) % MEMBERS;
     run.members.kill(killed);
     // A start logs about five lines. Each later one reports a commit of the local database, for
@@ -180,7 +183,7 @@ impl Links {
 
 fn linked() -> (Run, Links) {
     let mut links = None;
-    let run = Run::start_with(|members| links = Some(Links::between(members)));
+    let run = Run::start_with(SIZE, |members| links = Some(Links::between(members)));
     (run, links.expect("made with the members"))
 }
 
@@ -191,7 +194,7 @@ fn set<'a>(links: impl Iterator<Item = &'a Proxy>, way: Way) {
 #[test]
 fn slow_links_slow_it_down_and_lose_nothing() {
     let (run, links) = linked();
-    for ms in [5, 20, 50] {
+    for ms in tiered(vec![50], vec![5, 20, 50]) {
         set(links.all(), Way::Late(Duration::from_millis(ms)));
         run.goes_on();
     }

@@ -10,6 +10,8 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use consortium_testing::tiered;
+
 use crate::support::{Dev, Place, Running, code, err, signal, want_checkpoint, with_changed};
 use serde_json::Value;
 
@@ -322,7 +324,7 @@ fn killed(place: &Place, number: usize) {
         "--dir",
         member,
     ];
-    for round in 0..3 {
+    for round in 0..tiered(1, 3) {
         let running = place.start(member);
         load(place, "killed", 12 + 9 * round);
         running.kill();
@@ -356,15 +358,9 @@ fn members_checkpoint_prune_and_start_behind_it() {
     running.end("TERM");
 }
 
-/// Where the member is reached over HTTP.
-fn door(place: &Place, member: &str) -> String {
-    let config = place.json(&["config", "print", "--dir", member]);
-    config["listen_api"].as_str().expect("an address").into()
-}
-
 /// What the member's door answers to a request: the whole text.
 fn ask(place: &Place, member: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(door(place, member)).expect("it listens");
+    let mut stream = TcpStream::connect(place.api_address(member)).expect("it listens");
     let text = format!("{request} HTTP/1.1\r\nhost: door\r\nconnection: close\r\n\r\n");
     stream.write_all(text.as_bytes()).expect("it reads");
     let mut answer = String::new();
@@ -452,7 +448,7 @@ fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
         .iter()
         .map(|member| place.start(member))
         .collect();
-    let doors = MEMBERS.map(|member| door(&place, member)).join(",");
+    let doors = MEMBERS.map(|member| place.api_address(member)).join(",");
     place.agree(&["--api", &doors], 4);
     let metrics = ask(&place, member, "GET /metrics");
     assert!(metrics.contains("consortium_bootstrapping 0"), "{metrics}");
@@ -550,7 +546,10 @@ fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
     set(&place, "serve_mib_per_second", 1);
     let (member, others) = (MEMBERS[3], &MEMBERS[..3]);
     let mut servers: Vec<Running> = others.iter().map(|member| place.start(member)).collect();
-    let doors: Vec<String> = others.iter().map(|member| door(&place, member)).collect();
+    let doors: Vec<String> = others
+        .iter()
+        .map(|member| place.api_address(member))
+        .collect();
     let doors = doors.join(",");
     place.start(member).kill();
     wipe(&place, member, &doors);
@@ -572,7 +571,7 @@ fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
         .iter()
         .for_each(|server| signal("CONT", server.0.id()));
 
-    let doors = format!("{doors},{}", door(&place, member));
+    let doors = format!("{doors},{}", place.api_address(member));
     place.agree(&["--api", &doors], 4);
     place.done(&["submit", "--api", &doors, "put", "late", "value"]);
     place.agree(&["--api", &doors], 4);

@@ -8,6 +8,9 @@ use std::fs;
 use std::num::NonZeroU32;
 use std::path::Path;
 
+use consortium::api::Role;
+use consortium_testing::tiered;
+
 use crate::judge::judge;
 use crate::load::{Load, Size};
 use crate::members::Members;
@@ -60,7 +63,7 @@ fn proves_and_survives(flags: &str) {
 /// The walk of the README. Every answer names one chance, or none does.
 fn first_write_is_proved(flags: &str) {
     let place = Place::new();
-    let dev = Dev::start(&place, &words(flags));
+    let dev = Dev::with_members(&place, MEMBERS, &words(flags));
     let put = json!({"id": "order-17", "operation": {"put": {"key": "greeting", "value": "hi"}}});
     let (status, posted) = place.post("ledger/member-0", &put);
     assert_eq!(status, 200, "{posted}");
@@ -100,11 +103,11 @@ fn first_write_is_proved(flags: &str) {
     assert_eq!(code(&place.run(&words(&verify))), 4, "a changed proof");
 }
 
-/// Kills each member in turn and then all at once, under load.
+/// Kills members one after another and then all at once, under load.
 fn kills_lose_nothing(flags: &str) {
     let place = Place::new();
     let (mut members, load) = loaded(&place, flags);
-    for number in 0..MEMBERS {
+    for number in tiered(follower_and_leader(&members), (0..MEMBERS).collect()) {
         members.kill(number);
         load.wait_for(ENOUGH);
         members.start(number);
@@ -121,6 +124,16 @@ fn kills_lose_nothing(flags: &str) {
     load.wait_for(ENOUGH);
     let verdict = judge(&mut members, &load.finish());
     assert!(verdict.violations.is_empty(), "{verdict:#?}");
+}
+
+/// Returns a follower and the leader, or any two members if the committee has no leader.
+fn follower_and_leader(members: &Members) -> Vec<usize> {
+    let is_leader = |number: &usize| {
+        let status = members.until("a status", |all| all.status(*number));
+        matches!(status.order.role, Role::Leader)
+    };
+    let leader = (0..MEMBERS).find(is_leader).unwrap_or(0);
+    vec![(leader + 1) % MEMBERS, leader]
 }
 
 fn loaded(place: &Place, flags: &str) -> (Members, Load) {

@@ -56,13 +56,13 @@ fn gives(place: &Place, dir: &str, key: &str, value: &str) {
     });
 }
 
-/// Four members with frequent checkpoints and the forgettable space `people/`.
-fn four() -> Ledger {
+/// Starts `count` members with frequent checkpoints and the forgettable space `people/`.
+fn start(count: usize) -> Ledger {
     let place = Place::new();
-    let words = ["init", "--members", "4", "--dir", "ledger"];
+    let words = ["init", "--members", &count.to_string(), "--dir", "ledger"];
     let more = ["--application", "records", "--checkpoint-blocks", "8"];
     place.done(&[&words[..], &more].concat());
-    let names = (0..4).map(|number| format!("ledger/member-{number}"));
+    let names = (0..count).map(|number| format!("ledger/member-{number}"));
     let running = names.map(|name| (name.clone(), place.start(&name)));
     let running = running.collect();
     create(&place, "people/", &[]);
@@ -75,7 +75,7 @@ fn four() -> Ledger {
 
 #[test]
 fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
-    let (mut ledger, away) = (four(), "ledger/member-3");
+    let (mut ledger, away) = (start(4), "ledger/member-3");
     ledger.stop(away).kill();
     ledger.done(&["submit", "put", "people/17", SECRET]);
     let found = |place: &Place, below: &str| holding(&place.path(below), SECRET.as_bytes());
@@ -156,7 +156,7 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
 #[test]
 fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
     let installed = [Store::s3(), Store::azure(), Some(Store::google())];
-    let (ledger, member) = (four(), "ledger/member-0");
+    let (ledger, member) = (start(consortium_testing::members()), "ledger/member-0");
     let place = &ledger.place;
     for key in ["people/17", "people/18"] {
         place.done(&["submit", "--dir", member, "put", key, SECRET]);
@@ -218,7 +218,10 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     for (key, value) in [("people/3", "hush-7"), ("open", "plain")] {
         gives(&place, "ledger", key, value);
     }
-    let height = place.agree(&["--dir", "ledger"], 4).0.to_string();
+    let height = place
+        .agree(&["--dir", "ledger"], consortium_testing::members())
+        .0
+        .to_string();
     let then = ["get", "people/4", "--at", &height, "--dir", "ledger"];
     assert_eq!(place.done(&then), "hush-8\n");
 
@@ -238,7 +241,7 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
 
 #[test]
 fn programs_put_read_and_forget_and_mend_what_was_left_half_done() {
-    let ledger = four();
+    let ledger = start(4);
     let place = &ledger.place;
     create(place, "deeds/", &["--once"]);
     let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");

@@ -26,7 +26,7 @@ fn roles(place: &Place) -> Vec<String> {
 #[test]
 fn a_submission_is_answered_whichever_follower_is_frozen() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     for (pid, role) in Dev::members(&place).into_iter().zip(roles(&place)) {
         if role == "leader" {
             continue;
@@ -41,7 +41,7 @@ fn a_submission_is_answered_whichever_follower_is_frozen() {
 #[test]
 fn submissions_are_answered_while_the_leader_is_frozen() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     let leader = place.until("a leader", || {
         roles(&place).iter().position(|role| role == "leader")
     });
@@ -58,7 +58,7 @@ fn submissions_are_answered_while_the_leader_is_frozen() {
 #[test]
 fn executed_at_one_member_ends_with_one_copy_on_the_chain() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     let words = ["submit", "--dir", "ledger/member-1", "--wait", "executed"];
     let genesis = ["--genesis", "ledger/genesis.json", "--timeout", "5"];
     let told = place.json(&[&words[..], &genesis, &["put", "a", "b"]].concat());

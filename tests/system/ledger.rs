@@ -78,7 +78,7 @@ fn no_byte_of_a_proof_can_change() {
 #[test]
 fn a_dev_whose_members_were_all_killed_starts_again_with_what_was_acknowledged() {
     let place = Place::new();
-    let dev = Dev::start(&place, &[]);
+    let dev = Dev::with_members(&place, 4, &[]);
     let mut load = Load::start(&place, "all", 3, 600);
     load.wait_for(1);
     for pid in Dev::members(&place) {

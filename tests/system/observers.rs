@@ -13,7 +13,7 @@ fn words(line: &str) -> Vec<&str> {
 #[test]
 fn observers_follow_over_a_tree_and_name_one_another() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &words("--observers 3 --overlay hyparview"));
+    let _dev = Dev::with_members(&place, 4, &words("--observers 3 --overlay hyparview"));
     assert_eq!(Load::start(&place, "load", 1, 50).finish().len(), 50);
     place.agree(&words("--dir ledger"), 7);
     let settings = place.json(&words("config print --dir ledger/observer-1"));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::thread;
 
-use crate::support::{Dev, Place};
+use crate::support::{Dev, Place, two_or_more};
 use serde_json::{Value, json};
 
 /// Every member of the ledger, the one without a seat last.
@@ -34,7 +34,7 @@ fn stands((status, told): (u16, Value)) -> String {
 #[test]
 fn an_id_that_is_sent_to_every_member_executes_once_and_has_one_answer() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--observers", "1"]);
+    let _dev = Dev::with_members(&place, 4, &["--observers", "1"]);
     let mut told = BTreeSet::new();
     thread::scope(|scope| {
         let at_once = DIRS.map(|dir| scope.spawn(|| stands(place.post(dir, &order("hello")))));
@@ -51,9 +51,9 @@ fn an_id_that_is_sent_to_every_member_executes_once_and_has_one_answer() {
 #[test]
 fn members_that_share_no_key_sign_with_one_of_their_own() {
     let place = Place::new();
-    let dev = Dev::start(&place, &[]);
+    let dev = Dev::with_members(&place, two_or_more(), &[]);
     assert_eq!(dev.0.end("INT"), Some(0));
-    for dir in &DIRS[..4] {
+    for dir in &DIRS[..two_or_more()] {
         fs::remove_file(place.path(&format!("{dir}/client.key"))).expect("is there");
     }
     let _dev = Dev::start(&place, &[]);

@@ -36,19 +36,10 @@ fn three_of_four() -> (Place, Vec<Running>) {
     (place, running)
 }
 
-/// Where clients reach the member in `dir`.
-fn address(place: &Place, dir: &str) -> String {
-    let settings = fs::read_to_string(place.path(&format!("{dir}/member.toml")));
-    let settings = settings.expect("its settings");
-    let line = settings.lines().find(|line| line.starts_with("listen_api"));
-    let address = line.and_then(|line| line.split('"').nth(1));
-    address.expect("an address").into()
-}
-
 /// The status and the whole text of an answer; 0 where there is none.
 fn asked(place: &Place, dir: &str, path: &str) -> (u16, String) {
     let answer = || {
-        let mut socket = TcpStream::connect(address(place, dir))?;
+        let mut socket = TcpStream::connect(place.api_address(dir))?;
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
         let head = format!("GET {path} HTTP/1.1\r\nhost: member\r\nconnection: close\r\n\r\n");
         socket.write_all(head.as_bytes())?;
@@ -119,10 +110,11 @@ fn who_is_behind_is_not_ready_and_gives_no_old_answer() {
     // One that was frozen does not know that it was.
     signal("STOP", back.0.id());
     let since = Instant::now();
-    place.until("a while in which the others go on", || {
-        write(&place, "three");
+    write(&place, "meanwhile");
+    place.until("a pause that the member must notice", || {
         (since.elapsed() > FROZEN).then_some(())
     });
+    write(&place, "three");
     signal("CONT", back.0.id());
     gives_no_old_answer(&place, MEMBERS[3], "three");
     // Without a quorum the ledger rests, and is still read.

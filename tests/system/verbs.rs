@@ -139,7 +139,7 @@ fn members_weigh_each_other_and_the_trail_says_who_did_what() {
 
 #[test]
 fn a_file_convicts_nobody_unless_it_holds_evidence_that_does() {
-    let ledger = Ledger::start(0);
+    let ledger = Ledger::with_members(consortium_testing::members(), 0);
     let file = ledger.place.path("evidence");
     let words = [
         "member",

@@ -79,7 +79,7 @@ fn remembers(process: u32, secret: &str) -> Option<bool> {
 
 #[test]
 fn an_old_secret_is_in_no_memory_of_a_member_that_runs() {
-    let mut ledger = Ledger::start(16);
+    let mut ledger = Ledger::with_members(consortium_testing::members(), 16);
     let name = "ledger/member-0";
     let path = ledger.place.path(&format!("{name}/consensus.key"));
     let process = ledger.running[0].1.0.id();

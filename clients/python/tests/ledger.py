@@ -18,6 +18,8 @@ from consortium import Client, Genesis, Key
 PROGRAM = os.environ["TEST_PROGRAM"]
 TIMEOUT = 60
 """Far above what an answer takes on a busy machine."""
+FEWEST_NAMES = "alice,bob,carol,dave" if os.environ.get("TEST_LONG") == "1" else "alice"
+"""The members for tests whose subject is not the committee: one, or four in `./test --long`."""
 
 
 class Ledger(unittest.TestCase):

@@ -11,10 +11,12 @@ from unittest.mock import patch
 
 from consortium import AsyncClient, Change, Client
 
-from .ledger import PROGRAM, TIMEOUT, Ledger
+from .ledger import FEWEST_NAMES, PROGRAM, TIMEOUT, Ledger
 
 
 class Following(Ledger):
+    names = FEWEST_NAMES
+
     def test_a_cancelled_wait_loses_no_change(self) -> None:
         start = self.client().transact({"async/1": "a", "async/2": "b"}).event
 

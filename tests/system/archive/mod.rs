@@ -15,13 +15,13 @@ use std::thread;
 
 use crate::rotating::Ledger;
 use crate::stores::{Settings, Store};
-use crate::support::{Place, Running, code, err};
+use crate::support::{Place, Running, code, err, two_or_more};
 use serde_json::Value;
 
-/// A ledger of four whose views last sixteen blocks, with values in it, and a height that every
-/// member can archive.
-fn written(count: u32) -> (Ledger, u64) {
-    let mut ledger = Ledger::start(16);
+/// Returns a ledger whose views last sixteen blocks, with `count` values in it, and a height that
+/// every member can archive.
+fn written(members: usize, count: u32) -> (Ledger, u64) {
+    let mut ledger = Ledger::with_members(members, 16);
     let height = write(&mut ledger, count);
     (ledger, height)
 }
@@ -32,7 +32,7 @@ fn write(ledger: &mut Ledger, count: u32) -> u64 {
     ledger.settle();
     let told = ledger.done(&["submit", "put", "last", "one"]);
     let height = number(&told, "height");
-    for number_of in 0..4 {
+    for number_of in 0..ledger.running.len() {
         let dir = format!("ledger/member-{number_of}");
         let probe = format!("probe-{number_of}");
         ledger.place.until("a member that can archive it", || {
@@ -44,9 +44,9 @@ fn write(ledger: &mut Ledger, count: u32) -> u64 {
 }
 
 /// Archives from several members at once; what each of them did.
-fn archive(ledger: &Ledger, url: &str, members: &[u32], settings: &Settings) -> Vec<Value> {
+fn archive(ledger: &Ledger, url: &str, members: &[usize], settings: &Settings) -> Vec<Value> {
     let outputs: Vec<Output> = thread::scope(|scope| {
-        let run = |number: &u32| {
+        let run = |number: &usize| {
             let dir = format!("ledger/member-{number}");
             scope.spawn(move || {
                 let words = ["archive", url, "--dir", &dir, "-o", "json"];
@@ -127,7 +127,7 @@ fn objects(ledger: &Ledger, folder: &str, end: &str) -> Vec<String> {
 
 #[test]
 fn two_members_archive_at_once_and_the_ledger_goes_on_after_all_are_gone() {
-    let (mut ledger, height) = written(40);
+    let (mut ledger, height) = written(4, 40);
     let done = archive(&ledger, "kept", &[0, 1], &[]);
     let extents = objects(&ledger, "kept", ".extent");
     assert!(extents.len() >= 2, "views of sixteen blocks: {extents:?}");
@@ -265,8 +265,8 @@ fn successor(ledger: &mut Ledger) {
 fn every_kind_of_store_keeps_every_extent_once() {
     let installed = [Store::s3(), Store::azure(), Some(Store::google())];
     let stores: Vec<Store> = installed.into_iter().flatten().collect();
-    let (mut ledger, height) = written(40);
-    let all = [0, 1, 2, 3];
+    let (mut ledger, height) = written(two_or_more(), 40);
+    let all = Vec::from_iter(0..two_or_more());
     let first = |store: &Store| {
         let done = archive(&ledger, store.url, &all, &store.settings);
         let extents = assert_once(&done, height, 0);

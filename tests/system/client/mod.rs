@@ -58,7 +58,7 @@ impl Ledger {
 #[tokio::test]
 async fn what_a_client_wrote_it_reads_back_with_a_proof() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     let ledger = Ledger::of(&place);
     let client = ledger.client(Rules::of(&ledger.genesis).expect("it makes a view"));
 

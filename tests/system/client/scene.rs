@@ -13,7 +13,7 @@ use crate::support::Place;
 /// The timeout of a call that must succeed. It is far above what one takes on a busy machine.
 const PATIENCE_SECONDS: u64 = 60;
 
-/// One client in front of four running members.
+/// One client in front of the running members.
 pub(crate) struct Scene<'a> {
     pub(crate) place: &'a Place,
     pub(crate) members: Vec<String>,

@@ -6,7 +6,7 @@ use super::calls::put;
 use super::drivers::{self, Rust};
 use super::liar::fetch;
 use super::scene::Scene;
-use crate::support::{Dev, Place, Running};
+use crate::support::{Dev, Place, Running, two_or_more};
 
 type Behaviour = fn(&mut Scene<'_>);
 
@@ -24,6 +24,16 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
+    /// Starts a ledger of four members, so that one of them may lie.
+    pub(crate) fn of_four(options: &[&str]) -> Self {
+        Self::new(&[&["--members", "4"], options].concat())
+    }
+
+    /// Starts a ledger with at least two companies, for rows in which no member is outvoted.
+    pub(crate) fn of_two_or_more() -> Self {
+        Self::new(&["--members", &two_or_more().to_string()])
+    }
+
     /// Starts a ledger with these options of `consortium dev`.
     pub(crate) fn new(options: &[&str]) -> Self {
         let place = Place::new();

@@ -85,7 +85,7 @@ fn put(key: &[u8]) -> bytes::Bytes {
 #[test]
 fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     done(&place, "--dir ledger submit put k v");
     let cluster = cluster(&place);
     let url = |number: usize| cluster["members"][number]["api"].as_str().expect("a URL");

@@ -1,10 +1,11 @@
 //! Every answer of a running member is one that its document describes, and every code is met.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use boon::{Compiler, Schemas};
+use boon::{Compiler, SchemaIndex, Schemas};
 use consortium::application::Application;
 use consortium::application::kv::{Code, Operation};
 use consortium::application::records::{self, Records};
@@ -45,9 +46,41 @@ const BEYOND: [&str; 18] = [
 /// A member forgets a transaction thousands of blocks after it expired.
 const LATE: (&str, &str) = ("/v1/transactions/{client}/{sequence}", "expired");
 
+/// The schemas that have been used so far. Compiling one costs far more than validating a response.
+struct Compiled {
+    compiler: Compiler,
+    schemas: Schemas,
+    by_pointer: BTreeMap<String, SchemaIndex>,
+}
+
+impl Compiled {
+    /// Returns the schema at `pointer`, changed to reject the fields that it does not describe.
+    fn strict(&mut self, pointer: &str) -> SchemaIndex {
+        if let Some(schema) = self.by_pointer.get(pointer) {
+            return *schema;
+        }
+
+        // Braces must be escaped in a reference, although they are not in a pointer.
+        let place = pointer.replace('{', "%7B").replace('}', "%7D");
+        let strict = json!({
+            "$ref": format!("{ADDRESS}#{place}"),
+            "unevaluatedProperties": false,
+        });
+        let address = format!("https://door/strict-{}.json", self.by_pointer.len());
+        let added = self.compiler.add_resource(&address, strict);
+        added.expect("an address");
+
+        let schema = self.compiler.compile(&address, &mut self.schemas);
+        let schema = schema.unwrap_or_else(|error| panic!("{pointer}: {error:#}"));
+        self.by_pointer.insert(pointer.to_owned(), schema);
+        schema
+    }
+}
+
 /// The document, and what was met of it.
 pub(super) struct Contract {
     document: Value,
+    compiled: RefCell<Compiled>,
     /// Path, status and code of every refusal that came.
     met: BTreeSet<(String, String, String)>,
 }
@@ -56,33 +89,30 @@ impl Contract {
     /// The document as it is kept.
     pub(super) fn of_source() -> Self {
         let text = include_str!("../../../src/api/openapi.json");
+        Self::new(serde_json::from_str(text).expect("JSON"))
+    }
+
+    fn new(document: Value) -> Self {
+        let mut compiler = Compiler::new();
+        let added = compiler.add_resource(ADDRESS, document.clone());
+        added.expect("an address");
+        let compiled = RefCell::new(Compiled {
+            compiler,
+            schemas: Schemas::new(),
+            by_pointer: BTreeMap::new(),
+        });
         Self {
-            document: serde_json::from_str(text).expect("JSON"),
+            document,
+            compiled,
             met: BTreeSet::new(),
         }
     }
 
     /// Whether `value` is all that the schema at `pointer` says, and nothing more.
     pub(super) fn check(&self, pointer: &str, value: &Value, about: &str) {
-        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
-        // In a reference braces are escaped, in a pointer they are not.
-        let place = pointer.replace('{', "%7B").replace('}', "%7D");
-        let strict = json!({
-            "$ref": format!("{ADDRESS}#{place}"),
-            "unevaluatedProperties": false,
-        });
-        let documents = [
-            (ADDRESS, self.document.clone()),
-            ("https://door/strict.json", strict),
-        ];
-        for (address, document) in documents {
-            compiler
-                .add_resource(address, document)
-                .expect("an address");
-        }
-        let schema = compiler.compile("https://door/strict.json", &mut schemas);
-        let schema = schema.unwrap_or_else(|error| panic!("{pointer}: {error:#}"));
-        let fits = schemas.validate(value, schema);
+        let mut compiled = self.compiled.borrow_mut();
+        let schema = compiled.strict(pointer);
+        let fits = compiled.schemas.validate(value, schema);
         let shown: String = value.to_string().chars().take(1_000).collect();
         assert!(fits.is_ok(), "{about}: {shown}\n{fits:#?}");
     }
@@ -149,10 +179,7 @@ impl Door {
             let asked = client.get(format!("{base}/v1/openapi.json")).send().await;
             asked.expect("it answers").json().await.expect("JSON")
         };
-        let contract = Contract {
-            document: runtime.block_on(document),
-            met: BTreeSet::new(),
-        };
+        let contract = Contract::new(runtime.block_on(document));
         Self {
             runtime,
             client,
@@ -205,7 +232,7 @@ impl Door {
 #[test]
 fn a_member_answers_as_its_document_says() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--application", "records"]);
+    let _dev = Dev::with_members(&place, two_or_more(), &["--application", "records"]);
     let mut door = Door::of(doors(&place).swap_remove(0));
     operations(&mut door);
     let told = door.operation("sequence", &json!({"put": {"key": "a/b", "value": "1"}}));

@@ -45,7 +45,7 @@ async fn stream(url: String, resume: &str, last: u64) -> String {
 #[test]
 fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--application", "records"]);
+    let _dev = Dev::with_members(&place, two_or_more(), &["--application", "records"]);
     let submit = |words: &[&str]| place.json(&[&["submit", "--dir", "ledger"], words].concat());
     let before = now_us();
     let first = submit(&["--as", "member-1", "--proof", "p", "put", "a/1", "x"]);
@@ -58,7 +58,7 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
         let put = json!({"operation": {"put": {"key": format!("c/{number}"), "value": ""}}});
         assert_eq!(place.post("ledger/member-0", &put).0, 200);
     }
-    place.agree(&["--dir", "ledger"], 4);
+    place.agree(&["--dir", "ledger"], two_or_more());
 
     let named = tail(&place, &["--from", "0", "--signer", "member-1"]);
     let [named] = &named[..] else {
@@ -121,7 +121,7 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
 
 /// The same over HTTP and by the library; `named` is the first event about `a/`.
 fn streams(place: &Place, named: &Value) {
-    let (door, runtime) = (doors(place).swap_remove(2), runtime());
+    let (door, runtime) = (doors(place).pop().expect("a member"), runtime());
     let number = |event: &Value| event["sequence"].as_u64().expect("a sequence");
     let (first, last) = (number(named), number(&tail(place, &[])[9]));
     let read = |query: &str, resume: &str| {

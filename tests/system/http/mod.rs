@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use crate::support::{Dev, Place, Running, code, err, signal};
+use crate::support::{Dev, Place, Running, code, err, signal, two_or_more};
 use serde_json::Value;
 
 mod document;

@@ -28,7 +28,7 @@ fn out(output: &Output) -> &str {
 #[test]
 fn a_frozen_member_changes_nothing_for_a_reader() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     for number in 0..12 {
         let key = format!("key-{number}");
         place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
@@ -81,7 +81,7 @@ fn lines(place: &Place, words: &[&str]) -> (Running, Receiver<Value>) {
 #[test]
 fn tail_follow_goes_on_without_the_member_that_it_reads() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     let follow = [
         "tail", "--follow", "--from", "0", "-o", "json", "--dir", "ledger",
     ];

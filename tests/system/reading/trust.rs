@@ -80,7 +80,7 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
 #[test]
 fn an_unproved_value_needs_a_second_member_or_comes_with_a_note() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     put(&place, "invoice", "due");
     let urls = urls(&place);
     let liar = Liar::new(&urls[0]);
@@ -105,7 +105,7 @@ fn an_unproved_value_needs_a_second_member_or_comes_with_a_note() {
 #[test]
 fn no_member_can_change_an_event() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     for key in ["a/1", "b/1", "a/2"] {
         put(&place, key, "due");
     }
@@ -181,7 +181,7 @@ fn no_member_can_change_an_event() {
 #[test]
 fn events_of_members_without_batch_proofs_are_verified_too() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::with_members(&place, 4, &[]);
     for key in ["a", "b", "c"] {
         put(&place, key, "due");
     }
@@ -242,7 +242,7 @@ fn batch_proofs_cover_earlier_views_and_checkpoints() {
 #[test]
 fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--application", "records"]);
+    let _dev = Dev::with_members(&place, 4, &["--application", "records"]);
     let urls = urls(&place);
     let liar = Liar::new(&urls[0]);
     let all = format!("{},{}", liar.url, urls[1..].join(","));

@@ -13,7 +13,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
+    Topic::of_four(&[]).check(rows![
         only_successful_writes_are_changes,
         a_feed_resumes_inside_a_transaction,
         a_damaged_or_foreign_position_is_rejected,

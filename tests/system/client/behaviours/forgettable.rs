@@ -16,7 +16,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
+    Topic::of_four(&[]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,
         the_stated_size_limits_are_the_real_ones,
         a_short_value_is_charged_by_its_size_class,

@@ -25,7 +25,7 @@ const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
+    Topic::of_four(&[]).check(rows![
         a_retry_that_a_member_keeps_cannot_execute_later,
         a_retry_from_another_machine_has_the_same_bytes,
         a_confidential_retry_from_another_machine_gets_the_first_result,
@@ -39,7 +39,7 @@ fn all_clients_behave_alike() {
 #[test]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
     for format in ["1", "2"] {
-        Topic::new(&["--format", format, "--application", "kv"])
+        Topic::of_four(&["--format", format, "--application", "kv"])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use consortium::blocks::proof::Proof;
+use consortium_testing::tiered;
 use serde_json::json;
 
 use crate::client::liar::fetch;
@@ -11,7 +12,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[])
+    Topic::of_two_or_more()
         .prepare(change_view)
         .check(rows![an_altered_proof_is_rejected,]);
 }
@@ -72,9 +73,15 @@ fn an_altered_proof_is_rejected(scene: &mut Scene<'_>) {
         let proof: Proof = serde_json::from_value(proof).expect("a proof");
         files.push(proof.to_json());
     }
+    // The command line shares the Rust verifier, and needs a process for each file.
+    let stride = if scene.is_command_line() {
+        tiered(7, 1)
+    } else {
+        1
+    };
     for file in files {
         scene.ok(&json!({ "call": "check", "file": file }));
-        for altered in alterations(&file) {
+        for altered in alterations(&file).into_iter().step_by(stride) {
             let reply = scene.call(&json!({ "call": "check", "file": altered }));
             assert_eq!(reply["error"], "unproved", "{altered}");
         }

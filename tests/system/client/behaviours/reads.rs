@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).prepare(change_view).check(rows![
+    Topic::of_four(&[]).prepare(change_view).check(rows![
         a_read_takes_no_invented_value,
         a_read_takes_the_newest_response,
         an_absence_counts_only_if_the_ordered_tree_confirms_it,

@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
+    Topic::of_two_or_more().check(rows![
         rules_apply_to_writes_and_dry_runs,
         a_transaction_needs_all_its_conditions,
         the_owner_erases_a_forgettable_value,
@@ -19,7 +19,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn all_clients_behave_alike_before_format_4() {
-    Topic::new(&["--format", "3"]).check(rows![
+    Topic::of_four(&["--format", "3"]).check(rows![
         a_secret_is_written_through_a_lone_member_that_serves_no_signatures,
     ]);
 }

@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&[]).check(rows![
+    Topic::of_two_or_more().check(rows![
         every_invisible_character_is_shown,
         an_unknown_signer_in_a_rule_is_reported,
         a_rule_that_depends_on_a_hidden_name_is_reported,
