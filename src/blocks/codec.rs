@@ -8,8 +8,11 @@
 //! Statements that are signed are written by `crypto::SignBytes` instead, so that they do not
 //! depend on a library's format.
 
+use bincode::de::read::{Reader, SliceReader};
+use bincode::de::{BorrowDecode, BorrowDecoder, Decoder, DecoderImpl};
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
+use bincode::serde::BorrowCompat;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of an encoded value, which is the size of one bulk network frame.
@@ -41,8 +44,7 @@ pub enum DecodeError {
 ///
 /// No size limit is applied here. The code that builds a value must keep it within its limit.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let config = bincode::config::standard().with_fixed_int_encoding();
-    bincode::serde::encode_to_vec(value, config).expect("encoding our own types should never fail")
+    encode_sized(value, 0)
 }
 
 /// Like [`encode`], for a large value that is expected to take `size_bytes`. The buffer is
@@ -68,22 +70,40 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
         return Err(DecodeError::TooLong { got, most });
     }
 
-    // bincode allocates whatever a length prefix claims, up to its limit. Choose a limit close to
-    // the input size, so that a tiny message cannot cause a large allocation.
-    let decoded = match got {
-        ..=0x400 => decode_below::<T, 0x400>(bytes),
-        0x401..=0x4000 => decode_below::<T, 0x4000>(bytes),
-        0x4001..=0x4_0000 => decode_below::<T, 0x4_0000>(bytes),
-        _ => decode_below::<T, ENCODED_BYTES_MAX>(bytes),
-    };
-    let (value, used) = decoded.map_err(|error| DecodeError::Malformed {
+    let mut decoder = bounded_decoder(bytes);
+    let decoded = BorrowCompat::<T>::borrow_decode(&mut decoder);
+    let BorrowCompat(value) = decoded.map_err(|error| DecodeError::Malformed {
         reason: error.to_string(),
     })?;
 
-    if used != bytes.len() || !encodes_to(&value, bytes) {
+    let has_trailing_bytes = decoder.reader().peek_read(1).is_some();
+    if has_trailing_bytes || !encodes_to(&value, bytes) {
         return Err(DecodeError::NotCanonical);
     }
     Ok(value)
+}
+
+/// Returns a decoder whose limit is close to the size of `bytes`. bincode allocates whatever a
+/// length prefix claims, up to its limit, so a tiny message could otherwise cause a large
+/// allocation.
+fn bounded_decoder(bytes: &[u8]) -> impl BorrowDecoder<'_, Context = ()> {
+    let limit_bytes = match bytes.len() {
+        ..=0x400 => 0x400,
+        0x401..=0x4000 => 0x4000,
+        0x4001..=0x4_0000 => 0x4_0000,
+        _ => ENCODED_BYTES_MAX,
+    };
+
+    // The limit is part of the decoder's type, and each type compiles the decoding of every message
+    // again. We therefore always use the highest limit, and spend the excess in advance.
+    let config = bincode::config::standard()
+        .with_fixed_int_encoding()
+        .with_limit::<ENCODED_BYTES_MAX>();
+    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), config, ());
+    decoder
+        .claim_bytes_read(ENCODED_BYTES_MAX - limit_bytes)
+        .expect("the excess is below the highest limit");
+    decoder
 }
 
 /// Returns whether `value` encodes to exactly `bytes`, without allocating a second copy.
@@ -111,13 +131,4 @@ impl Writer for ComparingWriter<'_> {
             Some(_) | None => Err(EncodeError::UnexpectedEnd),
         }
     }
-}
-
-fn decode_below<'a, T: Deserialize<'a>, const LIMIT: usize>(
-    bytes: &'a [u8],
-) -> Result<(T, usize), bincode::error::DecodeError> {
-    let config = bincode::config::standard()
-        .with_fixed_int_encoding()
-        .with_limit::<LIMIT>();
-    bincode::serde::borrow_decode_from_slice(bytes, config)
 }

@@ -315,3 +315,24 @@ fn json_of_the_genesis_document_never_panics() {
         bytes[at] = byte;
     }
 }
+
+#[test]
+fn a_claimed_length_is_limited_by_the_size_of_the_input() {
+    let exceeds_limit = |input_bytes: usize, claimed_bytes: u64| {
+        let mut input = vec![0; input_bytes];
+        input[..8].copy_from_slice(&claimed_bytes.to_le_bytes());
+        let error = codec::decode::<String>(&input, usize::MAX).expect_err("a false length");
+        error.to_string().contains("LimitExceeded")
+    };
+    for (input_bytes, limit_bytes) in [
+        (8, 0x400),
+        (0x401, 0x4000),
+        (0x4001, 0x4_0000),
+        (0x4_0001, 4 << 20),
+    ] {
+        // The length prefix itself counts as eight bytes.
+        let most = limit_bytes - 8;
+        assert!(!exceeds_limit(input_bytes, most), "{input_bytes}");
+        assert!(exceeds_limit(input_bytes, most + 1), "{input_bytes}");
+    }
+}
