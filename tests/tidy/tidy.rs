@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use source::{Source, module_of};
+use source::{FAMILIES, Source, module_of};
 
 mod examples;
 mod layers;
 mod source;
+mod style;
 
 /// The crates that must be deterministic, because the simulator replays them from a seed. Cargo
 /// controls their dependencies, but not what they use from the standard library.
@@ -207,6 +208,26 @@ fn the_modules_of_node_do_not_import_each_other_in_a_circle() {
     fail(import_cycle("node", &SOURCES).into_iter());
 }
 
+/// A rule that selects files by path would otherwise check nothing after they have moved.
+#[test]
+fn every_listed_file_and_crate_exists() {
+    let files = [CODEC, VOTER, UNTIL]
+        .iter()
+        .chain(&GENERATED)
+        .chain(VIRTUAL_CLOCKS)
+        .chain(VOUCHERS)
+        .chain(SIGNERS.iter().map(|(path, _)| path))
+        .chain(IMPURE_ALLOWED.iter().map(|(path, ..)| path));
+    let missing_files = files.filter(|path| !root().join(path).is_file());
+
+    let homes: BTreeSet<&str> = SOURCES.iter().filter_map(Source::home).collect();
+    let crates = DETERMINISTIC.iter().chain(&ACYCLIC).chain(&layers::HOSTS);
+    let missing_crates = crates.filter(|home| !homes.contains(**home));
+
+    let missing = missing_files.chain(missing_crates);
+    fail(missing.map(|name| format!("tests/tidy lists `{name}`, which does not exist")));
+}
+
 #[test]
 fn deterministic_crates_use_no_clock_disk_socket_lock_or_system_randomness() {
     check(purity);
@@ -260,9 +281,12 @@ fn only_the_listed_files_mark_values_as_verified() {
 #[test]
 fn every_folder_that_the_architecture_names_exists() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it is there");
-    let missing = folders_named(&text).into_iter().filter(|(_, folder)| {
-        !root().join(folder).is_dir() && !root().join("src").join(folder).is_dir()
-    });
+    let mut parents = vec![root().to_owned(), root().join("src")];
+    parents.extend(FAMILIES.map(|family| root().join("src").join(family)));
+    let exists = |folder: &str| parents.iter().any(|parent| parent.join(folder).is_dir());
+    let missing = folders_named(&text)
+        .into_iter()
+        .filter(|(_, folder)| !exists(folder));
     fail(missing.map(|(line, folder)| format!("ARCHITECTURE.md:{line}: no folder `{folder}`")));
 }
 
