@@ -128,17 +128,19 @@ fn own_dir<'a>(common: &'a Common, command: &str) -> Result<&'a Path, Failure> {
     let what = format!("'{command}' needs the member's directory");
     let dir = common.need_dir(&what, "add --dir MEMBER_DIR")?;
     member_dir::check_dir(dir)?;
+
     if !member_dir::has_keys(dir) && !member_dir::has_settings(dir) {
         return Err(Failure::refused(
             format!("'{}' is not a member's directory", dir.display()),
             "give --dir the directory that `consortium key generate` created",
         ));
     }
+
     Ok(dir)
 }
 
 fn accepts_keys(dir: &Path) -> bool {
-    Settings::load(dir).is_ok_and(|it| it.api_ledger_keys)
+    Settings::load(dir).is_ok_and(|settings| settings.api_ledger_keys)
 }
 
 /// A token as the commands print it.
@@ -167,19 +169,19 @@ impl From<&Token> for Listed {
 
 impl Listed {
     fn table(all: &[Self]) -> String {
-        let row = |it: &Self| {
-            let state = match it.state {
+        let row = |token: &Self| {
+            let state = match token.state {
                 State::Valid => "valid",
                 State::Expired => "expired",
                 State::Revoked => "revoked",
             };
             vec![
-                it.name.clone(),
+                token.name.clone(),
                 state.into(),
-                it.may.to_string(),
-                or_dash(it.expires.as_ref()),
-                or_dash(it.rate),
-                or_dash(it.client_certificate.as_ref()),
+                token.may.to_string(),
+                or_dash(token.expires.as_ref()),
+                or_dash(token.rate),
+                or_dash(token.client_certificate.as_ref()),
             ]
         };
         let heads = ["name", "state", "may", "expires", "rate", "certificate"];
@@ -196,24 +198,32 @@ struct Added<'a> {
 }
 
 pub(crate) fn token(common: &Common, command: &TokenCommand) -> Result<(), Failure> {
-    let (dir, output) = (own_dir(common, "token"), Output::new(common));
+    // The error is deferred, because `token sign` needs no member's directory.
+    let dir = own_dir(common, "token");
+    let output = Output::new(common);
+
     match command {
         TokenCommand::Add(args) => add(dir?, output, args),
         TokenCommand::Sign(args) => super::on_runtime(super::key_access::sign(common, args)),
         TokenCommand::List => {
             let dir = dir?;
             let all: Vec<Listed> = tokens::list(dir)?.iter().map(Listed::from).collect();
-            if let Some(note) = tokens::missing_file_note(dir).filter(|_| !accepts_keys(dir)) {
+            if let Some(note) = tokens::missing_file_note(dir)
+                && !accepts_keys(dir)
+            {
                 say(format!("note: {note}"));
             }
+
             output.document(&all, |all| Listed::table(all))
         }
         TokenCommand::Revoke { name } => {
             require_applied(tokens::revoke(dir?, name)?)?;
             say(format!("revoked the token '{name}'"));
+
             if !output.is_json() {
                 return Ok(());
             }
+
             let revoked = serde_json::json!({ "name": name, "state": State::Revoked });
             output.document(&revoked, |_| String::new())
         }
@@ -229,16 +239,19 @@ fn add(dir: &Path, output: Output, args: &AddArgs) -> Result<(), Failure> {
              'operator' is reserved",
         ));
     }
+
     let may: Scopes = args.may.join(",").parse().map_err(|error| {
         let next = "write for example --may read:invoices/,submit";
         Failure::usage(format!("--may: {error}"), next)
     })?;
     let signer = may.sign_as().map(|name| signer(dir, name)).transpose()?;
+
     let mut token = Token::new(name.clone(), may);
     token.rate = args.rate;
     if let Some(validity) = args.validity {
         token.expire_at(SystemTime::now() + validity);
     }
+
     let mut secret = None;
     if let Some(certified) = &args.client_certificate {
         if certified.is_empty() {
@@ -251,25 +264,32 @@ fn add(dir: &Path, output: Output, args: &AddArgs) -> Result<(), Failure> {
         token.client_certificate = Some(certified.clone());
     } else {
         let (new, digest) = tokens::new_secret().map_err(Failure::no_randomness)?;
-        (secret, token.sha256) = (Some(new), Some(digest));
+        secret = Some(new);
+        token.sha256 = Some(digest);
     }
+
     let added = Added {
         token: Listed::from(&token),
         secret: secret.as_ref().map(|secret| secret.as_str()),
     };
+
     let is_first = !dir.join(tokens::TOKENS_FILE).exists() && !accepts_keys(dir);
     let applied = tokens::add(dir, token, signer.flatten().as_ref())?;
+
     if output.is_json() || added.secret.is_some() {
-        output.document(&added, |it| it.secret.unwrap_or_default().to_owned())?;
+        output.document(&added, |added| added.secret.unwrap_or_default().to_owned())?;
     }
+
     require_applied(applied)?;
     say(match added.secret {
         Some(_) => format!("added the token '{name}'. Its secret cannot be shown again"),
         None => format!("added the token '{name}' for a client certificate"),
     });
+
     if is_first {
         say("note: from now on, this member rejects requests without a credential");
     }
+
     Ok(())
 }
 
@@ -282,9 +302,11 @@ fn signer(dir: &Path, name: &str) -> Result<Option<SecretKey>, Failure> {
             return Ok(Some(key?));
         }
     }
+
     if tokens::signer_path(dir, name).exists() {
         return Ok(None);
     }
+
     Err(Failure::refused(
         format!(
             "sign-as:{name} needs the key of the client '{name}', which is not on this machine"
@@ -320,8 +342,10 @@ struct Created {
 pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Result<(), Failure> {
     let CertificateCommand::Create(args) = command;
     let dir = own_dir(common, "certificate")?;
+
     let hosts = args.host.iter().map(|host| checked_host(host));
     let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
+
     let settings = Settings::load(dir)?;
     let is_set = !settings.api_certificate.as_os_str().is_empty();
     let (certificate, key) = if is_set {
@@ -332,17 +356,22 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     } else {
         (dir.join(CERTIFICATE_FILE), dir.join(KEY_FILE))
     };
+
     let existing = [&certificate, &key].into_iter().find(|path| path.exists());
-    if let Some(path) = existing.filter(|_| !args.replace) {
+    if let Some(path) = existing
+        && !args.replace
+    {
         return Err(Failure::refused(
             format!("{} already exists", path.display()),
             "add --replace to create a new certificate and key",
         ));
     }
+
     let expires = SystemTime::now() + args.validity;
     let created = self_signed::create(&hosts, SystemTime::now() - BACKDATE, expires);
     let (certificate_pem, key_pem) =
-        created.map_err(|it| Failure::refused(it, "check the values of --host"))?;
+        created.map_err(|error| Failure::refused(error, "check the values of --host"))?;
+
     if certificate == key {
         let both = Zeroizing::new([certificate_pem.as_str(), &key_pem].concat());
         replace_private(&key, &both)?;
@@ -350,25 +379,28 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
         replace_private(&key, &key_pem)?;
         replace_with_mode(&certificate, &certificate_pem, 0o644)?;
     }
+
     if !is_set {
         let files = [("api_certificate", CERTIFICATE_FILE), ("api_key", KEY_FILE)];
         let text = Settings::text_with(dir, &files)?;
         replace_with_mode(&dir.join(CONFIG_FILE), &text, 0o644)?;
     }
+
     let created = Created {
         certificate,
         key,
         hosts,
         expires: show_time(expires),
     };
-    Output::new(common).document(&created, |it| {
+    Output::new(common).document(&created, |created| {
         pairs(&[
-            ("certificate", it.certificate.display().to_string()),
-            ("key", it.key.display().to_string()),
-            ("hosts", it.hosts.join(" ")),
-            ("expires", it.expires.clone()),
+            ("certificate", created.certificate.display().to_string()),
+            ("key", created.key.display().to_string()),
+            ("hosts", created.hosts.join(" ")),
+            ("expires", created.expires.clone()),
         ])
     })?;
+
     let certificate = word(&created.certificate);
     say(if is_set {
         format!("next: give {certificate} to the clients. A running member loads it by itself")
@@ -378,6 +410,7 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
              {certificate} to the clients as their CA file"
         )
     });
+
     Ok(())
 }
 
@@ -386,6 +419,7 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
 fn own_file(dir: &Path, setting: &Path) -> Result<PathBuf, Failure> {
     let path = dir.join(setting);
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+
     match path.file_name().zip(parent) {
         Some((name, parent)) if dir.canonicalize().is_ok_and(|dir| dir == parent) => {
             Ok(dir.join(name))
@@ -403,6 +437,7 @@ fn checked_host(host: &str) -> Result<String, Failure> {
     if bare.parse::<IpAddr>().is_ok() || is_host_name(bare.strip_prefix("*.").unwrap_or(bare)) {
         return Ok(bare.to_ascii_lowercase());
     }
+
     Err(Failure::usage(
         format!("--host {host:?} is not a host name or an IP address"),
         "write it like alice.example or 10.0.0.1, without a scheme or port",
@@ -434,7 +469,8 @@ impl ExposureReport {
         let valid = exposure
             .tokens
             .iter()
-            .filter(|it| it.state() == State::Valid);
+            .filter(|token| token.state() == State::Valid);
+
         Self {
             is_local: exposure.is_local(),
             valid_tokens: valid.count(),
@@ -459,10 +495,12 @@ impl ExposureReport {
         } else {
             "other machines"
         };
+
         let tls = self.tls.as_ref().map_or_else(
             || "none".into(),
-            |it| format!("for {}, until {}", it.hosts.join(" "), it.expires),
+            |tls| format!("for {}, until {}", tls.hosts.join(" "), tls.expires),
         );
+
         let count = self.valid_tokens;
         let mut credentials: String =
             match (self.requires_credentials, self.accepts_client_certificates) {
@@ -473,18 +511,24 @@ impl ExposureReport {
         if self.accepts_ledger_keys {
             credentials.insert_str(0, "the ledger's keys, or ");
         }
+
         let keys = if self.any_key_may_submit {
             "any key may submit"
         } else {
             "only admitted keys may submit"
         };
+
         let mut rows = vec![
             ("api reachable from", reach.into()),
             ("api tls", tls),
             ("api credentials", credentials),
             ("keys at genesis", keys.into()),
         ];
-        rows.extend(self.warnings.iter().map(|it| ("warning", it.clone())));
+        rows.extend(
+            self.warnings
+                .iter()
+                .map(|warning| ("warning", warning.clone())),
+        );
         rows
     }
 }

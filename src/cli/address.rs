@@ -15,6 +15,7 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
         ))
     };
     let example = || "ledger.example.org:7100".to_owned();
+
     if let Some((_, rest)) = given.split_once("://") {
         return refused("it must not be a URL", without_path(rest));
     }
@@ -24,12 +25,17 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
     if !is_address(given) {
         return refused("it contains white space or is too long", example());
     }
+
     let Some((host, port)) = given.rsplit_once(':') else {
         return refused("it has no port", format!("{given}:7100"));
     };
-    let (Ok(port), false) = (port.parse::<u16>(), host.is_empty()) else {
-        return refused("the host is missing or the port is not a number", example());
+    let port = match port.parse::<u16>() {
+        Ok(port) if !host.is_empty() => port,
+        Ok(_) | Err(_) => {
+            return refused("the host is missing or the port is not a number", example());
+        }
     };
+
     if host.contains(':') && !host.starts_with('[') {
         let whole: Result<Ipv6Addr, _> = given.parse();
         let right = match host.parse::<Ipv6Addr>() {
@@ -38,22 +44,23 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
         };
         return refused("an IPv6 address must be in brackets", right);
     }
+
     if port == 0 {
         return refused(
             "other members cannot connect to port 0",
             format!("{host}:7100"),
         );
     }
-    match given
-        .parse::<SocketAddr>()
-        .map(|address| address.ip().to_canonical())
-    {
+
+    let is_numeric = host.bytes().all(|byte| b"0123456789.".contains(&byte));
+    let socket = given.parse::<SocketAddr>();
+    match socket.map(|address| address.ip().to_canonical()) {
         Ok(ip) if ip.is_unspecified() => everywhere(given, port),
         Ok(ip) if ip.is_multicast() || ip == IpAddr::from([255; 4]) => {
             refused("it is a multicast or broadcast address", example())
         }
         // A resolver would read a host such as `0` or `10.1` as an abbreviated IP address.
-        Err(_) if host.starts_with('[') || host.bytes().all(|it| b"0123456789.".contains(&it)) => {
+        Err(_) if host.starts_with('[') || is_numeric => {
             refused("the IP address is malformed", example())
         }
         Ok(_) | Err(_) => Ok(given.to_owned()),
@@ -62,14 +69,19 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
 
 /// Like [`reachable`], but also rejects a loopback address if most of the `others` are not.
 pub(crate) fn reachable_from(given: &str, others: &[&str]) -> Result<String, Failure> {
-    let known = others.iter().filter(|it| !it.is_empty());
-    let remote = known.clone().filter(|it| !is_loopback(it)).count();
+    let known = others.iter().filter(|address| !address.is_empty());
+    let remote = known
+        .clone()
+        .filter(|address| !is_loopback(address))
+        .count();
+
     if is_loopback(given) && 2 * remote > known.count() {
         return Err(Failure::usage(
             format!("members on other machines cannot reach the loopback address '{given}'"),
             "give the address that other members connect to, such as ledger.example.org:7100",
         ));
     }
+
     reachable(given)
 }
 

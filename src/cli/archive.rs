@@ -76,6 +76,7 @@ impl Retries {
             say(format!("{error}; trying again"));
             self.warned_at = Some(Instant::now());
         }
+
         sleep(RETRY_DELAY);
     }
 }
@@ -101,18 +102,20 @@ struct Monitor {
 impl Monitor {
     fn start(dir: &Path, url: &str) -> Self {
         // A directory is the same job from whichever working directory it is named.
-        let path = std::path::absolute(url)
-            .ok()
-            .filter(|_| !url.contains(":/"));
-        let name = path.map_or_else(|| without_secrets(url), |it| it.display().to_string());
+        let name = match std::path::absolute(url) {
+            Ok(path) if !url.contains(":/") => path.display().to_string(),
+            Ok(_) | Err(_) => without_secrets(url),
+        };
         let dir = member_dir::has_settings(dir).then_some(dir);
         let name = name.trim_end_matches('/');
         let job = Job::new(dir, "archive", name);
+
         // The member must still know where the archive ends if this run cannot reach the store.
         let last = dir.and_then(|dir| consortium_node::jobs::of_archive(dir, name));
         for (gauge, value) in last.unwrap_or_default().gauges {
             job.gauge(&gauge, value);
         }
+
         job.start();
         let warnings = Vec::new();
         Self { job, warnings }
@@ -126,26 +129,32 @@ impl Monitor {
             time_us,
             ..
         } = &done.contents;
+
         // A round ends only when every certified block is archived.
         self.job.measured(Duration::ZERO);
         self.job.gauge("height", done.round.height.0);
-        self.job
-            .gauge("checkpoint_height", checkpoints.last().map_or(0, |it| it.0));
+        self.job.gauge(
+            "checkpoint_height",
+            checkpoints.last().map_or(0, |height| height.0),
+        );
         self.job.gauge(
             "missing_blocks",
-            gaps.iter().map(|it| it.last.0 - it.first.0 + 1).sum(),
+            gaps.iter().map(|gap| gap.last.0 - gap.first.0 + 1).sum(),
         );
         if let Some(time_us) = time_us {
             self.job
                 .gauge("newest_block_timestamp_seconds", time_us / 1_000_000);
         }
+
         self.job.problem(problem.clone());
+
         let gaps = gaps.iter().map(|MissingBlocks { first, last, .. }| {
             format!(
                 "the archive lacks the blocks {first} to {last}. If another member still has \
                  them, run `archive` there to add them"
             )
         });
+
         let repairs = (*repaired > 0).then(|| {
             format!(
                 "damaged objects were found in the archive, and {repaired} have been replaced. \
@@ -153,8 +162,12 @@ impl Monitor {
                  --archive URL`"
             )
         });
+
         let warnings: Vec<String> = gaps.chain(repairs).chain(problem).collect();
-        for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+        for warning in warnings
+            .iter()
+            .filter(|warning| !self.warnings.contains(warning))
+        {
             say(format!("warning: {warning}"));
         }
         self.warnings = warnings;
@@ -164,24 +177,27 @@ impl Monitor {
 pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     let what = "'archive' needs the directory of the member to copy from";
     let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
-    let (output, mut before) = (Output::new(common), None);
+
+    let output = Output::new(common);
+    let mut before = None;
     let mut retries = Retries {
         warned_at: None,
         has_worked: false,
     };
+
     let mut monitor = Monitor::start(dir, &args.url);
     let mut archiver = open(dir, args, &mut retries)?;
     // A round that uploads only a part of a checkpoint prints no line of its own.
     let mut unprinted_bytes = 0;
-    let (mut erased_at, mut erase_problem) = (None::<Instant>, None);
+    let mut erased_at: Option<Instant> = None;
+    let mut erase_problem = None;
+
     loop {
         // Only the first round is long enough to need a progress bar.
-        let (mut bar, job) = (
-            before
-                .is_none()
-                .then(|| progress(common, "bytes of the log")),
-            &monitor.job,
-        );
+        let mut bar = before
+            .is_none()
+            .then(|| progress(common, "bytes of the log"));
+        let job = &monitor.job;
         let round = archiver.round(&mut move |done, total| {
             job.progressed();
             if let Some(bar) = &mut bar {
@@ -196,7 +212,9 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             }
             other => other?,
         };
-        (retries.warned_at, retries.has_worked) = (None, true);
+        retries.warned_at = None;
+        retries.has_worked = true;
+
         if !args.follow {
             let is_complete = await_certificate(&mut round, || {
                 sleep(CERTIFICATE_POLL_INTERVAL);
@@ -210,6 +228,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 ));
             }
         }
+
         round.bytes += std::mem::take(&mut unprinted_bytes);
         let done = Done {
             archive: without_secrets(&args.url),
@@ -217,6 +236,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             round,
             contents: archiver.contents(),
         };
+
         if erased_at.is_none_or(|at| at.elapsed() >= ERASE_INTERVAL) {
             let erased = super::on_runtime(super::closing::erase_forgotten(common, &args.url));
             erase_problem = erased.err().map(|failure| {
@@ -227,6 +247,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             });
             erased_at = Some(Instant::now());
         }
+
         monitor.report(&done, archiver.problem().or(erase_problem.clone()));
         if !args.follow {
             monitor.job.finish();
@@ -236,6 +257,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             }
             return output.document(&done, Done::table);
         }
+
         if before == Some(done.round.height) {
             unprinted_bytes = done.round.bytes;
         } else {
@@ -261,6 +283,7 @@ fn await_certificate(
         if first.height >= wanted {
             break;
         }
+
         let mut next = next_round()?;
         next.written += first.written;
         next.present += first.present;
@@ -270,6 +293,7 @@ fn await_certificate(
         }
         *first = next;
     }
+
     Ok(first.height >= wanted)
 }
 
@@ -283,10 +307,12 @@ fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archive
                 "give --dir the directory of one member",
             ));
         }
+
         let objects = Objects::open(&args.url, Access::Write).map_err(ArchiveError::from);
         if args.follow && objects.is_ok() {
             await_first_start(dir);
         }
+
         match objects.and_then(|objects| Archiver::open(dir, objects)) {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
             opened => {
@@ -317,6 +343,7 @@ impl Done {
             let written = if tail.written { ", written" } else { "" };
             format!("{} to {}{written}", tail.first, tail.last)
         });
+
         pairs(&[
             ("archive", self.archive.clone()),
             ("chain", self.chain.to_string()),

@@ -627,6 +627,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let matches = command.try_get_matches_from_mut(spread_urls(arguments));
     let matches = matches.map_err(explain_missing_feature)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+
     cli.common.caller = super::key_access::chosen(&command, &matches);
     let mut notes = super::ignored_options::notes(&matches);
     notes.extend(super::variables::notes(&command, &matches));
@@ -640,8 +641,10 @@ pub(crate) fn innermost(arguments: &[OsString]) -> Option<(clap::Command, clap::
         .clone()
         .try_get_matches_from(spread_urls(arguments.to_vec()));
     let mut matches = matches.ok()?;
+
     while let Some((name, inner)) = matches.remove_subcommand() {
-        (command, matches) = (command.find_subcommand(name)?.clone(), inner);
+        command = command.find_subcommand(name)?.clone();
+        matches = inner;
     }
     Some((command, matches))
 }
@@ -651,11 +654,13 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
     };
+
     let feature = match name.as_str() {
         "bench" | "simulate" | "lab" if !cfg!(feature = "lab") => "lab",
         "share" | "apply" if !cfg!(feature = "postgres") => "postgres",
         _ => return error,
     };
+
     let message = format!(
         "'{name}' is not available, because this program was built without the feature \
          '{feature}'\n  next: build it again with `--features {feature}`\n"
@@ -681,8 +686,10 @@ fn spread_urls(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
         if is_url && after_url && !is_after_flag {
             spread.push("--api".into());
         }
+
         after_url = text.starts_with("--api=") || is_url && (is_after_flag || after_url);
         spread.push(argument);
     }
+
     spread
 }

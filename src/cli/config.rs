@@ -52,10 +52,12 @@ impl Checked {
         let options = start::prepare(common, dir)?;
         let info = consortium_node::check_member(&options)?;
         folder_access::check_keys(dir)?;
+
         let exposure = Exposure::check(dir, &Settings::load(dir)?)?;
         on_runtime(start::check_ports(&options))?;
         let exposure =
             ExposureReport::new(exposure, info.genesis.parameters.clients == Clients::Open);
+
         let timing = CheckedTiming::measure(dir, &info)?;
         Ok(Self {
             info,
@@ -70,6 +72,7 @@ impl Checked {
             timing,
             exposure,
         } = self;
+
         let verdict = match timing.verdict {
             Verdict::Calm => "calm",
             Verdict::Tight => "tight",
@@ -79,10 +82,11 @@ impl Checked {
             "{} ({verdict}); the minimum is {}, and {} is recommended",
             timing.progress_timeout_least_ms, timing.works_ms, timing.calm_ms
         );
-        let samples = |it: &Samples| {
+
+        let samples = |samples: &Samples| {
             format!(
                 "fastest {} µs, p99 {} µs, {} samples",
-                it.fastest_us, it.p99_us, it.count
+                samples.fastest_us, samples.p99_us, samples.count
             )
         };
         let measured = &timing.measured;
@@ -96,6 +100,7 @@ impl Checked {
             samples(&measured.round_trip),
             measured.with()
         );
+
         let mut rows = vec![
             ("member", info.member.to_string()),
             ("name", info.name.clone()),

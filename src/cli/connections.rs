@@ -36,7 +36,10 @@ impl<'a> Connections<'a> {
         let path = common.credentials.as_ref();
         let file = reading(path, || path.map(CredentialsFile::read));
         let next = "correct the file; docs/reference/command-line.md describes its format";
-        let file = file.transpose().map_err(|it| Failure::usage(it, next))?;
+        let file = file
+            .transpose()
+            .map_err(|error| Failure::usage(error, next))?;
+
         let (mut general, token_source) = token(common)?;
         let next = "give --client-cert a certificate and --client-key its private key, both in PEM";
         match (&common.client_cert, &common.client_key) {
@@ -52,6 +55,7 @@ impl<'a> Connections<'a> {
                 return Err(Failure::usage(what, next));
             }
         }
+
         Ok(Self {
             common,
             file,
@@ -67,6 +71,7 @@ impl<'a> Connections<'a> {
             let scheme = if url.contains("://") { "" } else { "http://" };
             format!("{scheme}{url}")
         };
+
         match &self.file {
             Some(file) if self.common.api.is_empty() => file.urls(),
             Some(_) | None => self.common.api.iter().map(complete).collect(),
@@ -76,7 +81,12 @@ impl<'a> Connections<'a> {
     /// Returns whether `urls` all use TLS, and the user has given no credential for them.
     pub(super) fn may_use_key(&self, urls: &[String]) -> bool {
         let is_bare = |url: &String| url.starts_with("https://") && !url.contains('@');
-        let has_entry = |url: &String| self.file.as_ref().is_some_and(|it| it.get(url).is_some());
+        let has_entry = |url: &String| {
+            self.file
+                .as_ref()
+                .is_some_and(|file| file.get(url).is_some())
+        };
+
         self.token_source.is_none()
             && self.common.client_cert.is_none()
             && urls.iter().all(|url| is_bare(url) && !has_entry(url))
@@ -98,6 +108,7 @@ impl<'a> Connections<'a> {
     pub(super) fn api(&self, url: &str, local: Option<&LocalAccess>) -> Result<Api, Failure> {
         let entry = self.file.as_ref().and_then(|file| file.get(url));
         let mut credentials = entry.cloned().unwrap_or_default().or(&self.general);
+
         if let Some(local) = local {
             let is_chosen = self.common.dir.is_some() || is_own_directory(Path::new("."));
             let own = if credentials.has_token() || !is_chosen {
@@ -111,6 +122,7 @@ impl<'a> Connections<'a> {
         } else if url.to_ascii_lowercase().starts_with("https://") {
             credentials = credentials.or(&Credentials::default().with_roots(self.roots()?.clone()));
         }
+
         Api::with_credentials(url, &credentials).map_err(|error| {
             // `Malformed` normally describes a response, but here only the address is wrong.
             let what = if let ClientError::Malformed { place, reason } = &error {
@@ -131,6 +143,7 @@ impl<'a> Connections<'a> {
         if let Some(roots) = self.roots.get() {
             return Ok(roots);
         }
+
         let mut roots = Roots::system();
         if let Some(file) = &self.common.ca {
             let next = "give --ca a PEM file, which starts with -----BEGIN CERTIFICATE-----";
@@ -146,7 +159,7 @@ impl<'a> Connections<'a> {
 fn is_own_directory(dir: &Path) -> bool {
     let user = rustix::process::geteuid().as_raw();
     dir.metadata()
-        .is_ok_and(|it| it.uid() == user && it.mode() & 0o002 == 0)
+        .is_ok_and(|metadata| metadata.uid() == user && metadata.mode() & 0o002 == 0)
 }
 
 /// Returns the token that was given without an address, and the name of its source.
@@ -159,10 +172,14 @@ fn token(common: &Common) -> Result<(Credentials, Option<&'static str>), Failure
         let read = read.map_err(|error| Failure::usage(error, next))?;
         return Ok((read, Some("--token-file")));
     }
-    let secret = std::env::var_os(TOKEN_VARIABLE).filter(|_| common.lists_members());
-    let Some(secret) = secret.filter(|it| !it.is_empty()) else {
+
+    if !common.lists_members() {
+        return Ok((none, None));
+    }
+    let Some(secret) = std::env::var_os(TOKEN_VARIABLE).filter(|secret| !secret.is_empty()) else {
         return Ok((none, None));
     };
+
     let given = none.with_token(&secret.to_string_lossy()).map_err(|_| {
         let next = "set it to the secret that `consortium token add` printed, and nothing else";
         Failure::usage(format!("{TOKEN_VARIABLE} does not contain a token"), next)

@@ -75,17 +75,24 @@ pub(crate) struct DeliverArgs {
 }
 
 fn delivery_name(text: &str) -> Result<String, &'static str> {
-    let name = is_audience_name(text).then(|| text.to_owned());
-    name.ok_or("expected 1 to 63 letters, digits, '_' and '-'")
+    if !is_audience_name(text) {
+        return Err("expected 1 to 63 letters, digits, '_' and '-'");
+    }
+    Ok(text.to_owned())
 }
 
 impl DeliverArgs {
     fn receiver(&self) -> Result<Receiver, Failure> {
         if let Some((program, arguments)) = self.command.split_first() {
-            let (program, arguments) = (program.clone(), arguments.to_vec());
+            let program = program.clone();
+            let arguments = arguments.to_vec();
             return Ok(Receiver::Command(Command { program, arguments }));
         }
-        let (url, file) = (self.to.as_deref().zip(self.secret_file.as_deref()))
+
+        let (url, file) = self
+            .to
+            .as_deref()
+            .zip(self.secret_file.as_deref())
             .expect("the grammar should require --to and --secret-file");
         match Webhook::new(url, file) {
             Ok(webhook) => Ok(Receiver::Webhook(Box::new(webhook))),
@@ -107,6 +114,7 @@ impl DeliverArgs {
             None if self.rows => Selection::Rows,
             None => return Ok(Selection::Changes),
         };
+
         let application = targets.application();
         if application != records::PLUGIN.name {
             let what = format!("this ledger runs {application}, which has no tables or agreements");
@@ -121,17 +129,28 @@ pub(super) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     let home = home(common)?;
     let dir = home.join(FOLDER).join(&args.name);
     let explain = |error| store_failure(&dir, error);
+
     if let Some(id) = &args.skip {
         consortium_deliver::skip(&dir, id).map_err(explain)?;
         say(format!("the delivery {} will skip {id}", args.name));
         return Ok(());
     }
-    let (receiver, targets) = (args.receiver()?, Targets::find(common)?);
-    let (members, rules) = (targets.asks(), targets.trust()?);
-    let reader = (args.reader).secret(common, targets.genesis.as_ref(), PRIVATE.as_bytes())?;
-    let member_dir = Some(home.as_path()).filter(|it| has_keys(it));
-    let reporter = reader.clone().filter(|_| member_dir.is_none());
-    let remote = reporter.map(|key| Remote::new(targets.apis(), *rules.chain(), key));
+
+    let receiver = args.receiver()?;
+    let targets = Targets::find(common)?;
+    let members = targets.asks();
+    let rules = targets.trust()?;
+    let reader = args
+        .reader
+        .secret(common, targets.genesis.as_ref(), PRIVATE.as_bytes())?;
+
+    let member_dir = has_keys(&home).then_some(home.as_path());
+    let remote = match &reader {
+        Some(key) if member_dir.is_none() => {
+            Some(Remote::new(targets.apis(), *rules.chain(), key.clone()))
+        }
+        Some(_) | None => None,
+    };
     let job = Job::new(member_dir, "deliver", &args.name);
     let plan = Plan {
         members,
@@ -142,22 +161,29 @@ pub(super) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         receiver,
         report: &job,
     };
+
     let mut store = Store::open(&dir, *rules.chain()).map_err(explain)?;
     let from = match store.position() {
         Some(position) => position,
         None => first_position(&targets, args.from).await?,
     };
+
     if member_dir.is_none() && remote.is_none() {
         say("note: no member monitors this process, which needs --dir MEMBER_DIR or --key");
     }
     if args.from.is_some() && store.position().is_some() {
         say("note: --from is ignored, because this delivery has a position. Use another name");
     }
-    let verb = store.position().map_or("starts", |_| "resumes");
+    let verb = if store.position().is_some() {
+        "resumes"
+    } else {
+        "starts"
+    };
     say(format!(
         "the delivery in {} {verb} at {from}",
         dir.display()
     ));
+
     let work = consortium_deliver::run(&plan, &mut store, from);
     match until_signal(&job, remote.as_ref(), work).await? {
         Some(Halt::Ledger(error)) => Err(error.into()),
@@ -177,6 +203,7 @@ async fn first_position(targets: &Targets, from: Option<Position>) -> Result<Pos
         Some(from) if from.sequence() > end => format!("the ledger has only {end} transactions"),
         Some(_) | None => return Ok(from.unwrap_or_default()),
     };
+
     let next = format!(
         "use --from {start} to start at the oldest retained transaction, or --from {end} to start \
          at the next one"
@@ -192,6 +219,7 @@ async fn until_signal(
 ) -> Result<Option<Halt>, Failure> {
     let mut signals = Signals::listen()?;
     job.start();
+
     let reports = async {
         match remote {
             Some(remote) => remote.keep_reporting(job).await,
@@ -203,6 +231,7 @@ async fn until_signal(
         () = signals.any() => None,
         never = reports => match never {},
     };
+
     job.stop();
     if let Some(remote) = remote {
         remote.report_end(job).await;
@@ -243,6 +272,7 @@ fn store_failure(dir: &Path, error: StoreError) -> Failure {
             "check the name and --dir, because nothing blocks a delivery there".to_owned()
         }
     };
+
     Failure::refused(format!("{}: {error}", dir.display()), next)
 }
 

@@ -21,8 +21,12 @@ use crate::node::shell_quoting::word;
 
 pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> {
     let options = ledger_options(args)?;
-    let limit = args.seconds.map(|s| seconds(s, "--seconds")).transpose()?;
+    let limit = args
+        .seconds
+        .map(|given| seconds(given, "--seconds"))
+        .transpose()?;
     let mut signals = Signals::listen()?;
+
     let dir = match &common.dir {
         Some(dir) => dir.clone(),
         None => temporary_path("dev")?,
@@ -31,6 +35,7 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
         args.engines.check_against(&founded.parameters)?;
         args.founding.check_against(&founded)?;
     }
+
     let mut processes = Processes::start(&dir, &options, say)?;
     let ready = tokio::select! {
         ready = processes.ready() => ready,
@@ -46,6 +51,7 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
         return Err(error.into());
     }
     print_ready(common, &processes);
+
     let over = async {
         match limit {
             Some(limit) => sleep(limit).await,
@@ -60,6 +66,7 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> 
             () = processes.wait_for_exit() => processes.report_exits(),
         }
     }
+
     processes.stop().await;
     note_temporary_dir(common, &dir);
     Ok(())
@@ -75,6 +82,7 @@ fn ledger_options(args: &DevArgs) -> Result<LedgerOptions, Failure> {
         founding,
         ..LedgerOptions::new(members, args.tables.name())
     };
+
     let parameters = &mut options.parameters;
     parameters.application = args.founding.application()?;
     parameters.views = tools::view_rules(&args.views)?;
@@ -103,9 +111,11 @@ fn print_ready(common: &Common, processes: &Processes) {
     let cluster = &processes.cluster;
     let printed = output.document(cluster, |cluster| {
         let next = first_steps(cluster, &processes.dir);
-        let (table, dir) = (members_table(cluster), word(&processes.dir));
+        let table = members_table(cluster);
+        let dir = word(&processes.dir);
         format!("{table}\n\nledger in {dir}; try next:\n{next}")
     });
+
     let printed = printed.and_then(|()| output.bytes(b"CONSORTIUM_READY=1\n"));
     if printed.is_err() {
         say("note: standard output is closed, but the ledger keeps running");
@@ -117,11 +127,11 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     let command = format!("  {} --dir {}", program(), word(dir));
     let genesis = read_genesis(&cluster.genesis).ok();
     let operation = genesis.and_then(|genesis| {
-        let plugin = Registry::standard()
-            .ok()?
-            .get(genesis.parameters.application_name());
-        (plugin.ok()?.make)().first_operation()
+        let registry = Registry::standard().ok()?;
+        let plugin = registry.get(genesis.parameters.application_name()).ok()?;
+        (plugin.make)().first_operation()
     });
+
     match operation {
         Some(operation) => {
             let operation = operation.to_string();
@@ -155,6 +165,7 @@ fn members_table(cluster: &Cluster) -> String {
             ]
         })
         .collect();
+
     table(&["name", "pid", "api", "metrics", "p2p", "id"], &rows)
 }
 

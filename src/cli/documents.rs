@@ -43,6 +43,7 @@ pub(crate) fn kind_of(text: &str) -> Option<Document> {
     if text.trim().is_empty() {
         return Some(Document::Empty);
     }
+
     let document: Value = serde_json::from_str(text).ok()?;
     let found = MARKS
         .iter()

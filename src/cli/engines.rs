@@ -50,6 +50,7 @@ impl EngineArgs {
             Role::Group.choose(text, members)?;
             parameters.group_engine.clone_from(text);
         }
+
         if let Some(most) = parameters.members_max().filter(|most| members > *most) {
             return Err(Failure::usage(
                 format!("a ledger with these engines can have at most {most} members"),
@@ -103,6 +104,7 @@ impl Role {
             );
             return Err(Failure::usage(what, NEXT));
         }
+
         let choice = match EngineChoice::parse(text) {
             Ok(choice) if self.is_of(choice.plugin) => choice,
             Ok(_) | Err(ChoiceError::Registry(EngineRegistryError::Unknown { .. })) => {
@@ -113,6 +115,7 @@ impl Role {
             }
             Err(error) => return Err(Failure::usage(error, NEXT)),
         };
+
         match choice.watcher(members) {
             Err(ChoiceError::Make(MakeError::BuiltIn { name })) if text != name => Err(
                 Failure::usage(format!("engine '{name}' takes no parameters"), NEXT),
@@ -169,6 +172,7 @@ pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
         .map(|text| Entry::of(text, args.members.into()));
     let engines = entries.collect::<Result<_, _>>();
     let engines = engines.map_err(|error| Failure::usage(error, NEXT))?;
+
     Output::new(common).document(&Report { engines }, Report::text)
 }
 
@@ -208,6 +212,7 @@ impl Entry {
         };
         let profile = engine.as_ref().and_then(|engine| engine.profile());
         let roles = [Role::Committee, Role::Group].into_iter();
+
         Ok(Self {
             name: choice.plugin.name,
             roles: roles
@@ -243,10 +248,15 @@ impl Entry {
             ("  costs", self.costs),
             ("  consistency", self.consistency.as_deref()),
         ];
+
         let rows = lines
             .into_iter()
             .filter_map(|(head, text)| Some((head, text?.to_owned())));
         let rows: Vec<_> = rows.collect();
-        (!rows.is_empty()).then(|| format!("{}\n{}", self.name, pairs(&rows)))
+
+        if rows.is_empty() {
+            return None;
+        }
+        Some(format!("{}\n{}", self.name, pairs(&rows)))
     }
 }

@@ -41,6 +41,7 @@ pub(super) async fn current(targets: &Targets) -> Option<Chance> {
     if founded == Some(None) {
         return None;
     }
+
     let reported = targets.first(async |api, limit| api.chance(limit).await);
     reported.await.ok().flatten().or(founded.flatten())
 }

@@ -90,6 +90,7 @@ impl Failure {
         } else {
             system_errors::of(error).unwrap_or_else(|| "check the path".into())
         };
+
         // The advice suggests commands such as `df`, which need a path that exists. If the file is
         // missing, use its nearest existing parent directory.
         let existing = path.ancestors().find(|path| path.exists());
@@ -133,6 +134,7 @@ impl From<io::Error> for Failure {
         } else {
             "check the file or pipe that it is redirected to"
         };
+
         Self {
             is_output_closed: error.kind() == io::ErrorKind::BrokenPipe,
             ..Self::refused(what, next)
@@ -148,11 +150,13 @@ impl From<&Problem> for Failure {
         } else {
             terminal::line(&problem.help).into()
         };
+
         let first_attempt = match &*problem.code {
             "already_executed" => Some(FirstAttempt::Succeeded),
             "already_rejected" => Some(FirstAttempt::Failed),
             _ => None,
         };
+
         Self {
             first_attempt,
             ..Self::refused(terminal::line(&problem.message), next)
@@ -218,6 +222,7 @@ impl From<ClientError> for Failure {
             ),
             ClientError::Closed => (Exit::Refused, "run the command again".into()),
         };
+
         Self::new(exit, terminal::line(&error.to_string()), next)
     }
 }
@@ -225,6 +230,7 @@ impl From<ClientError> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", terminal::message(&self.what))?;
+
         let next = self.next.to_string();
         if next.is_empty() {
             return Ok(());

@@ -79,8 +79,10 @@ pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
         row
     });
     let members = join_all(rows).await;
+
     let report = Report { members };
     Output::new(common).document(&report, Report::table)?;
+
     if report.members.iter().any(|row| row.reachable) {
         return Ok(());
     }
@@ -92,17 +94,26 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     let (status, surroundings) = if first.is_ok() {
         let api = &target.api;
         let (status, surroundings) = tokio::join!(api.status(LIMIT), api.surroundings(LIMIT));
-        status.ok().zip(surroundings.ok()).unzip()
+        match (status, surroundings) {
+            (Ok(status), Ok(surroundings)) => (Some(status), Some(surroundings)),
+            (Err(_), _) | (_, Err(_)) => (None, None),
+        }
     } else {
         (None, None)
     };
     let who = status.as_ref().map(|status| &status.member);
-    let answer = async { fetch_all(target, first?).await }.await;
+
+    let answer = match first {
+        Ok(first) => fetch_all(target, first).await,
+        Err(error) => Err(error),
+    };
     let cause = answer.as_ref().err().cloned();
     let (evidence, views) = answer.ok().unzip();
+
     Row {
         id: known.map(|member| member.id).or(who.map(|who| who.id)),
-        name: { known.map(|member| &member.name) }
+        name: known
+            .map(|member| &member.name)
             .or(who.map(|who| &who.name))
             .cloned()
             .unwrap_or_default(),
@@ -124,9 +135,11 @@ async fn fetch_all(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>)
         let bytes = hex::decode(&fault.evidence).ok()?;
         Some(Evidence::from_bytes(&bytes).ok()?.view())
     });
+
     // The evidence is not verified here, so it may name an arbitrarily high view. Limit the number
     // of committee changes that are fetched for it.
     let last = ViewId(views.max().map_or(0, |view| view.0.min(STEPS_MAX as u64)));
+
     let mut steps: Vec<Step> = Vec::new();
     while (steps.len() as u64) < last.0 {
         let page = target
@@ -138,6 +151,7 @@ async fn fetch_all(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>)
         }
         steps.extend(page.views.into_iter().map(|entry| entry.step));
     }
+
     steps.truncate(usize::try_from(last.0).unwrap_or(usize::MAX));
     Ok((all, steps))
 }
@@ -148,6 +162,7 @@ async fn every_page(target: &Target, mut all: Faults) -> Result<Faults, AskError
         if have >= all.faults_count {
             return Ok(all);
         }
+
         let more = target.api.faults(have, LIMIT).await?;
         if more.faults.is_empty() {
             return Ok(all);
@@ -160,7 +175,7 @@ impl Report {
     fn table(&self) -> String {
         let heads = ["seen by", "who", "kind", "height", "regency"];
         let rows = self.members.iter().flat_map(|row| {
-            let faults = row.evidence.iter().flat_map(|it| &it.faults);
+            let faults = row.evidence.iter().flat_map(|evidence| &evidence.faults);
             faults.map(|fault| {
                 vec![
                     row.name.clone(),
@@ -172,11 +187,13 @@ impl Report {
             })
         });
         let rows: Vec<Vec<String>> = rows.collect();
+
         let mut text = if rows.is_empty() {
             "no member has evidence of a fault".to_owned()
         } else {
             table(&heads, &rows)
         };
+
         for row in &self.members {
             for remark in row.note.iter().chain(&row.warnings) {
                 text += "\n";
@@ -218,6 +235,7 @@ struct Proved {
 pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<(), Failure> {
     let (pieces, lists) = read(path)?;
     let (chain, broken) = proved(genesis, lists);
+
     let mut verdict = Verdict::default();
     for piece in pieces {
         let checked = check(&piece, genesis, &chain).map_err(|what| match &broken {
@@ -234,10 +252,12 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
         }
     }
     verdict.ok = verdict.faults.is_empty() && !verdict.evidence.is_empty();
+
     Output::new(common).document(&verdict, Verdict::table)?;
     if verdict.ok {
         return Ok(());
     }
+
     let first = verdict.faults.into_iter().next();
     let what = first.map_or_else(
         || "the file contains no evidence".to_owned(),
@@ -269,6 +289,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
             "save the evidence of one member at a time with `consortium faults --api URL -o json`",
         ));
     }
+
     let text = saved_text(&bytes).map_err(|error| Failure {
         exit: Exit::Violation,
         ..Failure::file(path, &error.into())
@@ -281,11 +302,14 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
             &"the file is empty, but it should contain exported evidence",
         ));
     }
-    let (mut pieces, mut lists) = (Vec::new(), Vec::new());
+
+    let mut pieces = Vec::new();
+    let mut lists = Vec::new();
     if !text.trim_start().starts_with(['{', '[']) {
         // An email program may have wrapped the digits.
         return Ok((vec![text.split_whitespace().collect()], lists));
     }
+
     match crate::blocks::json::parse::<Value>(text.as_bytes()) {
         Ok(document @ (Value::Object(_) | Value::Array(_))) => {
             collect(&document, "evidence", &mut |found| {
@@ -309,6 +333,7 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         exit: Exit::Refused,
         ..failure
     })?;
+
     let mut found = BTreeMap::new();
     for piece in pieces {
         let bytes = hex::decode(&piece).map_err(|error| wrong(format!("not hex: {error}")))?;
@@ -316,6 +341,7 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         let accused = (evidence.view(), evidence.accused());
         found.entry(accused).or_insert(bytes);
     }
+
     if found.is_empty() {
         Err(wrong("the file contains no evidence".to_owned()))
     } else {
@@ -346,6 +372,7 @@ fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
     let chain = ViewChain::of(genesis);
     let mut chain = chain.expect("a validated genesis file must define the first committee");
     let mut broken = None;
+
     for list in lists {
         let known = usize::try_from(chain.newest().view.id().0).unwrap_or(usize::MAX);
         let walked = serde_json::from_value::<Vec<Step>>(list)
@@ -357,19 +384,22 @@ fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
             });
         broken = broken.or(walked.err());
     }
+
     (chain, broken)
 }
 
 fn check(piece: &str, genesis: &Genesis, chain: &ViewChain) -> Result<Proved, String> {
     let bytes = hex::decode(piece).map_err(|error| format!("not hex: {error}"))?;
     let evidence = Evidence::from_bytes(&bytes).map_err(|error| error.to_string())?;
-    let (view, newest) = (evidence.view(), chain.newest().view.id());
+    let view = evidence.view();
+    let newest = chain.newest().view.id();
     let seated = chain.get(view).ok_or_else(|| {
         format!(
             "the evidence is from view {view}, but the view chain in the file ends at view \
              {newest}, so the committee that signed it is unknown"
         )
     })?;
+
     let law = Law {
         view: &seated.view,
         bounds: &genesis.parameters.bounds(),
@@ -379,6 +409,7 @@ fn check(piece: &str, genesis: &Genesis, chain: &ViewChain) -> Result<Proved, St
     let (seat, kind) = evidence.check(&law).map_err(|error| error.to_string())?;
     let accused = seated.at(seat);
     let (identity, name) = accused.ok_or_else(|| EvidenceError::OtherView.to_string())?;
+
     let (height, regency) = evidence.place();
     Ok(Proved {
         who: MemberId::of(&identity),
@@ -393,18 +424,19 @@ fn check(piece: &str, genesis: &Genesis, chain: &ViewChain) -> Result<Proved, St
 impl Verdict {
     fn table(&self) -> String {
         let heads = ["proved", "who", "kind", "view", "height", "regency", "id"];
-        let proved = self.evidence.iter().map(|one| {
+        let proved = self.evidence.iter().map(|fault| {
             vec![
                 "yes".to_owned(),
-                one.name.clone(),
-                one.kind.name().to_owned(),
-                one.view.to_string(),
-                one.height.to_string(),
-                one.regency.to_string(),
-                one.who.to_string(),
+                fault.name.clone(),
+                fault.kind.name().to_owned(),
+                fault.view.to_string(),
+                fault.height.to_string(),
+                fault.regency.to_string(),
+                fault.who.to_string(),
             ]
         });
         let rows: Vec<Vec<String>> = proved.collect();
+
         let mut text = table(&heads, &rows);
         for found in &self.faults {
             text += &format!("\nnot proved: {}", terminal::line(&found.what));

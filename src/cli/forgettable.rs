@@ -44,11 +44,13 @@ pub(crate) struct ForgetArgs {
 }
 
 pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
-    let (key, targets) = (key_of(&args.key, args.hex)?, Targets::find(common)?);
+    let key = key_of(&args.key, args.hex)?;
+    let targets = Targets::find(common)?;
     let options = Options {
         limit: targets.limit,
         ..Options::default()
     };
+
     if args.vote {
         // The ballot publishes the key, so it must pass the checks of a direct erasure.
         let client = targets.client_of(args.signing.or_member(common, None)?, options);
@@ -59,17 +61,21 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
         client.inspect(&operation).await?;
         return move_application(&args.signing.of_member(common)?, operation).await;
     }
+
     let secret = args.signing.secret(common)?;
     let client = targets.client_of(secret, options).await?;
     let client = args.near_miss.apply(client);
     let key = super::confidential::key_to_forget(&targets, &client, key).await?;
     let submitted = client.forget(&key).await?;
+
     let chance = error_probability::current(&targets).await;
     error_probability::print(common, &submitted, chance, || {
         table(Kind::Other, &submitted)
     })?;
+
     let operation = Operation::Forget(key).to_bytes().unwrap_or_default();
     judge(&client, &operation, &submitted).await?;
+
     say(
         "note: running members erase the values now, and offline members erase them when they \
          return. Archived copies are erased by the next `consortium archive`",
@@ -83,6 +89,7 @@ pub(super) fn expects_value(operation: &[u8]) -> bool {
         let mut conditions = transaction.conditions.iter();
         return conditions.any(|(_, condition)| matches!(condition, Condition::Value(_)));
     }
+
     let read = kv::Operation::from_bytes(operation);
     matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
 }
@@ -94,6 +101,7 @@ pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Resul
     let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {
         return Ok(value);
     };
+
     let bytes = bytes_of(targets, key, value.height, held.clone().into()).await?;
     let (text, encoding) = Encoding::write(&bytes);
     Ok(Value {
@@ -114,7 +122,9 @@ pub(super) async fn bytes_of(
     if digest_in(&held).is_none() {
         return Ok(held);
     }
-    let (members, rules) = (targets.asks(), targets.rules().await?);
+
+    let members = targets.asks();
+    let rules = targets.rules().await?;
     let spaces = members.forgettable_spaces(Bytes::copy_from_slice(key), height, &rules);
     let spaces = spaces
         .await
@@ -122,6 +132,7 @@ pub(super) async fn bytes_of(
     if !spaces.iter().any(|space| key.starts_with(&space.prefix)) {
         return Ok(held);
     }
+
     let shown = show::text(key);
     match members.forgettable(key, &held).await {
         Ok(Some(value)) => Ok(value),

@@ -29,7 +29,8 @@ struct Joined {
 
 /// Returns the member's directory and the genesis file, if `member join` has no member to ask.
 pub(super) fn files(common: &Common) -> Option<(&Path, &Path)> {
-    let (dir, genesis) = (common.dir.as_deref()?, common.genesis.as_deref()?);
+    let dir = common.dir.as_deref()?;
+    let genesis = common.genesis.as_deref()?;
     let is_new = member_dir::has_keys(dir) && !member_dir::has_started(dir);
     (is_new && !common.lists_members()).then_some((dir, genesis))
 }
@@ -47,8 +48,10 @@ pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failu
             ),
         ));
     }
+
     packaged::install_genesis(common, dir)?;
     member_dir::prepare_to_found(dir, file)?;
+
     let joined = Joined {
         chain: genesis.chain(),
         name: own.name.clone(),
@@ -56,7 +59,11 @@ pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failu
         is_closed: genesis.parameters.clients != Clients::Open,
     };
     Output::new(common).document(&joined, |joined| {
-        let names: Vec<&str> = joined.members.iter().map(|it| &it.name[..]).collect();
+        let names: Vec<&str> = joined
+            .members
+            .iter()
+            .map(|member| &member.name[..])
+            .collect();
         let clients = if joined.is_closed {
             "only admitted keys may submit"
         } else {
@@ -69,6 +76,7 @@ pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failu
             ("clients", clients.into()),
         ])
     })?;
+
     say("next: compare the chain id with the other founders, and then start the member");
     Ok(())
 }
@@ -83,6 +91,7 @@ fn own_entry<'a>(dir: &Path, file: &Path, genesis: &'a Genesis) -> Result<&'a Fo
             return Ok(founder);
         }
     }
+
     Err(Failure::refused(
         format!("no founder in {} has this member's keys", file.display()),
         next![

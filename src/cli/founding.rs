@@ -62,6 +62,7 @@ impl FoundingArgs {
             application: tools::known_application(self.application.as_deref().unwrap_or(usual))?,
             ..Parameters::default()
         };
+
         if self.format >= 3 {
             parameters.set_application_revision(newest_revision(&parameters.application));
         }
@@ -116,9 +117,11 @@ impl FoundingArgs {
                 "use for example --names alice,bob,carol,dave",
             ))
         };
+
         if self.names.len() > NAMES_MAX {
             return wrong(format!("--names can list at most {NAMES_MAX} names"));
         }
+
         let mut taken = BTreeSet::new();
         for name in &self.names {
             if !is_dir_name(name) {
@@ -134,6 +137,7 @@ impl FoundingArgs {
                 ));
             }
         }
+
         let mut founding = Founding::default();
         founding.version = self.format;
         founding.names.clone_from(&self.names);
@@ -142,7 +146,11 @@ impl FoundingArgs {
 
     /// Fails if `--names` differs from the founders' names in the existing ledger.
     pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
-        let names: Vec<&str> = founded.founders.iter().map(|f| f.name.as_str()).collect();
+        let names: Vec<&str> = founded
+            .founders
+            .iter()
+            .map(|founder| founder.name.as_str())
+            .collect();
         if self.names.is_empty() || self.names == names {
             Ok(())
         } else {

@@ -62,15 +62,20 @@ pub(super) fn arrange(command: Command) -> Command {
         let position = names.position(|name| *name == subcommand.get_name());
         subcommand.display_order(position.unwrap_or(usize::MAX))
     });
+
     let template = template(&command).expect("writing to a string cannot fail");
     command.help_template(template)
 }
 
 fn template(command: &Command) -> Result<String, std::fmt::Error> {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
-    let widths = command.get_subcommands().map(|it| it.get_name().len());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
+    let widths = command
+        .get_subcommands()
+        .map(|subcommand| subcommand.get_name().len());
     let width = widths.max().unwrap_or(0);
+
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (heading, names) in GROUPS {
         // A build without the feature `postgres` or `lab` lacks some commands.
@@ -81,10 +86,12 @@ fn template(command: &Command) -> Result<String, std::fmt::Error> {
             if position == 0 {
                 writeln!(text, "\n{header}{heading}:{header:#}")?;
             }
-            let (name, about) = (listed.get_name(), listed.get_about().unwrap_or_default());
+            let name = listed.get_name();
+            let about = listed.get_about().unwrap_or_default();
             writeln!(text, "  {literal}{name:width$}{literal:#}  {about}")?;
         }
     }
+
     write!(
         text,
         "\n{header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
@@ -100,9 +107,15 @@ mod tests {
     fn help_lists_every_command_once_and_starts_with_dev() {
         let help = command().render_help().to_string();
         assert!(help.contains("\n\nGetting started:\n  dev  "), "{help}");
-        for subcommand in command().get_subcommands().filter(|it| !it.is_hide_set()) {
+        for subcommand in command()
+            .get_subcommands()
+            .filter(|listed| !listed.is_hide_set())
+        {
             let start = format!("  {}  ", subcommand.get_name());
-            let lines: Vec<_> = help.lines().filter(|it| it.starts_with(&start)).collect();
+            let lines: Vec<_> = help
+                .lines()
+                .filter(|line| line.starts_with(&start))
+                .collect();
             assert!(
                 matches!(lines[..], [line] if line.len() <= 100),
                 "{start}: {lines:?}"

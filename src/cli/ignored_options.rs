@@ -23,7 +23,8 @@ struct Rule {
 
 /// Returns the rules for which options `command` ignores, given its parsed arguments (`given`).
 fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
-    let has = |option| source(given, option).is_some_and(|it| it != ValueSource::DefaultValue);
+    let has =
+        |option| source(given, option).is_some_and(|origin| origin != ValueSource::DefaultValue);
     let mut rules = Vec::new();
     let mut ignore = |options, applies, why| {
         rules.push(Rule {
@@ -32,12 +33,13 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
             why,
         })
     };
+
     match command {
         "get" | "list" | "history" | "diff" | "tail" | "block" | "row" => {
             let why = "with --api, so the result is not verified; add --genesis FILE";
             // At an https address, the directory supplies the key and the genesis file.
             let is_plain =
-                value::<String>(given, "api").is_some_and(|it| !it.starts_with("https://"));
+                value::<String>(given, "api").is_some_and(|url| !url.starts_with("https://"));
             ignore("dir", is_plain && !has("genesis"), why);
             ignore(
                 "api",
@@ -52,14 +54,16 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
                            checkpoint-blocks checkpoint-bytes segment-bytes";
             let why = "because the ledger in --dir already exists";
             ignore(options, ledger.is_some(), why);
+
             // `dev` normally rejects a `--members` that differs from the existing ledger. If the
             // value equals the default, `dev` ignores it instead, so the user needs a note.
             let is_default =
                 value::<u16>(given, "members").map(usize::from) == Some(MEMBERS_DEFAULT);
-            let differs = ledger.is_some_and(|it| it.founders.len() != MEMBERS_DEFAULT);
+            let differs = ledger.is_some_and(|genesis| genesis.founders.len() != MEMBERS_DEFAULT);
             let why =
                 "because the ledger in --dir already exists with a different number of members";
             ignore("members", is_default && differs, why);
+
             let why = "because 'dev' chooses its own addresses and creates its own genesis file";
             ignore("api genesis", true, why);
         }
@@ -114,6 +118,7 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
         }
         _ => {}
     }
+
     rules
 }
 
@@ -123,6 +128,7 @@ pub(super) fn notes(matches: &ArgMatches) -> Vec<String> {
         return Vec::new();
     };
     let given = given.subcommand().map_or(given, |(_, inner)| inner);
+
     let mut notes = Vec::new();
     for rule in rules(command, given).iter().filter(|rule| rule.applies) {
         for option in rule.options.split(' ') {
@@ -191,7 +197,10 @@ mod tests {
         ] {
             let words = std::iter::once("consortium").chain(line.split(' '));
             let notes = notes(&command().try_get_matches_from(words).expect(line));
-            let named: Vec<_> = notes.iter().flat_map(|it| it.split(' ').nth(1)).collect();
+            let named: Vec<_> = notes
+                .iter()
+                .flat_map(|note| note.split(' ').nth(1))
+                .collect();
             assert_eq!(named, want, "{line}");
         }
     }

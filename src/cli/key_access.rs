@@ -38,16 +38,17 @@ pub(super) fn add_option(mut command: Command, path: &str) -> Command {
     if command.is_subcommand_required_set() {
         return command;
     }
+
     let is_listed = READING_COMMANDS
         .split(", ")
-        .any(|it| path.starts_with(&format!("{it} ")));
-    if !is_listed
-        || command
-            .get_arguments()
-            .any(|it| it.get_long() == Some("key"))
-    {
+        .any(|name| path.starts_with(&format!("{name} ")));
+    let has_key = command
+        .get_arguments()
+        .any(|arg| arg.get_long() == Some("key"));
+    if !is_listed || has_key {
         return command;
     }
+
     let option = Arg::new("access_key").long("key").value_name("NAME");
     command.arg(option.help("Authenticate with this client key in $CONSORTIUM_HOME"))
 }
@@ -58,11 +59,13 @@ pub(super) fn chosen(mut command: &Command, mut matches: &ArgMatches) -> Signing
     while let Some((name, values)) = matches.subcommand()
         && let Some(inner) = command.find_subcommand(name)
     {
-        (command, matches) = (inner, values);
+        command = inner;
+        matches = values;
+
         let value = |long| {
             let option = inner
                 .get_arguments()
-                .find(|it| it.get_long() == Some(long))?;
+                .find(|arg| arg.get_long() == Some(long))?;
             values
                 .try_get_one::<String>(option.get_id().as_str())
                 .ok()?
@@ -78,23 +81,25 @@ pub(super) fn chosen(mut command: &Command, mut matches: &ArgMatches) -> Signing
 fn key(common: &Common) -> Result<SecretKey, Failure> {
     let Signing { key, member } = &common.caller;
     if member.is_some() {
-        let (key, member) = (None, member.clone());
-        return Signing { key, member }.secret(common);
+        let signing = Signing {
+            key: None,
+            member: member.clone(),
+        };
+        return signing.secret(common);
     }
-    if let Some(dir) = common
-        .dir
-        .as_deref()
-        .filter(|it| key.is_none() && has_keys(it))
+    if let Some(dir) = &common.dir
+        && key.is_none()
+        && has_keys(dir)
     {
         return identity(dir);
     }
-    let (keystore, name) = (
-        Keystore::from_environment()?,
-        key.as_deref().unwrap_or("default"),
-    );
+
+    let keystore = Keystore::from_environment()?;
+    let name = key.as_deref().unwrap_or("default");
     if keystore.names().iter().any(|known| known == name) {
         return Ok(keystore.key(name)?);
     }
+
     Err(Failure::refused(
         format!("the member requires a key that the ledger knows, but there is no key '{name}'"),
         "name a client key with --key NAME, or a member's directory with --dir. To create a client \
@@ -109,6 +114,7 @@ fn discovery(common: &Common, genesis: &Genesis, key: SecretKey) -> Result<Disco
     if common.ca.is_some() {
         discovery = discovery.with_roots(Connections::of(common)?.roots()?.clone());
     }
+
     Ok(if common.no_discovery {
         discovery.only_listed()
     } else {
@@ -124,11 +130,15 @@ pub(super) fn members(
 ) -> Result<Option<Vec<Api>>, Failure> {
     // A missing key is an error only if a member asks for one, which any other key can find out.
     let key = key(common);
-    let stand_in = || crate::node::keys::entropy().map(SecretKey::from_seed);
-    let used = key
-        .as_ref()
-        .map_or_else(|_| stand_in(), |it| Ok(it.clone()));
-    let discovery = discovery(common, genesis, used.map_err(Failure::no_randomness)?)?;
+    let used = match &key {
+        Ok(key) => key.clone(),
+        Err(_) => {
+            let seed = crate::node::keys::entropy().map_err(Failure::no_randomness)?;
+            SecretKey::from_seed(seed)
+        }
+    };
+    let discovery = discovery(common, genesis, used)?;
+
     let is_chosen = common.caller.name().is_some() || common.dir.is_some();
     let expects_keys = is_chosen && key.is_ok() && common.ca.is_none();
     match on_own_thread(discovery.connect(urls))? {
@@ -153,6 +163,7 @@ fn explain(error: ClientError) -> Failure {
     if !is_down {
         return failure;
     }
+
     let next = "check the address and the firewall, or give --api the address of another member";
     Failure::new(failure.exit, what, next)
 }
@@ -166,6 +177,7 @@ fn on_own_thread<T: Send>(work: impl Future<Output = T> + Send) -> Result<T, Fai
         runtime.shutdown_timeout(Duration::from_millis(100));
         Ok(result)
     };
+
     let joined = std::thread::scope(|scope| scope.spawn(run).join());
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
@@ -184,8 +196,10 @@ pub(crate) struct SignArgs {
 }
 
 fn lifetime(text: &str) -> Result<u64, String> {
-    let seconds = humantime::parse_duration(text).map(|it| it.as_secs()).ok();
-    let seconds = seconds.filter(|it| (1..=TOKEN_SECONDS_MAX).contains(it));
+    let seconds = humantime::parse_duration(text)
+        .map(|duration| duration.as_secs())
+        .ok();
+    let seconds = seconds.filter(|seconds| (1..=TOKEN_SECONDS_MAX).contains(seconds));
     seconds.ok_or_else(|| "give a time between 1s and 12h, such as 15min".into())
 }
 
@@ -203,6 +217,7 @@ pub(super) async fn sign(common: &Common, args: &SignArgs) -> Result<(), Failure
     let genesis = given.or_else(|| local_genesis(common.dir.as_deref()?));
     let lacking = || Failure::usage("'token sign' needs the genesis file", "add --genesis FILE");
     let discovery = discovery(common, &genesis.ok_or_else(lacking)?, key(common)?)?;
+
     let (discovery, url) = match (&common.api[..], &common.dir) {
         ([url], _) => (discovery, url.clone()),
         // The operator needs the console most when the other members are down.
@@ -212,16 +227,19 @@ pub(super) async fn sign(common: &Common, args: &SignArgs) -> Result<(), Failure
             return Err(Failure::usage("a token is valid at one member only", next));
         }
     };
+
     let (token, greeting) = discovery.token(&url, args.seconds).await.map_err(explain)?;
     if let Some(path) = &args.save_certificate {
         save_certificates(path, &greeting)?;
     }
+
     let signed = Signed {
         link: format!("{}/#token={token}", greeting.url),
         expires: show_time(SystemTime::now() + Duration::from_secs(args.seconds)),
         url: greeting.url,
         token,
     };
+
     let shown = if args.link {
         &signed.link
     } else {
@@ -237,12 +255,17 @@ pub(super) async fn sign(common: &Common, args: &SignArgs) -> Result<(), Failure
 
 /// Returns the URL that the member in `dir` has published.
 async fn own_url(common: &Common, dir: &Path) -> Result<String, Failure> {
-    let (targets, own) = (Targets::find(common)?, identity(dir)?.public());
+    let targets = Targets::find(common)?;
+    let own = identity(dir)?.public();
     let directory = targets
         .first(async |api, _| api.access(QUICK).await)
         .await?;
-    let member = directory.members.into_iter().find(|it| it.identity == own);
-    member.and_then(|it| it.url).ok_or_else(|| {
+
+    let member = directory
+        .members
+        .into_iter()
+        .find(|member| member.identity == own);
+    member.and_then(|member| member.url).ok_or_else(|| {
         let next = "set api_ledger_keys = true in its member.toml, or use `consortium token add`";
         Failure::refused("this member does not accept the ledger's keys", next)
     })
@@ -253,6 +276,7 @@ fn save_certificates(path: &Path, greeting: &Greeting) -> Result<(), Failure> {
         let what = "the member has no certificate to save, because a CA vouches for its address";
         return Err(Failure::refused(what, "leave out --save-certificate"));
     }
+
     let mut pem = Vec::<u8>::new();
     for certificate in &greeting.certificates {
         pem.extend(b"-----BEGIN CERTIFICATE-----\n");
@@ -261,6 +285,7 @@ fn save_certificates(path: &Path, greeting: &Greeting) -> Result<(), Failure> {
         }
         pem.extend(b"-----END CERTIFICATE-----\n");
     }
+
     super::packaged::as_owner(path, || std::fs::write(path, pem))?.map_err(|error| {
         let what = format!("cannot write {}: {error}", path.display());
         Failure::refused(

@@ -25,15 +25,21 @@ pub(super) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(
             member_key_files(dir)?
         }
     };
+
     for file in &files {
         convert::<Failure>(file, protect, |path, text| Ok(replace_private(path, text)?))?;
     }
+
     let state = if protect { "protected" } else { "unprotected" };
-    let names: Vec<_> = files.iter().map(|it| it.display().to_string()).collect();
+    let names: Vec<_> = files
+        .iter()
+        .map(|file| file.display().to_string())
+        .collect();
     Output::new(common).document(&serde_json::json!({ state: names }), |_| {
         let lines = names.iter().map(|name| format!("{state} {name}"));
         lines.collect::<Vec<_>>().join("\n")
     })?;
+
     if protect {
         say(format!(
             "next: set {COMMAND_VARIABLE} for every service and command that uses these keys, and \
@@ -46,13 +52,14 @@ pub(super) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(
 /// Fails if the member may rename its next key to `identity.key` at any moment, because the
 /// converted old key would then overwrite the only copy of the new one.
 fn check_settled(dir: &Path) -> Result<(), Failure> {
-    let is_running = Config::load(dir).is_ok_and(|it| Store::is_owned(&dir.join(it.data)));
+    let is_running = Config::load(dir).is_ok_and(|config| Store::is_owned(&dir.join(config.data)));
     if is_running && (succession::is_offered(dir) || succession::next(dir)?.is_some()) {
         return Err(Failure::refused(
             "this member is replacing its identity key",
             "finish that with `consortium member identity`, or stop the member first",
         ));
     }
+
     Ok(())
 }
 
@@ -64,5 +71,6 @@ fn client_file(name: &str) -> Result<PathBuf, Failure> {
             "check the name, and set CONSORTIUM_HOME to the directory that contains the key",
         ));
     }
+
     Ok(keystore.key_path(name))
 }

@@ -41,6 +41,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
         KeyAction::Show => "add --dir, as in `consortium key show --dir alpha`",
         KeyAction::Rotate => "add --dir, as in `consortium key rotate --dir ledger/member-0`",
     };
+
     let dir = common.need_dir("'key' needs the member's directory", next)?;
     let name = match &args.name {
         Some(name) => name.clone(),
@@ -52,6 +53,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
              and api_ledger_keys there",
         );
     }
+
     let founder = match args.action {
         // Existing keys are not an error. With `key generate > FILE`, the shell has already
         // truncated FILE, so the public keys must be printed again to restore it.
@@ -83,6 +85,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
             public(dir, &name, &args.address)?
         }
     };
+
     // The public file is JSON regardless of `--output`, because `init` reads it.
     let text = serde_json::to_string_pretty(&founder);
     let text = text.expect("a founder's public file should serialize to JSON");
@@ -112,6 +115,7 @@ pub(crate) fn generate_serving(
     api_port: Option<u16>,
 ) -> Result<Founder, Failure> {
     let mut settings = Settings::from(new_settings(dir, name, given)?);
+
     if let Some(port) = api_port {
         let p2p = settings.config.listen_p2p;
         if port == p2p.port() {
@@ -124,6 +128,7 @@ pub(crate) fn generate_serving(
         settings.config.listen_api = SocketAddr::new(p2p.ip(), port);
         settings.api_ledger_keys = true;
     }
+
     let config = &settings.config;
     let address = match given {
         "" => config.listen_p2p.to_string(),
@@ -139,25 +144,29 @@ pub(crate) fn generate_serving(
     } else {
         keys::generate(dir, name, &address)?
     };
+
     if !member_dir::has_settings(dir) {
         write_new(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
     if config.listen_p2p.ip().is_unspecified() {
         member_dir::save_address(dir, &address)?;
     }
+
     announce(dir, &founder, &settings);
     Ok(founder)
 }
 
 /// Tells the operator who can reach the new member.
 fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
-    let (Founder { name, address, .. }, config) = (founder, &settings.config);
+    let Founder { name, address, .. } = founder;
+    let config = &settings.config;
     let scheme = if settings.api_ledger_keys {
         "https"
     } else {
         "http"
     };
     let api = format!("{scheme}://{}", config.listen_api);
+
     say(format!(
         "created member {name} with the address {address} and the HTTP API at {api}. Its \
          settings are in {}/member.toml",
@@ -184,10 +193,12 @@ pub(crate) fn new_settings(dir: &Path, name: &str, address: &str) -> Result<Conf
         name: name.into(),
         ..Config::default()
     };
+
     if address.is_empty() {
         (config.listen_p2p, config.listen_api) = free()?;
         return Ok(config);
     }
+
     let given = reachable(address)?;
     let port = given.rsplit_once(':').map(|(_, port)| port.parse());
     let port = port.and_then(Result::ok).unwrap_or_default();
@@ -238,11 +249,14 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
         application: args.founding.application()?,
         views: tools::view_rules(&args.views)?,
         checkpoints: args.checkpoints.rules()?,
-        clients: (args.founding).clients(args.clients, clients(&args.client)?)?,
+        clients: args
+            .founding
+            .clients(args.clients, clients(&args.client)?)?,
         ..Parameters::of_new_ledgers()
     };
     let members = count.map_or(args.founder.len(), usize::from);
     args.engines.apply_to(&mut parameters, members.max(1))?;
+
     let (path, genesis) = match (count, args.founder.as_slice()) {
         (Some(members), []) => {
             let what = "--members needs a directory to create the members in";
@@ -276,6 +290,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
             (args.out.clone(), genesis)
         }
     };
+
     note_numbered(&genesis);
     super::member::small::warn(genesis.founders.len());
     if genesis.parameters.clients == Clients::Open {
@@ -286,6 +301,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
              API, use `consortium token add`",
         );
     }
+
     let made = Created {
         chain: genesis.chain(),
         name: genesis.name.clone(),
@@ -293,7 +309,11 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
         genesis: path,
     };
     Output::new(common).document(&made, |made| {
-        let members: Vec<&str> = made.members.iter().map(|m| m.name.as_str()).collect();
+        let members: Vec<&str> = made
+            .members
+            .iter()
+            .map(|member| member.name.as_str())
+            .collect();
         pairs(&[
             ("genesis", made.genesis.display().to_string()),
             ("chain", made.chain.to_string()),
@@ -301,9 +321,11 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
             ("members", members.join(" ")),
         ])
     })?;
+
     say(match (&common.dir, count) {
         (Some(dir), Some(_)) => {
-            let (whole, first) = (word(dir), word(&member_dir::first_member_dir(dir)));
+            let whole = word(dir);
+            let first = word(&member_dir::first_member_dir(dir));
             format!(
                 "next: start all members with `consortium dev --dir {whole}`, or each one \
                  separately, as in `consortium start --dir {first}`"
@@ -346,6 +368,7 @@ pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
                 "ask that founder for the output of `consortium key show --dir MEMBER_DIR`",
             )
         })?;
+
         // Surrounding spaces are accidental, and settings that refer to the name would not match.
         founder.name = founder.name.trim().to_owned();
         founders.push(founder);
@@ -370,18 +393,24 @@ pub(crate) fn new_genesis(
         founders,
         successor_of: None,
     };
+
     let checked = genesis.check().and_then(|()| genesis.check_addresses());
     let next = "ask that founder for a corrected public file, or omit that file from the command";
     checked.map_err(|error| Failure::refused(error, next))?;
-    for Founder { name, address, .. } in genesis.founders.iter().filter(|it| !it.address.is_empty())
-    {
-        let others = genesis.founders.iter().map(|it| it.address.as_str());
-        reachable_from(
-            address,
-            &others.filter(|it| it != address).collect::<Vec<_>>(),
-        )
-        .map_err(|failure| Failure::refused(format!("{name:?}: {}", failure.what), next))?;
+
+    for Founder { name, address, .. } in &genesis.founders {
+        if address.is_empty() {
+            continue;
+        }
+        let addresses = genesis
+            .founders
+            .iter()
+            .map(|founder| founder.address.as_str());
+        let others: Vec<_> = addresses.filter(|other| other != address).collect();
+        reachable_from(address, &others)
+            .map_err(|failure| Failure::refused(format!("{name:?}: {}", failure.what), next))?;
     }
+
     Ok(genesis)
 }
 
@@ -389,6 +418,7 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
     if keys.is_empty() {
         return Ok(Clients::Open);
     }
+
     let keys = keys.iter().map(|key| {
         let key: Result<PublicKey, _> = key.parse();
         key.map_err(|error| {

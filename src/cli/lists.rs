@@ -35,7 +35,7 @@ mod tests {
         while let Some(command) = commands.pop() {
             commands.extend(command.get_subcommands().cloned());
             let options = command.get_arguments();
-            for option in options.filter(|it| it.get_value_delimiter().is_some()) {
+            for option in options.filter(|option| option.get_value_delimiter().is_some()) {
                 for tight in ["alice,bob", "alice=a,bob=b"] {
                     let spaced = parse(option, &tight.replace(',', ", "));
                     let id = option.get_id();

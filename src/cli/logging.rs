@@ -71,6 +71,7 @@ pub(crate) fn init(log_level: &str) -> Result<(), Failure> {
             "set log_level to info, debug, or a filter such as consortium=debug",
         )
     })?;
+
     let is_terminal = io::stderr().is_terminal();
     let writer = move || {
         let mut stderr = io::stderr();
@@ -79,6 +80,7 @@ pub(crate) fn init(log_level: &str) -> Result<(), Failure> {
         }
         stderr
     };
+
     // Only tests initialize logging twice, and the first subscriber then stays.
     subscriber(filter, writer, is_terminal).try_init().ok();
     Ok(())
@@ -113,6 +115,7 @@ fn filter(log_level: &str) -> Result<EnvFilter, ParseError> {
         .collect();
     // If two directives match a module, the later one wins, so put the most specific last.
     directives.sort_by_key(|(prefix, _)| prefix.len());
+
     let mut rewritten = vec![given.clone()];
     for (module, target) in TARGETS {
         // A module with its own target does not inherit the level of its parent module.
@@ -125,6 +128,7 @@ fn filter(log_level: &str) -> Result<EnvFilter, ParseError> {
             }
         }
     }
+
     EnvFilter::try_new(rewritten.join(","))
 }
 
@@ -157,6 +161,7 @@ where
         let mut line = String::new();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
+
         let path = event.metadata().target();
         writer.write_str(&line.replacen(path, &target_of(path), 1))
     }

@@ -64,6 +64,7 @@ impl From<ArchiveError> for Failure {
             }
             ArchiveError::Objects(error) => return error.into(),
         };
+
         Self::refused(error, next)
     }
 }

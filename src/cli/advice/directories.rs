@@ -71,6 +71,7 @@ impl From<DirError> for Failure {
                 "set progress_timeout_least_ms to the value above, or remove it from the file"
             ],
         };
+
         Self::refused(error, next)
     }
 }
@@ -83,6 +84,7 @@ impl From<AdminError> for Failure {
                 word(dir)
             )]
         };
+
         let next = match error {
             AdminError::Dir(error) => return error.into(),
             AdminError::File(error) => return error.into(),
@@ -111,6 +113,7 @@ impl From<AdminError> for Failure {
                 next!["raise the limit on processes (`ulimit -u`), or use fewer members"]
             }
         };
+
         Self::refused(error, next)
     }
 }

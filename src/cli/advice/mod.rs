@@ -32,8 +32,11 @@ impl From<NodeError> for Failure {
         let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
         let is_port_denied = matches!(error, NodeError::Net(_))
             && system_errors::cause(&error).is_some_and(is_denied);
-        let of_system = system_errors::of(&error).filter(|_| !is_port_denied);
-        let next = of_system.unwrap_or_else(|| for_node(&error));
+
+        let next = match system_errors::of(&error) {
+            Some(next) if !is_port_denied => next,
+            Some(_) | None => for_node(&error),
+        };
         Self::refused(error, next)
     }
 }
@@ -186,6 +189,7 @@ fn for_tables(error: &TableError) -> NextStep {
 fn for_key(error: &KeyError) -> NextStep {
     let is_consensus =
         |path: &std::path::Path| path.ends_with(CONSENSUS_FILE) || path.ends_with(NEXT_FILE);
+
     match error {
         KeyError::Missing { path } if path.ends_with(IDENTITY_FILE) => {
             "check --dir, or restore the file from your backup. Without it, you must join as a new \
@@ -217,7 +221,9 @@ fn for_key(error: &KeyError) -> NextStep {
             "run the chmod command above. If other users may have read the key, replace it".into()
         }
         KeyError::Io { source, .. }
-            if source.get_ref().is_some_and(|it| it.is::<CommandError>()) =>
+            if source
+                .get_ref()
+                .is_some_and(|inner| inner.is::<CommandError>()) =>
         {
             "set CONSORTIUM_KEY_COMMAND to a program that can reach your HSM or KMS, as \
              docs/operate/keys-and-ports.md describes"

@@ -24,7 +24,8 @@ pub(super) async fn run(
     proof: Option<&Path>,
     signing: &Signing,
 ) -> Result<(), Failure> {
-    let (mut archive, query) = (Archive::at_end(common, url)?, Query::Agreement(id));
+    let mut archive = Archive::at_end(common, url)?;
+    let query = Query::Agreement(id);
     let mut page = archive.page(&query)?;
     let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
         (agreement, page.time_us)
@@ -33,8 +34,10 @@ pub(super) async fn run(
         archive = Archive::open(common, url)?;
         search(&mut archive, id)?
     };
+
     let chain = archive.genesis.chain();
     let source = Source::Archive(Box::new(archive));
+
     if let Some(path) = proof {
         let page = source.first(query).await?;
         if page.answer.agreements.is_empty() {
@@ -45,11 +48,13 @@ pub(super) async fn run(
         }
         source.write_proof(path, &page.proof).await?;
     }
+
     if let Some(name) = signing.name() {
         let opener = Opener::new(&source, chain, Some(signing.secret(common)?));
         let opened = opener.open_transaction(&agreement.transaction, &agreement.proposer.client);
         agreement.transaction = opened.await.map_err(|error| explain(error, Some(name)))?;
     }
+
     let document = show::document(&agreement, time_us);
     Output::new(common).document(&document, |_| show::details(&agreement, time_us))
 }
@@ -57,21 +62,30 @@ pub(super) async fn run(
 /// Returns the last state of an agreement and the time at which it had that state. Leaves `archive`
 /// at the next certificate.
 fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure> {
-    let is_closed =
-        |(it, time_us): &(Agreement, u64)| it.state_at(*time_us) != AgreementState::Open;
-    let (mut found, mut height) = (None::<(Agreement, u64)>, archive.header().height);
+    let is_closed = |(agreement, time_us): &(Agreement, u64)| {
+        agreement.state_at(*time_us) != AgreementState::Open
+    };
+    let mut found: Option<(Agreement, u64)> = None;
+    let mut height = archive.header().height;
+
     while !(found.as_ref().is_some_and(is_closed) && archive.is_certified()) && archive.advance()? {
         let header = archive.header();
-        let is_after_gap = std::mem::replace(&mut height, header.height).next() != header.height;
-        if is_after_gap && found.as_ref().is_some_and(|it| !is_closed(it)) {
+        let is_after_gap = height.next() != header.height;
+        height = header.height;
+        if is_after_gap && found.as_ref().is_some_and(|last| !is_closed(last)) {
             say("warning: the missing blocks may have accepted or rejected this agreement");
         }
+
         if let Some(mut answer) = archive.peek(&Query::Agreement(id))? {
-            let newest = answer.agreements.pop().or(found.map(|(it, _)| it));
-            found = newest.map(|it| (it, header.timestamp_us));
+            let newest = answer
+                .agreements
+                .pop()
+                .or(found.map(|(earlier, _)| earlier));
+            found = newest.map(|agreement| (agreement, header.timestamp_us));
         }
     }
     archive.hide_progress();
+
     found.ok_or_else(|| {
         Failure::refused(
             format!("no agreement in the archive has the id {id}"),

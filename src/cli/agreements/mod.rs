@@ -148,7 +148,7 @@ pub(super) fn party(text: &str) -> Result<Who, &'static str> {
 pub(super) fn lifetime(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
     let seconds = u32::try_from(age.as_secs()).ok();
-    let seconds = seconds.filter(|it| (1..=PROPOSAL_SECONDS_MAX).contains(it));
+    let seconds = seconds.filter(|seconds| (1..=PROPOSAL_SECONDS_MAX).contains(seconds));
     seconds.ok_or_else(|| "a proposal must last from 1 second to 90 days".to_owned())
 }
 
@@ -166,6 +166,7 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             let submitted = client.reject(args.agreement).await?;
             let operation = Operation::Reject(args.agreement);
             result_of(&client, &encode(&operation)?, &submitted).await?;
+
             let document = json!({"id": args.agreement, "height": submitted.height});
             Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
         }
@@ -179,11 +180,13 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             if let Some(url) = &source.archive {
                 return archived::run(common, url, *agreement, proof.as_deref(), signing).await;
             }
+
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = fetch(&reader, *agreement).await?;
             if let Some(path) = proof {
                 error_probability::write_proof(path, &page.proof, &reader.targets).await?;
             }
+
             if agreement.state_at(page.time_us) == AgreementState::Open {
                 note_obstacle(&reader, &agreement).await;
             }
@@ -191,6 +194,7 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
                 let client = client_of(common, &reader, signing).await?;
                 agreement = opened(&reader, &client, signing, &agreement).await?;
             }
+
             let document = show::document(&agreement, page.time_us);
             Output::new(common).document(&document, |_| show::details(&agreement, page.time_us))
         }
@@ -208,6 +212,7 @@ pub(super) async fn read(
     if signing.name().is_none() {
         return Ok(agreement);
     }
+
     let client = client_of(common, &reader, signing).await?;
     opened(&reader, &client, signing, &agreement).await
 }
@@ -219,6 +224,7 @@ async fn accept(
 ) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     let (page, agreement) = fetch(&reader, args.agreement).await?;
+
     let state = agreement.state_at(page.time_us);
     if state != AgreementState::Open {
         let show = on_ledger(format!("agreement show {}", agreement.id));
@@ -231,6 +237,7 @@ async fn accept(
             next!["see what happened with ", show],
         ));
     }
+
     note_obstacle(&reader, &agreement).await;
     let client = client_of(common, &reader, &args.signing).await?;
     let plain = opened(&reader, &client, &args.signing, &agreement).await?;
@@ -238,21 +245,28 @@ async fn accept(
     sealing
         .prepare_acceptance(&agreement, &plain.transaction)
         .await?;
+
     let output = Output::new(common);
     if !output.is_json() {
         output.lines(&show::terms(&plain))?;
     }
     documents.run(common, &plain.transaction)?;
+
     let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
     let submitted = client.submit(operation, Wait::Durable).await?;
     // A rejection names its key as the terms have shown it.
     let shown = Operation::Accept(agreement.id, plain.transaction).to_bytes();
     let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
+
     let missing = result.strip_prefix("waiting for ");
+    let state = match missing {
+        Some(_) => AgreementState::Open,
+        None => AgreementState::Executed,
+    };
     let document = json!({
         "id": agreement.id,
         "height": submitted.height,
-        "state": missing.map_or(AgreementState::Executed, |_| AgreementState::Open).name(),
+        "state": state.name(),
         "waiting_for": Vec::from_iter(missing.iter().flat_map(|names| names.split(','))),
     });
     output.document(&document, |_| match missing {
@@ -277,14 +291,18 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     note_unknown_signers(&reader.targets, &[who.to_string()]).await;
     let query = prospects::query(who.member().unwrap_or_default());
+
     let scan = Scan::start(&reader.targets).await?;
     let mut prospects = Prospects::new(signers(&reader.targets).await?);
+
     // Only summaries are collected, because each transaction can have 64 KiB.
-    let (mut next, mut summaries) = (Some(reader.first(query).await?), Vec::new());
+    let mut next = Some(reader.first(query).await?);
+    let mut summaries = Vec::new();
     while let Some(page) = next {
-        let is_open = |it: &&Agreement| it.state_at(page.time_us) == AgreementState::Open;
+        let is_open =
+            |agreement: &&Agreement| agreement.state_at(page.time_us) == AgreementState::Open;
         let open = page.answer.agreements.iter().filter(is_open);
-        for agreement in open.filter(|it| concerns(it, who)) {
+        for agreement in open.filter(|agreement| concerns(agreement, who)) {
             let space_of = async |key| survey::containing(&scan, key).await;
             let obstacle = prospects.obstacle(agreement, page.height, space_of).await?;
             summaries.push(show::Summary::of(
@@ -295,6 +313,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
         }
         next = scan.next(&page).await?;
     }
+
     summaries.sort_by_key(|summary| summary.height);
     let document = json!({ "agreements": summaries });
     Output::new(common).document(&document, |_| show::summaries(&summaries))
@@ -303,7 +322,12 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
 fn concerns(agreement: &Agreement, who: &Who) -> bool {
     let proposer = agreement.proposer.signer.as_deref();
     let proposer = proposer.and_then(|name| name.parse().ok());
-    let mut all = agreement.parties.iter().map(|it| &it.who).chain(&proposer);
+
+    let mut all = agreement
+        .parties
+        .iter()
+        .map(|party| &party.who)
+        .chain(&proposer);
     all.any(|other| who.overlaps(other))
 }
 
@@ -345,10 +369,8 @@ async fn opened(
     signing: &Signing,
     agreement: &Agreement,
 ) -> Result<Agreement, Failure> {
-    let (sealing, mut plain) = (
-        Sealing::new(&reader.targets, client, signing),
-        agreement.clone(),
-    );
+    let sealing = Sealing::new(&reader.targets, client, signing);
+    let mut plain = agreement.clone();
     let opened = sealing.open(&agreement.transaction, &agreement.proposer.client);
     plain.transaction = opened.await?;
     Ok(plain)
@@ -360,11 +382,17 @@ async fn result_of(
     operation: &[u8],
     submitted: &Submitted,
 ) -> Result<String, Failure> {
-    let Some(result) = submitted.result.as_ref().filter(|it| it.code != 0) else {
-        return Ok(submitted.result.iter().map(|it| &*it.value).collect());
+    let Some(result) = submitted.result.as_ref().filter(|result| result.code != 0) else {
+        return Ok(submitted
+            .result
+            .iter()
+            .map(|result| &*result.value)
+            .collect());
     };
+
     let failure = rejection(client, operation, result).await;
     let failure = at_key(failure, client.failed_key(operation, submitted).await);
+
     let show = |id| on_ledger(format!("agreement show {id}"));
     let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
     let next = match Operation::from_bytes(operation) {
@@ -390,5 +418,6 @@ async fn result_of(
         }
         Ok(_) | Err(_) => return Err(failure),
     };
+
     Err(Failure::refused(failure.what, next))
 }

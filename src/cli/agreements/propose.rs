@@ -28,10 +28,14 @@ pub(super) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         near_miss: &args.near_miss,
     };
     let (targets, client) = proposer.connect(common, &operation).await?;
-    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
-    let keystore = keystore.transpose()?;
+
+    let keystore = match args.id {
+        Some(_) => Some(Keystore::from_environment()?),
+        None => None,
+    };
     let named = keystore.as_ref().zip(args.id.as_deref());
     let sealing = Sealing::new(&targets, &client, &args.signing);
+
     let submitted = sealing.submit(&[], named, operation.clone(), Wait::Durable);
     announce(common, &client, &args.with, &operation, &submitted.await?).await
 }
@@ -67,8 +71,10 @@ impl Proposer<'_> {
         let reader = Reader::find(common, false).await?;
         // The query gives a clear error if the ledger does not run the `records` application.
         reader.first(Query::Agreement(Digest::ZERO)).await?;
+
         let names = Vec::from_iter(self.with.iter().map(Who::to_string));
         note_unknown_signers(&reader.targets, &names).await;
+
         let client = client_of(common, &reader, self.signing).await?;
         let client = self.near_miss.apply(client);
         if !client.inspect(operation).await?.is_empty() {
@@ -77,6 +83,7 @@ impl Proposer<'_> {
                 "write the value with 'submit', and agree on a key that refers to it",
             ));
         }
+
         Ok((reader.targets, client))
     }
 }
@@ -90,16 +97,18 @@ pub(crate) async fn announce(
     submitted: &Submitted,
 ) -> Result<(), Failure> {
     let id = result_of(client, operation, submitted).await?;
+
     let names = Vec::from_iter(with.iter().map(Who::to_string));
     let document = json!({"id": id, "height": submitted.height});
     Output::new(common).document(&document, |_| id.clone())?;
+
     let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
+    let condition = match &names[..] {
+        [name] => format!("{name} accepts"),
+        _ => format!("all of {} accept", names.join(", ")),
+    };
     say(format!(
-        "note: nothing is written until {} with {command}",
-        match &names[..] {
-            [name] => format!("{name} accepts"),
-            _ => format!("all of {} accept", names.join(", ")),
-        }
+        "note: nothing is written until {condition} with {command}"
     ));
     Ok(())
 }
@@ -110,9 +119,11 @@ fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
         let next = "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or JSON";
         Failure::usage(what, next)
     };
+
     if args.absent && args.words.first().is_none_or(|word| word != "cas") {
         return Err(wrong("--absent applies only to 'cas'"));
     }
+
     let operation = match &args.words[..] {
         [json] if json.starts_with('{') && args.hex => {
             return Err(wrong("--hex cannot be used with JSON"));
@@ -120,7 +131,9 @@ fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
         [json] if json.starts_with('{') => operation_of_json(json, "records")?,
         words => operation_in(words, args.absent, args.hex)?,
     };
-    let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
+
+    let empty = Transaction::default();
+    let copy = Bytes::copy_from_slice;
     match kv::Operation::from_bytes(&operation) {
         Ok(kv::Operation::Put { key, value }) => Ok(empty.put(copy(key), copy(value))),
         Ok(kv::Operation::Delete { key }) => Ok(empty.delete(copy(key))),

@@ -55,12 +55,13 @@ impl Prospects {
     /// Returns the parties without an acceptance that still counts.
     pub(crate) fn missing<'a>(&self, agreement: &'a Agreement, read_at: Height) -> Vec<&'a Who> {
         let parties = agreement.parties.iter();
-        let missing = parties.filter(|it| {
-            it.acceptance
+        let missing = parties.filter(|party| {
+            party
+                .acceptance
                 .as_ref()
-                .is_none_or(|it| is_void(it, &self.names, read_at))
+                .is_none_or(|stamp| is_void(stamp, &self.names, read_at))
         });
-        missing.map(|it| &it.who).collect()
+        missing.map(|party| &party.who).collect()
     }
 
     /// Returns why `agreement` cannot execute, if it cannot. `space_of` looks up the confidential
@@ -74,6 +75,7 @@ impl Prospects {
         if is_void(&agreement.proposer, &self.names, read_at) {
             return Ok(Some("the proposer's key has lost its name".into()));
         }
+
         let mut missing = self
             .missing(agreement, read_at)
             .into_iter()
@@ -84,15 +86,13 @@ impl Prospects {
                 terminal::line(&name)
             )));
         }
-        for (key, value) in agreement
-            .transaction
-            .changes
-            .iter()
-            .filter(|it| is_private(&it.0))
-        {
+
+        let changes = agreement.transaction.changes.iter();
+        for (key, value) in changes.filter(|(key, _)| is_private(key)) {
             let Some(sealed) = value.as_deref().and_then(sealed_epoch) else {
                 continue;
             };
+
             if self.epoch_of(key).is_none() {
                 self.spaces.extend(space_of(key.clone()).await?);
             }
@@ -102,12 +102,16 @@ impl Prospects {
                 ));
             }
         }
+
         Ok(None)
     }
 
     fn epoch_of(&self, key: &[u8]) -> Option<u32> {
-        let space = self.spaces.iter().find(|it| key.starts_with(&it.prefix));
-        space.map(|it| it.epoch)
+        let space = self
+            .spaces
+            .iter()
+            .find(|space| key.starts_with(&space.prefix));
+        space.map(|space| space.epoch)
     }
 }
 
@@ -132,18 +136,22 @@ pub(crate) async fn withdraw_orphans(
     identity: &SecretKey,
     old: &PublicKey,
 ) -> Result<(), Failure> {
-    let (member, mut orphans) = (Member::of(targets, identity.clone()).await?, Vec::new());
+    let member = Member::of(targets, identity.clone()).await?;
+    let mut orphans = Vec::new();
+
     let scan = Scan::start(targets).await?;
     scan.each_page(query(&member.name), |page| {
         let all = page.answer.agreements.iter();
         // The key may have another name by now, under which its proposals are valid.
-        let all = all.filter(|it| {
-            it.proposer.client == *old && is_void(&it.proposer, &member.named, page.height)
+        let all = all.filter(|agreement| {
+            agreement.proposer.client == *old
+                && is_void(&agreement.proposer, &member.named, page.height)
         });
-        let open = all.filter(|it| it.state_at(page.time_us) == AgreementState::Open);
-        orphans.extend(open.map(|it| it.id));
+        let open = all.filter(|agreement| agreement.state_at(page.time_us) == AgreementState::Open);
+        orphans.extend(open.map(|agreement| agreement.id));
     })
     .await?;
+
     let options = Options {
         limit: targets.limit,
         ..Options::default()
@@ -151,12 +159,8 @@ pub(crate) async fn withdraw_orphans(
     let client = targets.client_of(identity.clone(), options).await?;
     for id in orphans {
         // This fails if a party has just rejected the agreement, which has the same effect.
-        if client
-            .reject(id)
-            .await?
-            .result
-            .is_some_and(|it| it.code == 0)
-        {
+        let submitted = client.reject(id).await?;
+        if submitted.result.is_some_and(|result| result.code == 0) {
             say(format!(
                 "note: withdrew the agreement {id}, whose proposer's key has lost its name"
             ));

@@ -30,14 +30,18 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn of(agreement: &Agreement, missing: &[&Who], obstacle: Option<String>) -> Self {
-        let missing = missing.iter().filter(|_| obstacle.is_none());
+        let waiting_for = match obstacle {
+            Some(_) => Vec::new(),
+            None => missing.iter().map(ToString::to_string).collect(),
+        };
         let changes = &agreement.transaction.changes;
         let key = changes.first().map(|(key, _)| terminal::bytes(key));
+
         Self {
             id: agreement.id,
             height: agreement.proposer.height,
             proposer: agreement.proposer.signer.clone(),
-            waiting_for: missing.map(ToString::to_string).collect(),
+            waiting_for,
             obstacle,
             deadline: time::write(agreement.deadline_us),
             key: key.unwrap_or_default(),
@@ -47,19 +51,20 @@ impl Summary {
 }
 
 pub(super) fn summaries(summaries: &[Summary]) -> String {
-    let row = |it: &Summary| {
-        let more = (it.changes > 1).then(|| format!(" and {} more", it.changes - 1));
+    let row = |summary: &Summary| {
+        let more = (summary.changes > 1).then(|| format!(" and {} more", summary.changes - 1));
         vec![
-            it.id.to_string(),
-            name(it.proposer.as_deref().unwrap_or_default()),
-            match &it.obstacle {
+            summary.id.to_string(),
+            name(summary.proposer.as_deref().unwrap_or_default()),
+            match &summary.obstacle {
                 Some(why) => format!("nobody, because {why}"),
-                None => name(&it.waiting_for.join(",")),
+                None => name(&summary.waiting_for.join(",")),
             },
-            it.deadline.clone(),
-            it.key.clone() + &more.unwrap_or_default(),
+            summary.deadline.clone(),
+            summary.key.clone() + &more.unwrap_or_default(),
         ]
     };
+
     let headings = ["id", "proposer", "waiting for", "deadline", "keys"];
     table(&headings, &Vec::from_iter(summaries.iter().map(row)))
 }
@@ -80,12 +85,9 @@ pub(super) fn terms(agreement: &Agreement) -> String {
 pub(super) fn details(agreement: &Agreement, time_us: u64) -> String {
     let state = agreement.state_at(time_us).name().to_owned();
     let mut lines = vec![("id", agreement.id.to_string()), ("state", state)];
-    lines.extend(
-        agreement
-            .closed_by
-            .iter()
-            .map(|it| ("closed by", stamp(it))),
-    );
+    if let Some(closed_by) = &agreement.closed_by {
+        lines.push(("closed by", stamp(closed_by)));
+    }
     lines.extend(term_lines(agreement));
     pairs(&lines)
 }
@@ -95,6 +97,7 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         ("proposer", stamp(&agreement.proposer)),
         ("deadline", time::write(agreement.deadline_us)),
     ];
+
     for party in &agreement.parties {
         let answer = match &party.acceptance {
             Some(acceptance) => format!("accepted by {}", stamp(acceptance)),
@@ -103,6 +106,7 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         let who = name(&party.who.to_string());
         lines.push(("party", format!("{who}: {answer}")));
     }
+
     for (key, condition) in &agreement.transaction.conditions {
         let condition = match condition {
             Condition::Absent => "does not exist".to_owned(),
@@ -112,12 +116,14 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         };
         lines.push(("only if", format!("{} {condition}", quoted(key))));
     }
+
     for (key, value) in &agreement.transaction.changes {
         lines.push(match value {
             Some(value) => ("put", format!("{} {}", quoted(key), quoted(value))),
             None => ("delete", quoted(key)),
         });
     }
+
     lines
 }
 
@@ -125,6 +131,7 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
 pub(crate) fn step(event: &Event) -> Option<Value> {
     let AgreementEvent { id, step, .. } = AgreementEvent::of(event)?;
     let transact = |transaction| Operation::Transact(transaction).to_json()["transact"].take();
+
     Some(match step {
         AgreementStep::Proposed(proposal) => json!({
             "id": id,
@@ -152,7 +159,8 @@ pub(crate) fn step(event: &Event) -> Option<Value> {
 
 fn stamp(stamp: &Stamp) -> String {
     let signer = name(stamp.signer.as_deref().unwrap_or_default());
-    let (height, time) = (stamp.height, time::write(stamp.time_us));
+    let height = stamp.height;
+    let time = time::write(stamp.time_us);
     format!("{signer} in block {height}, at {time}")
 }
 

@@ -52,6 +52,7 @@ pub(crate) fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
 
 async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
     refuse_other_modes(args.mode)?;
+
     let is_running = common.lists_members() || common.dir.is_some();
     if is_running && args.members.len() > 1 {
         let what =
@@ -77,16 +78,20 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
         let what = "--keys existing overwrites the records of --fill, but there are none";
         return Err(Failure::usage(what, "add --fill 100000, for example"));
     }
+
     let mut signals = Signals::listen()?;
+
     // Check first that the external tools are installed, so that a missing tool does not waste a
     // measurement.
-    let version = { args.beside }
-        .map(|Store::Etcd| etcd::version(&args.etcd))
-        .transpose()?;
+    let version = match args.beside {
+        Some(Store::Etcd) => Some(etcd::version(&args.etcd)?),
+        None => None,
+    };
     let profile = match &args.profile {
         Some(file) => Some(Profile::new(file).await?),
         None => None,
     };
+
     let bench = Bench {
         common,
         args,
@@ -108,9 +113,11 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
         },
         profile,
     };
+
     if let Some(rounds) = args.compare_tls {
         return bench.compare_tls(rounds, &mut signals).await;
     }
+
     let mut reports = Vec::new();
     let done = async {
         if is_running {
@@ -121,7 +128,9 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
                 let program = args.program.as_deref();
                 let measuring = bench.new_ledger(program, members, Link::Plain, &mut signals);
                 reports.push(measuring.await?);
-                if let (Some(program), Some(ours)) = (&args.baseline, reports.last_mut()) {
+                if let Some(program) = &args.baseline
+                    && let Some(ours) = reports.last_mut()
+                {
                     let measuring =
                         bench.new_ledger(Some(program), members, Link::Plain, &mut signals);
                     let report = measuring.await?;
@@ -134,6 +143,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
                 }
             }
         }
+
         if let Some(version) = version {
             let figures = bench.etcd(&mut signals).await?;
             for report in &mut reports {
@@ -149,6 +159,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
         Ok(())
     };
     let done: Result<(), Failure> = done.await;
+
     // Print the completed measurements even if a later one failed.
     print(common, args, &reports)?;
     done?;
@@ -168,20 +179,24 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         let what = format!("{option} needs a new ledger, but --api or --dir selects a running one");
         return Err(Failure::usage(what, "omit one of these options"));
     }
+
     if args.cold && (args.fill == 0 || args.application != "records") {
         let what = "--cold needs a state of `records` that is larger than a member's cache";
         let next = "add --application records --fill 600000, for example";
         return Err(Failure::usage(what, next));
     }
+
     let can_be_delayed = |members| (2..=DELAYED_MEMBERS_MAX).contains(members);
     if args.round_trip_ms.is_some() && !args.members.iter().all(can_be_delayed) {
         let what = format!("--round-trip-ms needs 2 to {DELAYED_MEMBERS_MAX} members");
         return Err(Failure::usage(what, "give another number to --members"));
     }
+
     // Find out now if a program is unusable, instead of after the first measurement.
     for program in args.program.iter().chain(&args.baseline) {
         other_program::ledger_format(program)?;
     }
+
     Ok(())
 }
 
@@ -218,6 +233,7 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
         BenchMode::D => "mode D (unsigned, on disk): the ledger always signs transactions",
         BenchMode::S => "mode S (signed, in memory): the ledger always writes its votes to disk",
     };
+
     Err(Failure::refused(
         format!("this release cannot run in {lacks}"),
         "use --mode R (signed, on disk). To measure weaker guarantees, add --wait ordered or \
@@ -244,15 +260,19 @@ impl Bench<'_> {
         if let Some(mib) = self.args.checkpoint_mib {
             options.parameters.checkpoints.every_bytes = u64::from(mib) << 20;
         }
+
         let mut relays = Vec::new();
-        for number in (0..members).filter(|_| self.args.round_trip_ms.is_some()) {
-            let (name, relay) = (format!("member-{number}"), Relay::bind());
-            let relay = relay.map_err(BenchError::System)?;
-            let peers = &mut options.config.neighbours.peers;
-            peers.insert(name.clone(), relay.address().to_string());
-            options.founding.names.push(name);
-            relays.push(relay);
+        if self.args.round_trip_ms.is_some() {
+            for number in 0..members {
+                let name = format!("member-{number}");
+                let relay = Relay::bind().map_err(BenchError::System)?;
+                let peers = &mut options.config.neighbours.peers;
+                peers.insert(name.clone(), relay.address().to_string());
+                options.founding.names.push(name);
+                relays.push(relay);
+            }
         }
+
         let dir = TempDir::create("bench")?;
         let cluster = Cluster::create(dir.path(), &options)?;
         let round_trip = Duration::from_millis(self.args.round_trip_ms.unwrap_or(0).into());
@@ -260,12 +280,14 @@ impl Bench<'_> {
             let started = relay.forward_to(member.p2p.clone(), round_trip);
             started.map_err(BenchError::System)?;
         }
+
         let mut tokens = Vec::new();
         if link == Link::TlsWithToken {
             for member in cluster.all() {
                 tokens.push((member, require_tls_and_token(member).await?));
             }
         }
+
         let mut processes = Processes::start_program(program, dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
@@ -274,6 +296,7 @@ impl Bench<'_> {
                 dir: Some(processes.dir.clone()),
                 ..self.common.clone()
             };
+
             let connect = || {
                 let mut targets = Targets::find(&common_here)?;
                 targets.genesis = Some(read_genesis(&processes.cluster.genesis)?);
@@ -289,6 +312,7 @@ impl Bench<'_> {
         });
         let measured = measured.await;
         processes.stop().await;
+
         let mut report = measured?;
         report.delay = self.args.round_trip_ms.map(|round_trip_ms| Delay {
             round_trip_ms,
@@ -303,22 +327,28 @@ impl Bench<'_> {
         connect: impl Fn() -> Result<Targets, Failure>,
     ) -> Result<Report, Failure> {
         let targets = &connect()?;
-        let flood = self.args.flood.map(|clients| {
-            let apis = connect()?.apis();
-            Ok::<_, Failure>(Flood { clients, apis })
-        });
+        let flood = match self.args.flood {
+            Some(clients) => Some(Flood {
+                clients,
+                apis: connect()?.apis(),
+            }),
+            None => None,
+        };
         let ledger = Ledger {
             apis: targets.apis(),
             genesis: targets.genesis.as_ref(),
-            local: targets.members.iter().flat_map(|it| &it.known).collect(),
+            local: targets
+                .members
+                .iter()
+                .flat_map(|member| &member.known)
+                .collect(),
             submit_to: self.submit_to(),
-            flood: flood.transpose()?,
+            flood,
         };
+
         let progress = Box::new(progress(self.common, "bench"));
-        match ledger
-            .measure(self.load, self.profile.as_ref(), progress)
-            .await
-        {
+        let measuring = ledger.measure(self.load, self.profile.as_ref(), progress);
+        match measuring.await {
             Err(BenchError::ReadBack(error)) => Err(proved::failure(targets, &error)),
             measured => Ok(measured?),
         }
@@ -340,6 +370,7 @@ impl Bench<'_> {
     async fn etcd(&self, signals: &mut Signals) -> Result<Figures, Failure> {
         let mut etcd = Etcd::start(&self.args.etcd, self.load)?;
         let measuring = etcd.measure(self.submit_to(), Box::new(progress(self.common, "etcd")));
+
         let figures = until_signal(signals, async { Ok(measuring.await?) }).await;
         etcd.stop().await;
         figures
@@ -388,6 +419,7 @@ impl From<BenchError> for Failure {
                 "install it with `cargo install inferno`"
             }
         };
+
         Self::refused(error, next)
     }
 }
@@ -405,7 +437,8 @@ fn print(common: &Common, args: &BenchArgs, reports: &[Report]) -> Result<(), Fa
 /// Fails if a transaction was lost or duplicated, or if none was committed.
 fn check_report(report: &Report) -> Result<(), Failure> {
     if report.lost > 0 || report.duplicated > 0 {
-        let (lost, duplicated) = (report.lost, report.duplicated);
+        let lost = report.lost;
+        let duplicated = report.duplicated;
         return Err(Failure::violation(
             format!(
                 "{lost} acknowledged transactions were lost, and {duplicated} were executed twice"
@@ -414,6 +447,7 @@ fn check_report(report: &Report) -> Result<(), Failure> {
              with `consortium verify`",
         ));
     }
+
     if report.figures.committed == 0 {
         let why = report.figures.first_failure.as_deref();
         let what = format!(
@@ -426,6 +460,7 @@ fn check_report(report: &Report) -> Result<(), Failure> {
             "check that a quorum of members is running, or raise --seconds or --timeout",
         ));
     }
+
     Ok(())
 }
 

@@ -18,12 +18,14 @@ pub(super) fn ledger_format(program: &Path) -> Result<u8, Failure> {
         let what = format!("the program '{}' does not exist", program.display());
         return Err(Failure::usage(what, next));
     }
+
     let dir = TempDir::create("format")?;
     let created = Command::new(program)
         .args(["init", "--members", "1", "--dir"])
         .arg(dir.path())
         .stdin(Stdio::null())
         .output();
+
     let genesis = dir.path().join("genesis.json");
     let why = match created {
         Ok(_) if genesis.is_file() => return Ok(read_genesis(&genesis)?.version),

@@ -11,19 +11,24 @@ const SHARE_MIN: f64 = 0.01;
 
 /// The figures that a comparison shows in addition to [`COMPARED`].
 const ALSO_COMPARED: [Compared; 2] = [
-    ("worst_second_ratio", |f| f.worst_second_ratio),
-    ("disk_written_per_tx", |f| f.disk_written_bytes_per_tx),
+    ("worst_second_ratio", |figures| figures.worst_second_ratio),
+    ("disk_written_per_tx", |figures| {
+        figures.disk_written_bytes_per_tx
+    }),
 ];
 
 /// Formats the whole report as text.
 pub(crate) fn text(report: &Report) -> String {
     let mut text = format!("{}\n\n{}", summary(report), costs(&report.per_tx));
+
     if let Some(baseline) = &report.baseline {
         let theirs = &baseline.report;
-        let (summary, costs) = (summary(theirs), costs(&theirs.per_tx));
+        let summary = summary(theirs);
+        let costs = costs(&theirs.per_tx);
         text += &format!("\n\nbaseline {}:\n{summary}\n\n{costs}", baseline.program);
         text += &comparison(report, "baseline", &theirs.figures);
     }
+
     if let Some(beside) = &report.beside {
         let name = format!("{} of {}", beside.name, beside.members);
         text += &comparison(report, &name, &beside.figures);
@@ -32,6 +37,7 @@ pub(crate) fn text(report: &Report) -> String {
             text += &format!("\n{} failed: {failed}, the first: {failure}", beside.name);
         }
     }
+
     text
 }
 
@@ -41,50 +47,65 @@ fn comparison(report: &Report, name: &str, theirs: &Figures) -> String {
         .iter()
         .chain(&ALSO_COMPARED)
         .map(|&(name, figure)| {
-            let (ours, theirs) = (figure(&report.figures), figure(theirs));
+            let ours = figure(&report.figures);
+            let theirs = figure(theirs);
             let ratio = number(ratio(ours, theirs));
             vec![name.to_owned(), number(ours), number(theirs), ratio]
         });
     let rows = Vec::from_iter(rows);
+
     let ours = format!("ledger of {}", report.members);
     format!("\n\n{}", table(&["beside", &ours, name, "ratio"], &rows))
 }
 
 fn summary(report: &Report) -> String {
-    let number = |value: Option<f64>| value.map_or_else(|| "-".into(), |v| format!("{v:.1}"));
-    let count = |value: Option<f64>| value.map_or_else(|| "-".into(), |v| format!("{v:.0}"));
-    let f = &report.figures;
-    let latency = |l: &Latency| {
+    let number =
+        |value: Option<f64>| value.map_or_else(|| "-".into(), |value| format!("{value:.1}"));
+    let count =
+        |value: Option<f64>| value.map_or_else(|| "-".into(), |value| format!("{value:.0}"));
+    let latency = |latency: &Latency| {
         format!(
             "p50 {:.1}  p95 {:.1}  p99 {:.1}  max {:.1}",
-            l.p50, l.p95, l.p99, l.max
+            latency.p50, latency.p95, latency.p99, latency.max
         )
     };
-    let worst_second = match (f.worst_second, f.worst_second_ratio) {
+
+    let figures = &report.figures;
+    let worst_second = match (figures.worst_second, figures.worst_second_ratio) {
         (Some(count), Some(ratio)) => format!("{count} ({ratio:.2} of the mean)"),
         (None, _) | (_, None) => "-".into(),
     };
+
     let mut rows = vec![
         ("mode", report.mode.to_owned()),
         ("members", report.members.to_string()),
         ("size_bytes", report.size_bytes.to_string()),
         ("keys", report.keys.to_owned()),
-        ("seconds", format!("{:.1}", f.seconds)),
-        ("submitted", f.submitted.to_string()),
-        ("committed", f.committed.to_string()),
+        ("seconds", format!("{:.1}", figures.seconds)),
+        ("submitted", figures.submitted.to_string()),
+        ("committed", figures.committed.to_string()),
         (
             "committed_per_second",
-            format!("{:.0}", f.committed_per_second),
+            format!("{:.0}", figures.committed_per_second),
         ),
         ("worst_second", worst_second),
-        ("latency_ms", latency(&f.latency_ms)),
-        ("cpu_us_per_tx members", number(f.cpu_us_per_tx.members)),
-        ("cpu_us_per_tx clients", number(f.cpu_us_per_tx.clients)),
-        ("rss_max_mib", number(f.rss_max_mib)),
+        ("latency_ms", latency(&figures.latency_ms)),
+        (
+            "cpu_us_per_tx members",
+            number(figures.cpu_us_per_tx.members),
+        ),
+        (
+            "cpu_us_per_tx clients",
+            number(figures.cpu_us_per_tx.clients),
+        ),
+        ("rss_max_mib", number(figures.rss_max_mib)),
         ("log_bytes_per_tx", number(report.log_bytes_per_tx)),
         ("table_bytes_per_tx", number(report.table_bytes_per_tx)),
-        ("disk_written_per_tx", count(f.disk_written_bytes_per_tx)),
-        ("disk_read_per_tx", count(f.disk_read_bytes_per_tx)),
+        (
+            "disk_written_per_tx",
+            count(figures.disk_written_bytes_per_tx),
+        ),
+        ("disk_read_per_tx", count(figures.disk_read_bytes_per_tx)),
         ("write_amplification", number(report.write_amplification)),
         ("fsyncs_per_second", number(report.fsyncs_per_second)),
         ("lost", report.lost.to_string()),
@@ -93,8 +114,9 @@ fn summary(report: &Report) -> String {
         ("refusals", count(report.refusals)),
         ("leader_changes", count(report.leader_changes)),
         ("checkpoints", report.checkpoints.to_string()),
-        ("failed", f.failed.to_string()),
+        ("failed", figures.failed.to_string()),
     ];
+
     if let Some(seconds) = report.fill_seconds {
         rows.push((
             "fill",
@@ -102,11 +124,13 @@ fn summary(report: &Report) -> String {
         ));
     }
     if let Some(delay) = &report.delay {
-        let (trips, ms) = (delay.p50_round_trips, delay.round_trip_ms);
+        let trips = delay.p50_round_trips;
+        let ms = delay.round_trip_ms;
         rows.push(("p50_round_trips", format!("{trips:.2} of {ms} ms")));
     }
     if let Some(flooded) = &report.flooded {
-        let (clients, rate) = (flooded.flood_clients, flooded.flood_per_second);
+        let clients = flooded.flood_clients;
+        let rate = flooded.flood_per_second;
         let ratio = flooded.latency_p99_ratio;
         let ratio = ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
         rows.extend([
@@ -116,9 +140,10 @@ fn summary(report: &Report) -> String {
             ("flooded failed", flooded.failed.to_string()),
         ]);
     }
-    if let Some(failure) = &f.first_failure {
+    if let Some(failure) = &figures.first_failure {
         rows.push(("first_failure", failure.clone()));
     }
+
     pairs(&rows)
 }
 
@@ -139,6 +164,7 @@ pub(crate) fn by_members(reports: &[Report]) -> String {
         "log_bytes/tx",
         "failed",
     ];
+
     let row = |name: String, figures: &Figures, more: [Option<f64>; 4]| {
         let figure = |(_, figure): &Compared| number(figure(figures));
         let more = more.map(number);
@@ -146,24 +172,33 @@ pub(crate) fn by_members(reports: &[Report]) -> String {
         let cells = [name].into_iter().chain(COMPARED.iter().map(figure));
         cells.chain(more).chain([failed]).collect::<Vec<_>>()
     };
+
     let ledger = |name: String, report: &Report| {
-        let t = &report.per_tx;
-        let more = [t.wake_ups, t.syncs, t.vote_bytes, t.log_bytes];
+        let per_tx = &report.per_tx;
+        let more = [
+            per_tx.wake_ups,
+            per_tx.syncs,
+            per_tx.vote_bytes,
+            per_tx.log_bytes,
+        ];
         row(name, &report.figures, more)
     };
+
     let ours = reports.iter().flat_map(|report| {
         let baseline = report.baseline.as_ref();
-        let baseline =
-            baseline.map(|it| ledger(format!("baseline of {}", report.members), &it.report));
+        let baseline = baseline
+            .map(|baseline| ledger(format!("baseline of {}", report.members), &baseline.report));
         [ledger(report.members.to_string(), report)]
             .into_iter()
             .chain(baseline)
     });
+
     let beside = reports.last().and_then(|report| report.beside.as_ref());
     let theirs = beside.map(|beside| {
         let name = format!("{} of {}", beside.name, beside.members);
         row(name, &beside.figures, [None; 4])
     });
+
     let rows: Vec<Vec<String>> = ours.chain(theirs).collect();
     table(&[&heads[..], &more].concat(), &rows)
 }
@@ -181,16 +216,22 @@ fn costs(per_tx: &PerTransaction) -> String {
     ];
     let cells = costs.map(|(_, cost)| number(cost));
     let costs = table(&costs.map(|(name, _)| name), &[cells.to_vec()]);
+
     let all = sum("all", &per_tx.threads);
-    let (shown, rest): (Vec<ThreadUsage>, Vec<ThreadUsage>) = { per_tx.threads.iter().cloned() }
+    let (shown, rest): (Vec<ThreadUsage>, Vec<ThreadUsage>) = per_tx
+        .threads
+        .iter()
+        .cloned()
         .partition(|thread| thread.cpu_us >= all.cpu_us * SHARE_MIN);
     let rows = shown.into_iter().chain([sum("others", &rest), all]);
     let rows = rows.map(|thread| {
-        let (cpu, wake_ups) = (number(Some(thread.cpu_us)), number(Some(thread.wake_ups)));
+        let cpu = number(Some(thread.cpu_us));
+        let wake_ups = number(Some(thread.wake_ups));
         vec![thread.name, cpu, wake_ups]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let threads = table(&["threads", "cpu_us", "wake_ups"], &rows);
+
     format!("per transaction, all members together:\n{threads}\n\n{costs}")
 }
 

@@ -42,10 +42,12 @@ impl Bench<'_> {
         signals: &mut Signals,
     ) -> Result<(), Failure> {
         let mut measure = async |link| {
-            let (program, members) = (self.args.program.as_deref(), self.args.members[0]);
+            let program = self.args.program.as_deref();
+            let members = self.args.members[0];
             let report = self.new_ledger(program, members, link, signals).await?;
             check_report(&report).map(|()| report)
         };
+
         let mut rounds = Vec::new();
         for number in 0..rounds_count {
             let (plain, tls) = if number % 2 == 0 {
@@ -57,7 +59,9 @@ impl Bench<'_> {
                 let tls = measure(Link::TlsWithToken).await?;
                 (measure(Link::Plain).await?, tls)
             };
-            let (plain_cpu_us_per_tx, tls_cpu_us_per_tx) = (cpu_us(&plain)?, cpu_us(&tls)?);
+
+            let plain_cpu_us_per_tx = cpu_us(&plain)?;
+            let tls_cpu_us_per_tx = cpu_us(&tls)?;
             rounds.push(Round {
                 ratio: tls_cpu_us_per_tx / plain_cpu_us_per_tx,
                 plain_cpu_us_per_tx,
@@ -66,9 +70,11 @@ impl Bench<'_> {
                 tls,
             });
         }
+
         let mut ratios: Vec<f64> = rounds.iter().map(|round| round.ratio).collect();
         ratios.sort_by(f64::total_cmp);
         let median_ratio = ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2]);
+
         let comparison = Comparison {
             rounds,
             median_ratio,
@@ -79,12 +85,15 @@ impl Bench<'_> {
 
 fn cpu_us(report: &Report) -> Result<f64, Failure> {
     let cpu = report.figures.cpu_us_per_tx;
-    let both = cpu.members.zip(cpu.clients);
-    both.map(|(members, clients)| members + clients)
-        .ok_or_else(|| {
-            let next = "run the comparison on Linux, with /proc mounted";
-            Failure::refused("the processor time of the members cannot be read", next)
-        })
+    let (Some(members), Some(clients)) = (cpu.members, cpu.clients) else {
+        let next = "run the comparison on Linux, with /proc mounted";
+        return Err(Failure::refused(
+            "the processor time of the members cannot be read",
+            next,
+        ));
+    };
+
+    Ok(members + clients)
 }
 
 impl Comparison {
@@ -107,6 +116,7 @@ impl Comparison {
                 format!("{:.0}", round.tls.figures.committed_per_second),
             ]
         };
+
         let rows: Vec<_> = (1..).zip(&self.rounds).map(row).collect();
         format!(
             "{}\nmedian ratio {:.3}",

@@ -21,6 +21,7 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
     let (listings, silent) = listings(&targets).await?;
     let progress = progress(common, "segments");
     let comparison = compare(&listings, silent, targets.limit, progress).await;
+
     for (member, height) in &comparison.deleted {
         say(format!("note: {member} no longer has snapshot {height}"));
     }
@@ -36,7 +37,9 @@ async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), 
     let standings = join_all(members.map(|member| targets.standing(member, limit)));
     let (answers, standings) = join(ask(targets), standings).await;
     let answers = answers.into_iter().zip(standings);
-    let (mut listings, mut silent) = (Vec::new(), Vec::new());
+
+    let mut listings = Vec::new();
+    let mut silent = Vec::new();
     let mut errors = Vec::new();
     for (target, answer) in targets.members.iter().zip(answers) {
         let error = match answer {
@@ -54,6 +57,7 @@ async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), 
             (Err(error), _) | (_, Err(error)) => error,
             (Ok(_), Ok(Standing::Starting(_))) => AskError::Broken("it is still starting".into()),
         };
+
         silent.push(Uncompared {
             member: name_of(target),
             height: None,
@@ -62,6 +66,7 @@ async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), 
         });
         errors.push(error);
     }
+
     if listings.is_empty() {
         return Err(targets.request_failed(&AskError::of_all(errors)));
     }
@@ -92,24 +97,28 @@ impl From<Mismatch<'_>> for Failure {
                 ],
             },
         };
+
         Self::refused(mismatch, next)
     }
 }
 
 fn text(comparison: &Comparison) -> String {
-    let rows: Vec<Vec<String>> = { comparison.checkpoints.iter() }
-        .map(|one| {
+    let rows: Vec<Vec<String>> = comparison
+        .checkpoints
+        .iter()
+        .map(|checkpoint| {
             vec![
-                one.height.to_string(),
-                short(one.digest),
-                short(one.manifest),
-                one.segments.to_string(),
-                one.members.join(" "),
+                checkpoint.height.to_string(),
+                short(checkpoint.digest),
+                short(checkpoint.manifest),
+                checkpoint.segments.to_string(),
+                checkpoint.members.join(" "),
             ]
         })
         .collect();
     let heads = ["height", "digest", "manifest", "segments", "equal at"];
     let mut text = table(&heads, &rows);
+
     if comparison.ok && rows.is_empty() {
         text += "\nno member has a snapshot yet, so there is nothing to compare";
     }
@@ -119,9 +128,13 @@ fn text(comparison: &Comparison) -> String {
     for dispute in &comparison.disputed {
         text += &format!("\ndisputed  {}", terminal::line(&dispute.to_string()));
     }
-    for one in &comparison.uncompared {
-        text += &format!("\nnot compared  {}", terminal::line(&one.to_string()));
+    for uncompared in &comparison.uncompared {
+        text += &format!(
+            "\nnot compared  {}",
+            terminal::line(&uncompared.to_string())
+        );
     }
+
     text
 }
 

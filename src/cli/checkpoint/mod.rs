@@ -73,6 +73,7 @@ impl CheckpointsOfGenesis {
             every_bytes: self.checkpoint_bytes,
             segment_bytes: self.segment_bytes,
         };
+
         let wrong = |(key, must): (&str, &str)| {
             Failure::usage(
                 format!("{key} must be {must}"),
@@ -150,10 +151,12 @@ async fn list(common: &Common) -> Result<(), Failure> {
     let held = async |api: Api, limit: Duration| api.checkpoints(limit.min(QUICK)).await;
     let answers = targets.every(held).await;
     let list = List::of(&targets, &answers);
+
     if list.members.iter().all(|member| !member.reachable) {
         let errors = answers.into_iter().filter_map(Result::err);
         return Err(targets.request_failed(&AskError::of_all(errors)));
     }
+
     Output::new(common).document(&list, List::table)
 }
 
@@ -161,16 +164,24 @@ impl List {
     fn of(targets: &Targets, answers: &[Result<Checkpoints, AskError>]) -> Self {
         let mut checkpoints: Vec<Listed> = Vec::new();
         let mut members = Vec::new();
+
         for (target, answer) in targets.members.iter().zip(answers) {
             let name = name_of(target);
             let held = answer.as_ref().ok();
+
             for entry in held.iter().flat_map(|held| &held.checkpoints) {
-                let is_it = |listed: &&mut Listed| {
-                    let (a, b) = (&listed.entry, entry);
-                    (a.height, a.digest, a.manifest, a.state_digest)
-                        == (b.height, b.digest, b.manifest, b.state_digest)
+                let is_same = |listed: &&mut Listed| {
+                    let identity = |entry: &CheckpointEntry| {
+                        (
+                            entry.height,
+                            entry.digest,
+                            entry.manifest,
+                            entry.state_digest,
+                        )
+                    };
+                    identity(&listed.entry) == identity(entry)
                 };
-                match checkpoints.iter_mut().find(is_it) {
+                match checkpoints.iter_mut().find(is_same) {
                     Some(listed) => {
                         // A member that lags may not know yet that the snapshot is certified.
                         listed.entry = listed.entry.max(*entry);
@@ -182,6 +193,7 @@ impl List {
                     }),
                 }
             }
+
             members.push(Holder {
                 id: target.known.as_ref().map(|known| known.id),
                 name,
@@ -192,6 +204,7 @@ impl List {
                 next: held.map(|held| held.next),
             });
         }
+
         checkpoints.sort_by_key(|listed| listed.entry);
         Self {
             checkpoints,
@@ -200,7 +213,9 @@ impl List {
     }
 
     fn table(&self) -> String {
-        let rows: Vec<Vec<String>> = { self.checkpoints.iter() }
+        let rows: Vec<Vec<String>> = self
+            .checkpoints
+            .iter()
             .map(|Listed { entry, members }| {
                 vec![
                     entry.height.to_string(),
@@ -218,6 +233,7 @@ impl List {
             "height", "digest", "bytes", "segments", "manifest", "state", "block", "members",
         ];
         let mut text = table(&heads, &rows);
+
         let rows: Vec<Vec<String>> = self.members.iter().map(Holder::cells).collect();
         let heads = ["name", "first block", "retained bytes", "next", "api"];
         text += "\n\n";
@@ -239,8 +255,8 @@ impl Holder {
         let next = self.error.clone().or_else(|| self.next.as_ref().map(due));
         vec![
             self.name.clone(),
-            or_dash(self.retained.map(|it| it.first_block)),
-            or_dash(self.retained.map(|it| it.retained_bytes)),
+            or_dash(self.retained.map(|retained| retained.first_block)),
+            or_dash(self.retained.map(|retained| retained.retained_bytes)),
             or_dash(next),
             self.api.clone(),
         ]
@@ -253,6 +269,7 @@ fn due(next: &NextSnapshot) -> String {
     parts.extend(next.open.map(|open| format!("collecting votes for {open}")));
     parts.extend(next.height.map(|height| format!("at {height}")));
     parts.extend(next.bytes.map(|bytes| format!("in {bytes} bytes")));
+
     if parts.is_empty() {
         "on request".into()
     } else {
@@ -266,6 +283,7 @@ fn signer(common: &Common) -> Result<PathBuf, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     let cluster = Cluster::read(dir)?;
     let first = cluster.and_then(|cluster| cluster.members.into_iter().next());
+
     match (first, &common.dir) {
         (Some(member), _) => Ok(member.dir),
         (None, Some(dir)) => Ok(dir.clone()),
@@ -291,6 +309,7 @@ async fn now(common: &Common) -> Result<(), Failure> {
     let result = submit_operation::submit(&targets, &[folder], &Operation::Snapshot).await?;
     let asked = result.height;
     let entry = await_certified(&targets, asked).await?;
+
     Output::new(common).document(&Made { entry, asked }, |made| {
         let entry = &made.entry;
         pairs(&[
@@ -314,12 +333,15 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
         let held = async |api: Api, limit| api.checkpoints(limit).await;
         let held = targets.responses(targets.every(held).await)?;
         let mut entries = held.iter().flat_map(|held| &held.checkpoints);
-        let is_it = |entry: &&CheckpointEntry| entry.certified && entry.height >= asked;
-        if let Some(entry) = entries.find(is_it) {
+        let is_wanted = |entry: &&CheckpointEntry| entry.certified && entry.height >= asked;
+        if let Some(entry) = entries.find(is_wanted) {
             return Ok(*entry);
         }
+
         let due = held.iter().map(|held| held.next).find(|next| next.asked);
-        if let Some(next) = due.filter(|_| !has_warned) {
+        if let Some(next) = due
+            && !has_warned
+        {
             has_warned = true;
             let when = next.height.unwrap_or_default();
             say(format!(
@@ -328,6 +350,7 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
                  transactions if this keeps waiting"
             ));
         }
+
         if start.elapsed() > targets.limit {
             return Err(Failure::new(
                 Exit::TimedOut,
@@ -338,6 +361,7 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
                 ],
             ));
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -352,8 +376,10 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
         &genesis,
         verify_snapshots,
     )?;
+
     verdict.notes.iter().for_each(say);
     Output::new(common).document(&verdict, folder_table)?;
+
     let Some(first) = verdict.faults.first() else {
         return Ok(());
     };
@@ -367,21 +393,24 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
 fn describe_fault(fault: &SnapshotFault) -> String {
     let height = fault.height.map(|height| format!(", snapshot {height}"));
     let segment = fault.segment.map(|segment| format!(", segment {segment}"));
-    let (height, segment) = (height.unwrap_or_default(), segment.unwrap_or_default());
+    let height = height.unwrap_or_default();
+    let segment = segment.unwrap_or_default();
     format!("{}{height}{segment}: {}", fault.file, fault.what)
 }
 
 fn folder_table(verdict: &SnapshotsVerdict) -> String {
-    let rows: Vec<Vec<String>> = { verdict.checkpoints.iter() }
-        .map(|one| {
+    let rows: Vec<Vec<String>> = verdict
+        .checkpoints
+        .iter()
+        .map(|checkpoint| {
             vec![
-                one.height.to_string(),
-                short(one.digest),
-                one.bytes.to_string(),
-                one.segments.to_string(),
-                short(one.state_digest),
-                if one.certified { "yes" } else { "no" }.into(),
-                if one.ok { "yes" } else { "no" }.into(),
+                checkpoint.height.to_string(),
+                short(checkpoint.digest),
+                checkpoint.bytes.to_string(),
+                checkpoint.segments.to_string(),
+                short(checkpoint.state_digest),
+                if checkpoint.certified { "yes" } else { "no" }.into(),
+                if checkpoint.ok { "yes" } else { "no" }.into(),
             ]
         })
         .collect();
@@ -394,11 +423,13 @@ fn folder_table(verdict: &SnapshotsVerdict) -> String {
         "certified",
         "ok",
     ];
+
     let mut text = table(&heads, &rows);
     text += &format!(
         "\n{} signatures, {:.3} seconds",
         verdict.signatures, verdict.seconds
     );
+
     for fault in &verdict.faults {
         text += &format!("\nfault  {}", describe_fault(fault));
     }

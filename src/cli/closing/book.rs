@@ -48,9 +48,8 @@ impl From<BookError> for Failure {
 
 /// Opens the books in the archive at `url`.
 pub(crate) fn open(url: &str, access: Access) -> Result<Arc<Books>, Failure> {
-    Ok(Arc::new(Books::new(block_in_place(|| {
-        Objects::open(url, access)
-    })?)))
+    let objects = block_in_place(|| Objects::open(url, access))?;
+    Ok(Arc::new(Books::new(objects)))
 }
 
 /// A closed prefix with a verified anchor. Its pages are verified as they are read.
@@ -84,9 +83,13 @@ impl Book {
             .anchor_root(&anchor)
             .map_err(|error| error.to_string())?;
         let source = Source::from_anchor(&root, &anchor.map).map_err(|error| error.to_string())?;
-        let closing = source.closing_of(prefix).filter(|it| it.prefix == prefix);
-        let sealed = closing.and_then(|it| Some((it.content?, it)));
+
+        let closing = source
+            .closing_of(prefix)
+            .filter(|closing| closing.prefix == prefix);
+        let sealed = closing.and_then(|closing| Some((closing.content?, closing)));
         let (content, closing) = sealed.ok_or("its state has no sealed closing of this prefix")?;
+
         Ok(Self {
             books: Arc::clone(books),
             genesis: genesis.clone(),
@@ -107,7 +110,7 @@ impl Book {
         let (prefix, anchor) = block_in_place(|| books.anchor(name))?;
         let invalid = |why| format!("the archive is invalid: {name}: {why}");
         Self::of(books, genesis, &prefix, anchor)
-            .map_err(|it| Failure::violation(invalid(it), REPAIR))
+            .map_err(|why| Failure::violation(invalid(why), REPAIR))
     }
 
     /// Returns the book that has all keys that start with `key`, if the archive at `url` has one.
@@ -117,17 +120,22 @@ impl Book {
         key: &[u8],
     ) -> Result<Option<Self>, Failure> {
         let genesis = read_genesis(trusted_genesis(common)?)?;
-        let (books, chain) = (open(url, Access::Read)?, genesis.chain());
+        let books = open(url, Access::Read)?;
+        let chain = genesis.chain();
         let anchors = block_in_place(|| books.anchors(Some(&chain)))?;
+
         let names = (1..=key.len()).map(|length| Books::anchor_name(&chain, &key[..length]));
         let found = names.filter(|name| anchors.contains(name));
         let found = found.map(|name| Self::stored(&books, &genesis, &name));
         // Books overlap only if a vote has cancelled the earlier closing.
         let found = found.collect::<Result<Vec<_>, _>>()?.into_iter();
-        let newest = found.max_by_key(|it| it.anchor.header.height);
+        let newest = found.max_by_key(|book| book.anchor.header.height);
+
         Ok(newest.inspect(|book| {
-            let (header, prefix) = (&book.anchor.header, show::text(&book.closing.prefix));
-            let (height, time) = (header.height, time::write(header.timestamp_us));
+            let header = &book.anchor.header;
+            let prefix = show::text(&book.closing.prefix);
+            let height = header.height;
+            let time = time::write(header.timestamp_us);
             say(format!(
                 "note: these are the closed books of {prefix}, certified in block {height} ({time})"
             ));
@@ -146,9 +154,10 @@ impl Book {
                 format!("closed keys never change, so use the height {certified}"),
             ));
         }
+
         let prove = || {
             self.books
-                .read(&self.content, |it| self.source.prove(query, it))
+                .read(&self.content, |fetch| self.source.prove(query, fetch))
         };
         let proof = StateProof {
             map: block_in_place(prove)?.into(),
@@ -162,11 +171,13 @@ impl Book {
         let Some(digest) = digest_in(stand_in) else {
             return Ok(Fetched::Absent);
         };
+
         if block_in_place(|| self.books.is_erased(&self.content, key))? {
             return Ok(Fetched::Forgotten);
         }
+
         let found = block_in_place(|| self.books.value(&self.content, key, &digest))?;
-        Ok(found.map_or(Fetched::Absent, |it| Fetched::Envelope(it.value)))
+        Ok(found.map_or(Fetched::Absent, |salted| Fetched::Envelope(salted.value)))
     }
 
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores.
@@ -174,14 +185,18 @@ impl Book {
         if !self.closing.is_forgettable || digest_in(&held).is_none() {
             return Ok(held);
         }
-        let (shown, found) = (show::text(key), self.forgettable(key, &held)?);
+
+        let shown = show::text(key);
+        let found = self.forgettable(key, &held)?;
         if let Fetched::Envelope(value) = found {
             return Ok(value);
         }
+
         if matches!(found, Fetched::Absent) && !self.was_forgotten(key, &held)? {
             let what = format!("the archive does not have the forgettable value of {shown}");
             return Err(Failure::refused(what, "try another member's archive"));
         }
+
         Err(Failure::refused(
             format!("the value of {shown} was forgotten"),
             "the command 'history' still shows who wrote the key and when",
@@ -190,16 +205,25 @@ impl Book {
 
     /// Returns whether a version of `key` that had `held` was forgotten before the closing.
     fn was_forgotten(&self, key: &[u8], held: &Bytes) -> Result<bool, Failure> {
-        let (key, from, limit) = (Bytes::copy_from_slice(key), None, 100);
-        let mut next = Some(Query::History { key, from, limit });
+        let mut next = Some(Query::History {
+            key: Bytes::copy_from_slice(key),
+            from: None,
+            limit: 100,
+        });
         while let Some(query) = next {
             let answer = self.page(&query)?.answer;
-            let mut versions = answer.entries.iter().filter_map(|it| it.version.as_ref());
-            if versions.any(|it| it.is_forgotten && it.value.as_ref() == Some(held)) {
+            let mut versions = answer
+                .entries
+                .iter()
+                .filter_map(|entry| entry.version.as_ref());
+            if versions.any(|version| version.is_forgotten && version.value.as_ref() == Some(held))
+            {
                 return Ok(true);
             }
+
             next = query.after(&answer);
         }
+
         Ok(false)
     }
 
@@ -211,10 +235,11 @@ impl Book {
 
     /// Reads the batch of pages that starts at `from` from the archive, and verifies it.
     pub(super) fn batch(&self, from: &[u8]) -> Result<Batch, BookError> {
-        let (source, prefix) = (&self.source, &self.closing.prefix);
+        let source = &self.source;
+        let prefix = &self.closing.prefix;
         let read = || {
-            self.books.read(&self.content, |it| {
-                source.pages(prefix, from, BATCH_BYTES, it)
+            self.books.read(&self.content, |fetch| {
+                source.pages(prefix, from, BATCH_BYTES, fetch)
             })
         };
         block_in_place(read)
@@ -222,13 +247,16 @@ impl Book {
 
     /// Verifies that the archive has all pages. `progress` gets the verified and the total bytes.
     pub(super) fn verify_pages(&self, mut progress: impl FnMut(u64, u64)) -> Result<(), BookError> {
-        let (mut next, mut bytes, total) = (Some(Bytes::new()), 0, self.closing.bytes);
+        let mut next = Some(Bytes::new());
+        let mut bytes = 0;
+        let total = self.closing.bytes;
         while let Some(from) = next {
             let batch = self.batch(&from)?;
             bytes += batch_bytes(&batch);
             progress(bytes.min(total), total);
             next = batch.next;
         }
+
         Ok(())
     }
 
@@ -255,15 +283,15 @@ impl Book {
         };
         let read = || {
             self.books
-                .read(&self.content, |it| self.source.answer(&query, it))
+                .read(&self.content, |fetch| self.source.answer(&query, fetch))
         };
         let mut entries = block_in_place(read)?.entries.into_iter();
-        Ok(entries.any(|it| it.version.is_some_and(|it| it.is_forgotten)))
+        Ok(entries.any(|entry| entry.version.is_some_and(|version| version.is_forgotten)))
     }
 }
 
 /// Returns the size of the leaves in `batch`.
 pub(super) fn batch_bytes(batch: &Batch) -> u64 {
-    let leaves = batch.pages.iter().filter(|it| it.id.level == 0);
-    leaves.map(|it| it.bytes.len() as u64).sum()
+    let leaves = batch.pages.iter().filter(|page| page.id.level == 0);
+    leaves.map(|page| page.bytes.len() as u64).sum()
 }

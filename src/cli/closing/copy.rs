@@ -40,17 +40,20 @@ impl<'a> Copier<'a> {
         books: &Arc<Books>,
         closing: &Closing,
     ) -> Result<Self, Failure> {
-        let (targets, prefix) = (&reader.targets, &closing.prefix);
+        let targets = &reader.targets;
+        let prefix = &closing.prefix;
         let genesis = targets.need_genesis()?;
         let check = |anchor| {
             let book = Book::of(books, genesis, prefix, anchor)?;
-            let is_current = Some(book.content) == closing.content;
-            is_current
-                .then_some(book)
-                .ok_or_else(|| "it is for an earlier closing".to_owned())
+            if Some(book.content) != closing.content {
+                return Err("it is for an earlier closing".to_owned());
+            }
+            Ok(book)
         };
+
         let book = targets.asks().anchor(prefix, &reader.rules, check).await;
         let book = book.map_err(|error| proved::failure(targets, &error))?;
+
         Ok(Self {
             common,
             reader,
@@ -74,6 +77,7 @@ impl<'a> Copier<'a> {
             }
             verified => verified?,
         }
+
         if self.book.closing.is_forgettable {
             let missing = self.copy_values().await;
             // A value may have been forgotten after we fetched it.
@@ -82,20 +86,26 @@ impl<'a> Copier<'a> {
                 .apply(&self.book.books, true)?;
             report_missing(&missing?, allows_missing_values)?;
         }
+
         self.put_anchor()
     }
 
     async fn copy_pages(&self) -> Result<(), Failure> {
-        let (book, targets) = (&self.book, &self.reader.targets);
-        let (prefix, total) = (&book.closing.prefix, book.closing.bytes);
-        let (mut writer, mut next) = (book.books.write(&book.content), Some(Bytes::new()));
-        let (mut bytes, mut progress) = (0, progress(self.common, "bytes copied"));
+        let book = &self.book;
+        let targets = &self.reader.targets;
+        let prefix = &book.closing.prefix;
+        let total = book.closing.bytes;
+        let mut writer = book.books.write(&book.content);
+        let mut next = Some(Bytes::new());
+        let mut bytes = 0;
+        let mut progress = progress(self.common, "bytes copied");
+
         while let Some(from) = next {
             let check = |pages: Vec<Bytes>| {
                 let pages = BTreeMap::from_iter(
                     pages
                         .into_iter()
-                        .map(|it| (Digest::of(Domain::Map, &it), it)),
+                        .map(|page| (Digest::of(Domain::Map, &page), page)),
                 );
                 let fetch = |id: &PageId| pages.get(&id.digest).cloned();
                 let batch = book.source.pages(prefix, &from, BATCH_BYTES, &fetch);
@@ -103,15 +113,18 @@ impl<'a> Copier<'a> {
             };
             let batch = targets.asks().closed_pages(prefix, &from, check).await;
             let batch = batch.map_err(|error| proved::failure(targets, &error))?;
+
             // A batch repeats the ancestors of its first leaf.
-            let mut new = batch.pages.iter().filter(|it| it.id.low >= from);
+            let mut new = batch.pages.iter().filter(|page| page.id.low >= from);
             block_in_place(|| {
-                new.try_for_each(|it| writer.add(it.id.low.clone(), it.id.level, &it.bytes))
+                new.try_for_each(|page| writer.add(page.id.low.clone(), page.id.level, &page.bytes))
             })?;
+
             bytes += batch_bytes(&batch);
             progress(bytes.min(total), total);
             next = batch.next;
         }
+
         Ok(block_in_place(|| writer.finish())?)
     }
 
@@ -120,7 +133,9 @@ impl<'a> Copier<'a> {
         let book = &self.book;
         let erased = Erased::read(self.reader, &book.closing).await?;
         block_in_place(|| book.books.expect_values(&book.content))?;
-        let (mut next, mut missing) = (Some(Bytes::new()), Missing::default());
+
+        let mut next = Some(Bytes::new());
+        let mut missing = Missing::default();
         while let Some(from) = next {
             let batch = book.batch(&from)?;
             for stand_in in Book::stand_ins(&batch) {
@@ -135,6 +150,7 @@ impl<'a> Copier<'a> {
             }
             next = batch.next;
         }
+
         Ok(missing)
     }
 
@@ -147,12 +163,16 @@ impl<'a> Copier<'a> {
 
     /// Returns whether a member had the value, and the archive now has it.
     async fn copy_value(&self, stand_in: &StandIn) -> Result<bool, Failure> {
-        let (targets, key) = (&self.reader.targets, stand_in.key.clone());
+        let targets = &self.reader.targets;
+        let key = stand_in.key.clone();
         let (salt, value) = match targets.asks().salted(&key, stand_in.digest).await {
             Ok(found) => found,
-            Err(AskError::Problem(it)) if matches!(it.status, 404 | 410) => return Ok(false),
+            Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 410) => {
+                return Ok(false);
+            }
             Err(error) => return Err(proved::failure(targets, &error)),
         };
+
         let salted = Salted { key, salt, value };
         block_in_place(|| self.book.books.put_value(&self.book.content, &salted))?;
         self.has_value(stand_in)
@@ -160,7 +180,8 @@ impl<'a> Copier<'a> {
 
     /// Stores the anchor, unless the archive has one that is as good.
     fn put_anchor(&self) -> Result<(), Failure> {
-        let (book, prefix) = (&self.book, &self.book.closing.prefix);
+        let book = &self.book;
+        let prefix = &self.book.closing.prefix;
         let name = Books::anchor_name(&book.genesis.chain(), prefix);
         let stored = Book::stored(&book.books, &book.genesis, &name).ok();
         match stored {
@@ -172,6 +193,7 @@ impl<'a> Copier<'a> {
             Some(_) if !is_private(prefix) => return Ok(()),
             Some(_) | None => {}
         }
+
         block_in_place(|| book.books.put_anchor(prefix, &book.anchor))?;
         Book::stored(&book.books, &book.genesis, &name).map(drop)
     }
@@ -189,6 +211,7 @@ fn report_missing(missing: &Missing, is_allowed: bool) -> Result<(), Failure> {
     let Some(first) = &missing.first else {
         return Ok(());
     };
+
     let what = format!(
         "the copy lacks forgettable values that none of the contacted members has: {} in all, the \
          first under the key {}",

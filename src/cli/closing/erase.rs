@@ -28,8 +28,10 @@ pub(super) struct Erased {
 
 impl Erased {
     pub(super) async fn read(reader: &Reader, closing: &Closing) -> Result<Self, Failure> {
-        let (range, content) = (Range::of(closing.prefix.clone()), closing.content);
+        let range = Range::of(closing.prefix.clone());
+        let content = closing.content;
         let chain = *reader.rules.chain();
+
         let spaces = reader.first(Query::Spaces(range.clone())).await?;
         // A vote that removes a forgettable space erases all of its values. An old state would
         // show no space either.
@@ -40,11 +42,18 @@ impl Erased {
                 keys: None,
             });
         }
+
         let mut keys = BTreeSet::new();
         each_page(reader, Query::Erasures(range), |page| {
-            keys.extend(page.answer.erasures.iter().map(|it| it.key.clone()));
+            keys.extend(
+                page.answer
+                    .erasures
+                    .iter()
+                    .map(|erasure| erasure.key.clone()),
+            );
         })
         .await?;
+
         let keys = Some(keys);
         Ok(Self {
             chain,
@@ -65,6 +74,7 @@ impl Erased {
         let Some(keys) = &self.keys else {
             return Ok(block_in_place(|| books.erase_all(content, &self.chain))?);
         };
+
         let keys = Vec::from_iter(keys.iter().map(|key| Some(&key[..])));
         Ok(block_in_place(|| books.erase(content, &keys, is_thorough))?)
     }
@@ -81,6 +91,7 @@ async fn each_page(
         let asked = reader.targets.asks().next_page(&page, &reader.rules).await;
         next = asked.map_err(|error| proved::failure(&reader.targets, &error))?;
     }
+
     Ok(())
 }
 
@@ -93,19 +104,24 @@ pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Fa
     {
         return Ok(());
     }
+
     let reader = Reader::find(common, true).await?;
     let genesis = reader.targets.need_genesis()?;
-    let (chain, mut closings, mut height) =
-        (genesis.chain(), BTreeMap::<String, Closing>::new(), None);
+    let chain = genesis.chain();
+    let mut closings = BTreeMap::<String, Closing>::new();
+    let mut height = None;
     each_page(&reader, Query::Closings(Range::of("")), |page| {
-        height = Some(height.map_or(page.height, |it| page.height.min(it)));
-        let named = |it: &Closing| (Books::anchor_name(&chain, &it.prefix), it.clone());
+        height = Some(height.map_or(page.height, |lowest| page.height.min(lowest)));
+        let named =
+            |closing: &Closing| (Books::anchor_name(&chain, &closing.prefix), closing.clone());
         closings.extend(page.answer.closings.iter().map(named));
     })
     .await?;
-    for closing in closings.values().filter(|it| it.is_forgettable) {
+
+    for closing in closings.values().filter(|closing| closing.is_forgettable) {
         Erased::read(&reader, closing).await?.apply(&books, false)?;
     }
+
     // Nothing would erase values from the book of a cancelled closing, and it could mislead.
     for name in block_in_place(|| books.anchors(Some(&chain)))? {
         if !closings.contains_key(&name) {
@@ -115,5 +131,6 @@ pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Fa
             }
         }
     }
+
     Ok(())
 }

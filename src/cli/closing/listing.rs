@@ -14,12 +14,12 @@ pub(crate) async fn closings(source: &Source, range: Range) -> Result<Vec<Closin
     let query = Query::Closings(range).limited(LIMIT_MAX);
     let mut next = None;
     if let Source::Members(reader) = source {
-        match reader
+        let asked = reader
             .targets
             .asks()
             .query(query.clone(), &reader.rules)
-            .await
-        {
+            .await;
+        match asked {
             // Members of earlier releases lack this route, and a narrow token may not use it.
             Err(AskError::Problem(problem)) if matches!(problem.status, 403 | 404) => {
                 return Ok(Vec::new());
@@ -30,6 +30,7 @@ pub(crate) async fn closings(source: &Source, range: Range) -> Result<Vec<Closin
     if next.is_none() {
         next = Some(source.first(query).await?);
     }
+
     let mut all = Vec::new();
     while let Some(page) = next {
         next = source.next(&page).await?;
@@ -48,16 +49,18 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
             time::write(closing.closed_by.time_us),
             quota::amount(closing.bytes, true),
         ];
-        let mut copies = Vec::from_iter(closing.confirmations.iter().map(|it| {
-            let location = it.location.as_deref().map(terminal::line);
+
+        let mut copies = Vec::from_iter(closing.confirmations.iter().map(|confirmation| {
+            let location = confirmation.location.as_deref().map(terminal::line);
             [
-                show::text(it.member.as_bytes()),
+                show::text(confirmation.member.as_bytes()),
                 location.unwrap_or_else(|| "(none)".into()),
             ]
         }));
         if copies.is_empty() {
             copies.push(["-".into(), "-".into()]);
         }
+
         let facts = [facts]
             .into_iter()
             .chain(std::iter::repeat(Default::default()));
@@ -67,6 +70,7 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
                 .map(|(facts, copy)| [&facts[..], &copy].concat()),
         );
     }
+
     table(
         &["closed prefix", "phase", "since", "size", "agreed", "copy"],
         &rows,
@@ -80,9 +84,11 @@ pub(crate) async fn skip(source: &Source, page: &Page) -> Option<(Closing, Page)
     let (Query::List(range, _) | Query::Diff(range, ..)) = &next else {
         return None;
     };
+
     let closings = source.first(closing_query(&next)?).await.ok()?;
-    let closing =
-        dropped_at(&next, &closings).filter(|it| !range.prefix.starts_with(&it.prefix))?;
+    let closing = dropped_at(&next, &closings)
+        .filter(|closing| !range.prefix.starts_with(&closing.prefix))?;
+
     say(format!(
         "warning: the keys under {} are left out, because they are closed. List them with \
          --archive URL, which `consortium space show` names",

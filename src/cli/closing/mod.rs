@@ -96,16 +96,26 @@ pub(super) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         members: signing::members(common)?,
         is_dev: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
     };
+
     // Find a wrong address or missing credentials before anything is frozen.
-    let url = args.archive.as_deref().filter(|_| !args.no_copy);
+    let url = if args.no_copy {
+        None
+    } else {
+        args.archive.as_deref()
+    };
     let books = url.map(|url| book::open(url, Access::Write)).transpose()?;
     if let Some(books) = &books {
         block_in_place(|| books.anchors(Some(&Digest::ZERO)))?;
     }
+
     let mut closing = run.closing().await?;
-    if closing.as_ref().is_none_or(|it| it.phase < Phase::Dropping) {
+    if closing
+        .as_ref()
+        .is_none_or(|closing| closing.phase < Phase::Dropping)
+    {
         say(format!("warning: {OLD_CLIENTS}"));
     }
+
     let has_voted = closing.is_none() && args.vote;
     if closing.is_none() {
         run.freeze().await?;
@@ -115,14 +125,17 @@ pub(super) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         say("next: once the others have approved, repeat this command to make the copy");
         return Ok(());
     };
+
     let closing = run.advance(closing, Phase::Sealing).await?;
     if let Some(books) = &books {
         let copier = Copier::start(common, &run.reader, books, &closing).await?;
         run.claim(books, &closing)?;
         copier.complete(args.allow_missing_values).await?;
     }
+
     let closing = run.confirm(closing, url.map(location_of)).await?;
     let closing = run.advance(closing, Phase::Dropping).await?;
+
     if !has_voted {
         let table = |_: &_| listing::closings_table(std::slice::from_ref(&closing));
         Output::new(common).document(&closing.to_json(), table)?;
@@ -137,7 +150,8 @@ impl Run<'_> {
         let query = Query::Closings(Range::of(self.prefix.clone())).limited(1);
         match self.reader.first(query).await?.answer.closings.pop() {
             Some(other) if other.prefix != self.prefix => {
-                let [own, other] = [&self.prefix, &other.prefix].map(|it| show::text(it));
+                let own = show::text(&self.prefix);
+                let other = show::text(&other.prefix);
                 Err(Failure::refused(
                     format!("cannot close {own}: it overlaps the closed prefix {other}"),
                     next![
@@ -163,7 +177,7 @@ impl Run<'_> {
             .reader
             .first(Query::Spaces(Range::of(self.prefix.clone())));
         let mut spaces = spaces.await?.answer.spaces.into_iter();
-        let Some(space) = spaces.find(|it| self.prefix.starts_with(&it.prefix)) else {
+        let Some(space) = spaces.find(|space| self.prefix.starts_with(&space.prefix)) else {
             return Err(Failure::refused(
                 format!(
                     "cannot close {}: it is in no space",
@@ -172,24 +186,29 @@ impl Run<'_> {
                 next!["list the spaces with ", on_ledger("space show")],
             ));
         };
+
         ask_to_continue(&self.prefix)?;
         if self.args.vote {
             return move_application(&self.args.signing.of_member(self.common)?, operation).await;
         }
+
         let first = self
             .args
             .signing
             .or_member(self.common, space.owner.accounts().next())?;
         let first_key = first.public();
         let mut waiting = self.submit(first, &operation).await?;
-        for (name, folder) in self.members.iter().filter(|_| self.is_dev) {
-            if !waiting.is_empty() && space.owner.accounts().any(|it| it == name) {
-                let secret = signing::identity(folder)?;
-                if secret.public() != first_key {
-                    waiting = self.submit(secret, &operation).await?;
+        if self.is_dev {
+            for (name, folder) in &self.members {
+                if !waiting.is_empty() && space.owner.accounts().any(|account| account == name) {
+                    let secret = signing::identity(folder)?;
+                    if secret.public() != first_key {
+                        waiting = self.submit(secret, &operation).await?;
+                    }
                 }
             }
         }
+
         if !waiting.is_empty() {
             say(format!(
                 "note: the space is owned jointly, and nothing is closed yet. It is {} to run the \
@@ -203,15 +222,21 @@ impl Run<'_> {
     /// Fails if the copy in `books` is another member's. Members that shared one copy would all
     /// lose it if its keeper deleted it.
     fn claim(&self, books: &Books, closing: &Closing) -> Result<(), Failure> {
-        let ([(member, _)], Some(content), false) =
-            (&self.members[..], closing.content, self.is_dev)
-        else {
+        if self.is_dev {
+            return Ok(());
+        }
+        let [(member, _)] = &self.members[..] else {
             return Ok(());
         };
+        let Some(content) = closing.content else {
+            return Ok(());
+        };
+
         let keeper = block_in_place(|| books.claim(&content, member))?;
         if keeper == *member {
             return Ok(());
         }
+
         Err(Failure::refused(
             format!(
                 "this archive has the copy of {}, who could delete it, so it does not count as \
@@ -235,19 +260,22 @@ impl Run<'_> {
         let Some(content) = closing.content else {
             return Ok(closing);
         };
+
         for (name, folder) in &self.members {
             // The ledger counts distinct locations, but one person runs all members of `dev`.
-            let of_dev = |location: &String| format!("{location} ({name})");
-            let location = location
-                .as_ref()
-                .filter(|_| self.is_dev)
-                .map(of_dev)
-                .or(location.clone());
+            let location = match &location {
+                Some(location) if self.is_dev => Some(format!("{location} ({name})")),
+                Some(_) | None => location.clone(),
+            };
+
             let mut confirmations = closing.confirmations.iter();
             let is_new = |known: &Option<String>| location.is_some() && *known != location;
-            if confirmations.any(|it| it.member == *name && !is_new(&it.location)) {
+            if confirmations
+                .any(|confirmation| confirmation.member == *name && !is_new(&confirmation.location))
+            {
                 continue;
             }
+
             let operation = Operation::ConfirmClosing {
                 prefix: self.prefix.clone(),
                 content,
@@ -256,6 +284,7 @@ impl Run<'_> {
             self.submit(signing::identity(folder)?, &encode(&operation)?)
                 .await?;
         }
+
         self.existing().await
     }
 
@@ -266,14 +295,15 @@ impl Run<'_> {
         if closing.phase != phase && !(may_begin && closing.ready_us.is_some()) {
             return Ok(closing);
         }
+
         let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
         let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
-        let member = self
-            .members
-            .first()
-            .map(|(_, folder)| signing::identity(folder));
-        let secret = member.unwrap_or_else(|| self.args.signing.secret(self.common))?;
+        let secret = match self.members.first() {
+            Some((_, folder)) => signing::identity(folder)?,
+            None => self.args.signing.secret(self.common)?,
+        };
         let client = self.client(secret).await?;
+
         loop {
             client.submit(nothing.clone(), Wait::Durable).await?;
             closing = self.existing().await?;
@@ -288,7 +318,10 @@ impl Run<'_> {
         let client = self.client(secret).await?;
         let submitted = client.submit(operation.clone(), Wait::Durable).await?;
         judge(&client, operation, &submitted).await?;
-        Ok(submitted.result.map(|it| it.value).unwrap_or_default())
+        Ok(submitted
+            .result
+            .map(|result| result.value)
+            .unwrap_or_default())
     }
 
     async fn client(&self, secret: SecretKey) -> Result<Client, Failure> {
@@ -314,6 +347,7 @@ fn ask_to_continue(prefix: &[u8]) -> Result<(), Failure> {
         ));
         return Ok(());
     }
+
     say(format!(
         "No key under {prefix} can ever be written again. Close it? [y/N]"
     ));
@@ -335,6 +369,7 @@ fn location_of(url: &str) -> String {
         }
         Err(_) => without_secrets(url).trim_end_matches('/').to_owned(),
     };
+
     let mut location = location.replace(char::is_control, "?");
     // Leave room for a member's name in brackets.
     let most = LOCATION_BYTES_MAX - NAME_BYTES_MAX - " ()".len();
@@ -348,10 +383,12 @@ fn note_next_step(closing: &Closing) {
     if closing.phase != Phase::Copying {
         return;
     }
+
     say(
         "next: each member that is not listed runs `consortium space close PREFIX --archive URL \
          --dir MEMBER_DIR` with its own archive. The entries stay on the members until then",
     );
+
     if let Some(ready_us) = closing.ready_us {
         let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));
         say(format!(

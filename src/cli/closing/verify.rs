@@ -20,40 +20,45 @@ pub(crate) fn verify_books(
     genesis: &Genesis,
 ) -> Result<(u64, Vec<Found>), Failure> {
     let books = book::open(url, Access::Read)?;
-    let (names, mut faults) = (
-        block_in_place(|| books.anchors(Some(&genesis.chain())))?,
-        Vec::new(),
-    );
+    let names = block_in_place(|| books.anchors(Some(&genesis.chain())))?;
+
+    let mut faults = Vec::new();
     for name in &names {
-        let (file, what) = match Book::stored(&books, genesis, name).map(|it| check(common, &it)) {
-            Ok(Ok(())) => continue,
-            Ok(Err(BookError::Objects(error))) => return Err(error.into()),
-            Ok(Err(BookError::Invalid { object, what })) => (object, what.to_owned()),
-            Ok(Err(error)) => (name.clone(), error.to_string()),
-            Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
-            Err(failure) => return Err(failure),
-        };
+        let (file, what) =
+            match Book::stored(&books, genesis, name).map(|book| check(common, &book)) {
+                Ok(Ok(())) => continue,
+                Ok(Err(BookError::Objects(error))) => return Err(error.into()),
+                Ok(Err(BookError::Invalid { object, what })) => (object, what.to_owned()),
+                Ok(Err(error)) => (name.clone(), error.to_string()),
+                Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
+                Err(failure) => return Err(failure),
+            };
         let height = None;
         faults.push(Found { file, height, what });
     }
+
     Ok((names.len() as u64, faults))
 }
 
 fn check(common: &Common, book: &Book) -> Result<(), BookError> {
     book.verify_pages(progress(common, "bytes of a closed prefix"))?;
-    let (books, content, mut missing) = (&book.books, &book.content, 0_u64);
+
+    let books = &book.books;
+    let content = &book.content;
+    let mut missing = 0_u64;
     let mut next = book.closing.is_forgettable.then(Bytes::new);
     while let Some(from) = next {
         let batch = book.batch(&from)?;
-        for it in Book::stand_ins(&batch) {
-            let is_settled = block_in_place(|| books.value(content, &it.key, &it.digest))?
-                .is_some()
-                || block_in_place(|| books.is_erased(content, &it.key))?
-                || book.is_forgotten(&it)?;
+        for stand_in in Book::stand_ins(&batch) {
+            let value = block_in_place(|| books.value(content, &stand_in.key, &stand_in.digest))?;
+            let is_settled = value.is_some()
+                || block_in_place(|| books.is_erased(content, &stand_in.key))?
+                || book.is_forgotten(&stand_in)?;
             missing += u64::from(!is_settled);
         }
         next = batch.next;
     }
+
     // This is only a warning, because a value may never have been uploaded.
     if missing > 0 {
         let prefix = show::text(&book.closing.prefix);

@@ -41,6 +41,7 @@ where
         on_ledger(format!("space change {} {options}", word(prefix)))
     };
     let readers = |prefix: &[u8]| on_ledger(format!("space readers {}", word(prefix)));
+
     let mut what = error.to_string();
     let next: NextStep = match error {
         ConfidentialError::Client(error) => return error.into(),
@@ -124,5 +125,6 @@ where
         }
         _ => "".into(),
     };
+
     Failure::refused(terminal::line(&what), next)
 }

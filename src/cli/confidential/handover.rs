@@ -32,10 +32,13 @@ pub(crate) async fn prepare(
     let member = Member::of(targets, identity.clone()).await?;
     let mut spaces = survey::spaces(targets, Some(&[&member.name])).await?;
     // One joint owner cannot add a reader. `finish` explains how such a space is handed over.
-    spaces.retain(|it| !it.owner.is_joint() && it.is_managed_by(&old.public(), &member.named));
+    spaces.retain(|owned| {
+        !owned.owner.is_joint() && owned.is_managed_by(&old.public(), &member.named)
+    });
     if spaces.is_empty() {
         return Ok(());
     }
+
     let name = temporary_name(&new.public());
     if member.key_of(&name) != Some(new.public()) {
         let consent = Consent::make(targets.rules().await?.chain(), &member.name, &name, new);
@@ -44,6 +47,7 @@ pub(crate) async fn prepare(
             .await?;
     }
     keyring_of(targets, new.clone()).await?.announce().await?;
+
     let keyring = keyring_of(targets, old.clone()).await?;
     let change = Change::default().add(Who::Key(new.public()));
     for owned in spaces {
@@ -52,11 +56,13 @@ pub(crate) async fn prepare(
         if readers.len() == READERS_MAX && !readers.contains_key(&new.public()) {
             continue;
         }
+
         match keyring.change_readers(&owned.space.prefix, &change).await {
             Err(error) if error.is_about_content() => {}
             submitted => judge(keyring.client(), &[], &submitted?).await?,
         }
     }
+
     Ok(())
 }
 
@@ -77,26 +83,27 @@ pub(crate) async fn finish(
             remains.push(step.to_owned());
         }
     }
+
     // Other blocked spaces may be waiting for a reader to come back, so leave them alone.
     let keys = [Some(*old), new.map(SecretKey::public)];
-    let is_affected = |it: &survey::Owned| {
+    let is_affected = |owned: &survey::Owned| {
         keys.iter()
             .flatten()
-            .any(|key| it.space.readers.contains_key(key))
+            .any(|key| owned.space.readers.contains_key(key))
     };
-    remains.extend(
-        repair::all(targets, identity, &[], is_affected)
-            .await?
-            .remains,
-    );
+    let repairs = repair::all(targets, identity, &[], is_affected).await?;
+    remains.extend(repairs.remains);
+
     let names = signers(targets).await?;
     let own = names
         .entry_of(&identity.public())
-        .map(|it| it.member.as_str());
+        .map(|entry| entry.member.as_str());
     let mut others = survey::spaces(targets, None).await?;
-    others.retain(|it| {
-        it.space.readers.contains_key(old) && it.owner.accounts().all(|it| Some(it) != own)
+    others.retain(|owned| {
+        owned.space.readers.contains_key(old)
+            && owned.owner.accounts().all(|account| Some(account) != own)
     });
-    remains.extend(others.iter().filter_map(|it| it.problem(&names)));
+    remains.extend(others.iter().filter_map(|owned| owned.problem(&names)));
+
     Ok(remains)
 }

@@ -88,9 +88,11 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             let key = key_of(key, *hex)?;
             let source = Source::of_keys(common, source, true, &key).await?;
             let reader = reader.required()?.of(common, &source, &key)?;
+
             let mut file = reader.disclose(&key, *version).await?;
             source.complete(file.proof_mut()).await?;
             super::packaged::write_file(proof, file.to_json())?;
+
             say(format!(
                 "note: anyone who has {} can read this version of {}, and the unencrypted entries \
                  that the ledger stores next to it",
@@ -103,6 +105,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             let targets = Targets::find(common)?;
             let keyring = keyring_of(&targets, signing.or_member(common, None)?).await?;
             let is_new = keyring.announce().await?;
+
             let document = serde_json::json!({"client": keyring.client().public(), "new": is_new});
             let text = if is_new {
                 "the reading key is announced"
@@ -120,18 +123,21 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
 async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let keyring = keyring_of(&targets, signing.or_member(common, None)?).await?;
-    let (generation, own) = (
-        keyring.replace_reading_key().await?,
-        keyring.client().public(),
-    );
+    let generation = keyring.replace_reading_key().await?;
+    let own = keyring.client().public();
+
     let spaces = keyring.spaces(PRIVATE.as_bytes()).await?;
-    for space in spaces.iter().filter(|it| it.readers.contains_key(&own)) {
+    for space in spaces
+        .iter()
+        .filter(|space| space.readers.contains_key(&own))
+    {
         let command = format!("space change {} --new-epoch", advice::word(&space.prefix));
         let next = next![on_ledger(command)].with_options(common);
         say(format!(
             "note: the old reading key opens new values until the owner runs {next}"
         ));
     }
+
     let document = serde_json::json!({"client": own, "generation": generation});
     Output::new(common).document(&document, |_| {
         format!("the reading key of generation {generation} is announced")
@@ -153,6 +159,7 @@ pub(crate) async fn key_to_forget(
     if !is_private(&key) || genesis.is_none() || !is_possible(genesis) {
         return Ok(key);
     }
+
     Ok(keyring(client)?.key_to_forget(&key).await?)
 }
 
@@ -173,11 +180,12 @@ pub(crate) async fn announce_local(
     readers: &[Who],
 ) -> Result<(), Failure> {
     let parent = common.dir.as_deref().unwrap_or(Path::new(".")).join("..");
-    let is_in_test_ledger = Cluster::read(&parent).is_ok_and(|it| it.is_some());
+    let is_in_test_ledger = Cluster::read(&parent).is_ok_and(|cluster| cluster.is_some());
     let ledger = is_in_test_ledger.then(|| Common {
         dir: Some(parent),
         ..common.clone()
     });
+
     for (name, folder) in signing::members(ledger.as_ref().unwrap_or(common))? {
         if readers.contains(&Who::Member(name))
             && let Ok(secret) = signing::identity(&folder)
@@ -185,5 +193,6 @@ pub(crate) async fn announce_local(
             keyring_of(targets, secret).await?.announce().await?;
         }
     }
+
     Ok(())
 }

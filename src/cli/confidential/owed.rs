@@ -37,11 +37,13 @@ async fn file(targets: &Targets, owned: &Owned) -> Option<PathBuf> {
 /// Notes a repair that is about to start.
 pub(super) async fn note(targets: &Targets, owned: &Owned, names: &Signers) {
     let readers = owned.space.readers.values();
-    let named = readers.filter_map(|it| Some((names.key_of(&it.who.to_string())?, it.first_epoch)));
+    let named = readers
+        .filter_map(|reader| Some((names.key_of(&reader.who.to_string())?, reader.first_epoch)));
     let note = Note {
         revision: owned.space.revision.wrapping_add(1),
         first_epochs: named.collect(),
     };
+
     if let Some(path) = file(targets, owned).await {
         replace_file(&path, serde_json::json!(note).to_string().as_bytes()).ok();
     }
@@ -61,15 +63,17 @@ pub(super) async fn settle(
 ) -> Result<bool, Failure> {
     let space = &owned.space;
     let read = |path: PathBuf| serde_json::from_slice::<Note>(&fs::read(path).ok()?).ok();
-    let fits = |it: &Note| {
-        it.revision == space.revision && it.first_epochs.keys().eq(space.readers.keys())
+    let fits = |note: &Note| {
+        note.revision == space.revision && note.first_epochs.keys().eq(space.readers.keys())
     };
     let Some(note) = file(targets, owned).await.and_then(read).filter(fits) else {
         return Ok(false);
     };
+
     let keyring = keyring_of(targets, manager.clone()).await?;
     // The owner confirmed exactly these keys before the interruption.
     keyring.trust(&space.prefix).await?;
+
     for (key, &first) in &note.first_epochs {
         if first > 0
             && space.readers[key].first_epoch == 0
@@ -78,6 +82,7 @@ pub(super) async fn settle(
             judge(keyring.client(), &[], &submitted).await?;
         }
     }
+
     forget(targets, owned).await;
     Ok(note.first_epochs.values().all(|first| *first > 0))
 }

@@ -56,9 +56,12 @@ impl ReadAs {
     }
 
     pub(super) fn required(&self) -> Result<&Self, Failure> {
-        let next = "name a reader of the space with --as MEMBER or --key NAME";
-        let none = || Failure::usage("this command must decrypt the value", next);
-        self.name().map(|_| self).ok_or_else(none)
+        if self.name().is_none() {
+            let next = "name a reader of the space with --as MEMBER or --key NAME";
+            return Err(Failure::usage("this command must decrypt the value", next));
+        }
+
+        Ok(self)
     }
 
     /// Returns the reader's key, if one is named and the keys under `prefix` may need it.
@@ -71,20 +74,24 @@ impl ReadAs {
         genesis: Option<&Genesis>,
         prefix: &[u8],
     ) -> Result<Option<SecretKey>, Failure> {
-        let signing = self.signing();
-        let name = self.name().filter(|_| self.concerns(prefix));
-        let secret = name.map(|_| {
+        if self.name().is_none() || !self.concerns(prefix) {
+            return Ok(None);
+        }
+
+        let secret = if genesis.is_some() {
+            self.signing().secret(common)
+        } else {
             let what = "decrypting needs the genesis file, to verify the keys that members send";
-            let none = || Failure::usage(what, "add --genesis FILE");
-            genesis.ok_or_else(none)?;
-            signing.secret(common)
-        });
-        match secret.transpose() {
-            Err(failure) if !is_private(prefix) => {
+            Err(Failure::usage(what, "add --genesis FILE"))
+        };
+
+        match secret {
+            Ok(secret) => Ok(Some(secret)),
+            Err(failure) if is_private(prefix) => Err(failure),
+            Err(failure) => {
                 say(format!("note: nothing is decrypted: {}", failure.what));
                 Ok(None)
             }
-            secret => secret,
         }
     }
 
@@ -96,11 +103,14 @@ impl ReadAs {
         prefix: &[u8],
     ) -> Result<Decrypter<'a>, Failure> {
         let secret = self.secret(common, source.genesis(), prefix)?;
-        let genesis = source.genesis().filter(|it| is_possible(Some(it)));
+        let genesis = source
+            .genesis()
+            .filter(|genesis| is_possible(Some(genesis)));
+
         Ok(Decrypter {
             source,
             name: secret.as_ref().and(self.name()).map(str::to_owned),
-            opener: genesis.map(|it| Opener::new(source, it.chain(), secret)),
+            opener: genesis.map(|genesis| Opener::new(source, genesis.chain(), secret)),
             hidden: None,
             notes: RefCell::default(),
             unreadable: RefCell::default(),
@@ -122,11 +132,13 @@ pub(in crate::cli) async fn get(
     if !is_private(key) {
         return Ok(None);
     }
+
     let source = Source::of_keys(common, &args.source, false, key).await?;
     let decrypter = args.reader.of(common, &source, key)?;
     if !decrypter.is_confidential(key).await? {
         return Ok(None);
     }
+
     let page = decrypter.only(Query::Get(key.clone(), None)).await?;
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof).await?;
@@ -135,6 +147,7 @@ pub(in crate::cli) async fn get(
              content",
         );
     }
+
     let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
     let (value, encoding) = value.map(Encoding::write).unzip();
@@ -147,6 +160,7 @@ pub(in crate::cli) async fn get(
         certified: true,
         proof: None,
     };
+
     let stale_seconds = page.stale_for.map(|age| age.as_secs());
     let printed = Printed {
         value,
@@ -201,6 +215,7 @@ impl<'a> Decrypter<'a> {
         let Some(opener) = &self.opener else {
             return self.source.first(query).await;
         };
+
         if let Query::List(range, _) | Query::Diff(range, ..) = &query
             && let Some(prefix) = self.hiding(&range.prefix).await?
         {
@@ -212,8 +227,11 @@ impl<'a> Decrypter<'a> {
             }
             return self.source.first(query).await;
         }
+
         let stored = opener.stored_query(query).await;
-        let page = self.source.first(stored.map_err(|it| self.failure(it))?);
+        let page = self
+            .source
+            .first(stored.map_err(|error| self.failure(error))?);
         self.open(page.await?).await
     }
 
@@ -229,20 +247,25 @@ impl<'a> Decrypter<'a> {
         let Some(opener) = &self.opener else {
             return self.source.first(query).await;
         };
-        let mut opened = opener.query(query).await.map_err(|it| self.failure(it))?;
+        let mut opened = opener
+            .query(query)
+            .await
+            .map_err(|error| self.failure(error))?;
         if let Some(unreadable) = opened.unreadable.pop() {
             return Err(self.failure_of(unreadable));
         }
-        let is_erased = |it: &Version| it.is_forgotten && it.value.is_some();
+
+        let is_erased = |version: &Version| version.is_forgotten && version.value.is_some();
         let mut private = opened
             .answer
             .entries
             .iter()
-            .filter(|it| is_private(&it.key));
-        if let Some(entry) = private.find(|it| it.version.as_ref().is_some_and(is_erased)) {
+            .filter(|entry| is_private(&entry.key));
+        if let Some(entry) = private.find(|entry| entry.version.as_ref().is_some_and(is_erased)) {
             let key = entry.key.clone();
             return Err(self.failure(ConfidentialError::Forgotten { key }));
         }
+
         opened.first.answer = opened.answer;
         Ok(opened.first)
     }
@@ -252,14 +275,21 @@ impl<'a> Decrypter<'a> {
         let Some(opener) = &self.opener else {
             return Ok(false);
         };
-        let space = opener.space(key).await.map_err(|it| self.failure(it))?;
+
+        let space = opener
+            .space(key)
+            .await
+            .map_err(|error| self.failure(error))?;
         Ok(space.is_some())
     }
 
     /// Returns the prefix of the space that contains `prefix`, if that space hides its names.
     async fn hiding(&self, prefix: &[u8]) -> Result<Option<Bytes>, Failure> {
         match &self.opener {
-            Some(opener) => opener.hiding(prefix).await.map_err(|it| self.failure(it)),
+            Some(opener) => opener
+                .hiding(prefix)
+                .await
+                .map_err(|error| self.failure(error)),
             None => Ok(None),
         }
     }
@@ -289,6 +319,7 @@ impl<'a> Decrypter<'a> {
         if self.name.is_none() {
             return Err(self.failure(ConfidentialError::NotReader { prefix: whole }));
         }
+
         self.hidden = Some(std::mem::replace(prefix, whole));
         Ok(())
     }
@@ -299,7 +330,7 @@ impl<'a> Decrypter<'a> {
         decrypter: Option<&Self>,
         detailed: DetailedEvent,
     ) -> Result<Option<DetailedEvent>, Failure> {
-        match decrypter.filter(|it| it.name.is_some()) {
+        match decrypter.filter(|decrypter| decrypter.name.is_some()) {
             Some(decrypter) => decrypter.open_event(detailed).await,
             None => Ok(Some(detailed)),
         }
@@ -310,24 +341,32 @@ impl<'a> Decrypter<'a> {
         mut detailed: DetailedEvent,
     ) -> Result<Option<DetailedEvent>, Failure> {
         let hidden = self.hidden.as_deref();
-        let (records, event) = (Records::new(), &mut detailed.event);
+        let records = Records::new();
+        let event = &mut detailed.event;
         let bytes = match event.operation.as_str() {
             Some(digits) => hex::decode(digits).ok(),
             None => records.operation_from_json(&event.operation).ok(),
         };
         let bytes = bytes.filter(|bytes| !private_keys(bytes).is_empty());
-        let Some((opener, bytes)) = self.reader().zip(bytes) else {
+        let Some(bytes) = bytes else {
+            return Ok(Some(detailed));
+        };
+        let Some(opener) = self.reader() else {
             return Ok(Some(detailed));
         };
         let Some(sealer) = self.sealer_of(&bytes, event).await? else {
             return Ok(Some(detailed));
         };
+
         let opened = opener.open_partly(&bytes, &sealer).await;
         let (opened, errors) = opened.map_err(|error| self.failure(error))?;
         let mut keys = private_keys(&opened).into_iter();
-        if errors.is_empty() && hidden.is_some_and(|it| !keys.any(|key| key.starts_with(it))) {
+        if errors.is_empty()
+            && hidden.is_some_and(|prefix| !keys.any(|key| key.starts_with(prefix)))
+        {
             return Ok(None);
         }
+
         for error in errors {
             if let ConfidentialError::Unreadable { key, .. } = &error {
                 self.note(does_not_open(key, detailed.signer.as_deref(), &sealer));
@@ -335,6 +374,7 @@ impl<'a> Decrypter<'a> {
                 self.note(self.failure(error).what);
             }
         }
+
         event.operation = records.operation_to_json(&opened);
         let named = DetailedEvent::new(event.clone(), 0, None, &records.keys(&opened));
         detailed.subject = named.subject;
@@ -352,17 +392,26 @@ impl<'a> Decrypter<'a> {
         let Ok(Operation::Accept(id, _)) = Operation::from_bytes(operation) else {
             return Ok(Some(event.client));
         };
+
         if let Some(AgreementStep::Executed { proposer, .. }) =
-            AgreementEvent::of(event).map(|it| it.step)
+            AgreementEvent::of(event).map(|event| event.step)
         {
             return Ok(Some(proposer));
         }
+
         let page = self.source.first(Query::Agreement(id)).await?;
-        Ok(page.answer.agreements.first().map(|it| it.proposer.client))
+        Ok(page
+            .answer
+            .agreements
+            .first()
+            .map(|agreement| agreement.proposer.client))
     }
 
     fn reader(&self) -> Option<&Opener<&'a Source>> {
-        self.opener.as_ref().filter(|_| self.name.is_some())
+        match self.name {
+            Some(_) => self.opener.as_ref(),
+            None => None,
+        }
     }
 
     async fn open(&self, mut page: Page) -> Result<Page, Failure> {
@@ -379,14 +428,23 @@ impl<'a> Decrypter<'a> {
         query: Query,
         limit: Option<u64>,
     ) -> Result<Page, Failure> {
-        let opened = opener.query(query).await.map_err(|it| self.failure(it))?;
-        let (mut page, mut answer) = (opened.first, opened.answer);
+        let opened = opener
+            .query(query)
+            .await
+            .map_err(|error| self.failure(error))?;
+        let mut page = opened.first;
+        let mut answer = opened.answer;
+
         let limit = limit.map_or(usize::MAX, |limit| limit as usize);
-        let entry = answer.entries.get(limit).map(|it| &it.key);
-        let next = entry.or(answer.differences.get(limit).map(|it| &it.key));
+        let entry = answer.entries.get(limit).map(|entry| &entry.key);
+        let next = entry.or(answer
+            .differences
+            .get(limit)
+            .map(|difference| &difference.key));
         answer.next = next.cloned().map(Next::Key);
         answer.entries.truncate(limit);
         answer.differences.truncate(limit);
+
         page.answer = answer;
         self.report(opened.unreadable);
         Ok(page)
@@ -402,9 +460,11 @@ impl<'a> Decrypter<'a> {
                 "client": unreadable.client,
                 "signer": unreadable.signer,
             });
+
             let what = self.failure_of(unreadable).what;
             item["error"] = what.clone().into();
             self.note(what);
+
             let mut listed = self.unreadable.borrow_mut();
             if listed.len() < LISTED_MAX {
                 listed.push(item);
@@ -425,7 +485,8 @@ impl<'a> Decrypter<'a> {
         let is_signers_fault = matches!(unreadable.error, ConfidentialError::Unreadable { .. });
         let mut failure = self.failure(unreadable.error);
         if is_signers_fault {
-            let (signer, key) = (unreadable.signer.as_deref(), &unreadable.client);
+            let signer = unreadable.signer.as_deref();
+            let key = &unreadable.client;
             failure.what = does_not_open(&unreadable.key, signer, key);
         }
         failure

@@ -36,16 +36,18 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let signer = signing.or_member(common, None)?;
     let repairs = all(targets, &signer, trusted, |_| true).await?;
-    Output::new(common).document(&repairs, |it| {
+
+    Output::new(common).document(&repairs, |repairs| {
         format!(
             "{} repaired, {} remaining",
-            it.repaired.len(),
-            it.remains.len()
+            repairs.repaired.len(),
+            repairs.remains.len()
         )
     })?;
     for step in &repairs.remains {
         say(format!("next: {step}"));
     }
+
     if repairs.remains.is_empty() {
         return Ok(());
     }
@@ -69,12 +71,15 @@ pub(super) async fn all(
             "name the owner with --dir, --as MEMBER or --key NAME",
         ));
     };
+
     let mut spaces = survey::spaces(targets, Some(&[&own.member])).await?;
-    spaces.retain(|it| own.client.is_none() || it.owner.to_string() == own.name);
+    spaces.retain(|owned| own.client.is_none() || owned.owner.to_string() == own.name);
+
     // With names that are older than the spaces, a reader that was just added would look revoked.
     let names = signers(targets).await?;
     let mut repairs = Repairs::default();
     spaces.retain(is_selected);
+
     let mut keys = vec![signer.clone()];
     if !spaces.is_empty() {
         // A replaced key may have leaked, so it is not trusted if it gets a name again.
@@ -82,6 +87,7 @@ pub(super) async fn all(
         let current = local.filter(|(file, _)| !file.starts_with(REVOKED_PREFIX));
         keys.extend(current.map(|(_, key)| key));
     }
+
     for owned in &spaces {
         let settled = match manager(owned, &names, &keys) {
             Some(key) => owed::settle(targets, owned, key).await,
@@ -93,7 +99,8 @@ pub(super) async fn all(
             Err(failure) => repairs.remains.push(describe(owned, &failure)),
         }
     }
-    for owned in spaces.iter().filter(|it| !it.lost(&names).is_empty()) {
+
+    for owned in spaces.iter().filter(|owned| !owned.lost(&names).is_empty()) {
         if !owned.is_repairable(&names) {
             repairs.remains.extend(owned.problem(&names));
         } else if let Err(failure) = one(targets, owned, &names, &keys, trusted).await {
@@ -103,6 +110,7 @@ pub(super) async fn all(
             repairs.repaired.push(terminal::bytes(&owned.space.prefix));
         }
     }
+
     Ok(repairs)
 }
 
@@ -114,8 +122,8 @@ fn describe(owned: &Owned, Failure { what, next, .. }: &Failure) -> String {
 fn manager<'a>(owned: &Owned, names: &Signers, keys: &'a [SecretKey]) -> Option<&'a SecretKey> {
     let managers = keys
         .iter()
-        .filter(|it| owned.is_managed_by(&it.public(), names));
-    managers.min_by_key(|it| owned.first_epoch(&it.public()))
+        .filter(|key| owned.is_managed_by(&key.public(), names));
+    managers.min_by_key(|key| owned.first_epoch(&key.public()))
 }
 
 async fn one(
@@ -134,14 +142,17 @@ async fn one(
             "run `consortium space repair --key NAME` on the machine that has it",
         ));
     };
+
     let unconfirmed = owned.lost(names).into_iter().find_map(|(old, new)| {
-        let (who, new) = (&owned.space.readers[&old].who, new?);
+        let who = &owned.space.readers[&old].who;
+        let new = new?;
         let is_own =
-            who.member() == owned.owner.member() && keys.iter().any(|it| it.public() == new);
+            who.member() == owned.owner.member() && keys.iter().any(|key| key.public() == new);
         (!is_own && !trusted.contains(&new)).then_some((who, new))
     });
     if let Some((who, new)) = unconfirmed {
-        let (name, prefix) = (advice::name(who), owned.prefix());
+        let name = advice::name(who);
+        let prefix = owned.prefix();
         return Err(Failure::refused(
             format!("{who} now has the key {new}, which could then read the space's past"),
             format!(
@@ -151,6 +162,7 @@ async fn one(
             ),
         ));
     }
+
     let keyring = keyring_of(targets, key.clone()).await?;
     owed::note(targets, owned, names).await;
     let submitted = keyring
@@ -158,21 +170,26 @@ async fn one(
         .await?;
     judge(keyring.client(), &[], &submitted).await?;
     owed::forget(targets, owned).await;
-    match submitted.result.filter(|it| !it.value.is_empty()) {
-        Some(waiting) => Err(Failure::refused(
+
+    match submitted.result {
+        Some(waiting) if !waiting.value.is_empty() => Err(Failure::refused(
             format!("it is owned jointly, and is {}", waiting.value),
             "ask the other owners to run the same command",
         )),
-        None => Ok(()),
+        Some(_) | None => Ok(()),
     }
 }
 
 /// Reports a reader that an interrupted command has left without grants. The ledger no longer shows
 /// how much of the past it was to get, so the owner must decide that.
 fn ungranted(owned: &Owned, names: &Signers) -> Option<String> {
-    let (lost, mut readers) = (owned.lost(names), owned.space.readers.iter());
-    let (_, reader) = readers.find(|(key, it)| it.first_epoch == 0 && !lost.contains_key(key))?;
-    let (prefix, name) = (owned.prefix(), advice::name(&reader.who));
+    let lost = owned.lost(names);
+    let mut readers = owned.space.readers.iter();
+    let (_, reader) =
+        readers.find(|(key, reader)| reader.first_epoch == 0 && !lost.contains_key(key))?;
+
+    let prefix = owned.prefix();
+    let name = advice::name(&reader.who);
     Some(terminal::line(&format!(
         "{name} cannot read anything yet. Run `consortium space change {prefix} --add-readers \
          {name}` with the key of {}, and add --from-now if it must not read the past",
@@ -182,13 +199,20 @@ fn ungranted(owned: &Owned, names: &Signers) -> Option<String> {
 
 /// Prints the readers after a repair, because a thief of the owner's key could have added one.
 fn report(owned: &Owned, names: &Signers) {
-    let readers = owned.space.readers.values().map(|it| it.who.to_string());
-    let mut readers = Vec::from_iter(readers.filter(|it| names.key_of(it).is_some()));
+    let readers = owned
+        .space
+        .readers
+        .values()
+        .map(|reader| reader.who.to_string());
+    let mut readers = Vec::from_iter(readers.filter(|name| names.key_of(name).is_some()));
     readers.sort();
-    let (prefix, readers) = (owned.prefix(), terminal::line(&readers.join(", ")));
+
+    let prefix = owned.prefix();
+    let readers = terminal::line(&readers.join(", "));
     say(format!(
         "note: repaired {prefix}, whose readers are now {readers}"
     ));
+
     if owned.lost(names).values().any(Option::is_some) {
         say(format!(
             "note: a reader has a new key, so each writer on another machine must run `consortium \
@@ -199,21 +223,22 @@ fn report(owned: &Owned, names: &Signers) {
 
 /// Describes the blocked spaces of which `key` is a reader.
 pub(crate) async fn blocked_by(targets: &Targets, key: &PublicKey) -> Result<Vec<String>, Failure> {
-    let (spaces, names) = (
-        survey::spaces(targets, None).await?,
-        signers(targets).await?,
-    );
+    let spaces = survey::spaces(targets, None).await?;
+    let names = signers(targets).await?;
+
     let read = spaces
         .iter()
-        .filter(|it| it.space.readers.contains_key(key));
-    Ok(read.filter_map(|it| it.problem(&names)).collect())
+        .filter(|owned| owned.space.readers.contains_key(key));
+    Ok(read.filter_map(|owned| owned.problem(&names)).collect())
 }
 
 /// Names the spaces that will be blocked when the member `id` and its clients lose their names. If
 /// that has already happened, it names all spaces that a former member blocks.
 pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
     match blocked_without(targets, id).await {
-        Ok(problems) => problems.iter().for_each(|it| say(format!("warning: {it}"))),
+        Ok(problems) => problems
+            .iter()
+            .for_each(|problem| say(format!("warning: {problem}"))),
         Err(Failure { what, .. }) => say(format!(
             "note: cannot check the confidential spaces: {what}"
         )),
@@ -222,21 +247,30 @@ pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
 
 async fn blocked_without(targets: &Targets, id: MemberId) -> Result<Vec<String>, Failure> {
     let mut names = signers(targets).await?;
-    let leaving = names.signers.iter().find(|it| MemberId::of(&it.key) == id);
-    let leaving = leaving.map(|it| it.member.clone());
+    let leaving = names
+        .signers
+        .iter()
+        .find(|signer| MemberId::of(&signer.key) == id);
+    let leaving = leaving.map(|signer| signer.member.clone());
     names
         .signers
-        .retain(|it| Some(&it.member) != leaving.as_ref());
+        .retain(|signer| Some(&signer.member) != leaving.as_ref());
+
     let is_meant = |member: &str| match &leaving {
         Some(leaving) => member == leaving,
         None => names.key_of(member).is_none(),
     };
     let mut spaces = survey::spaces(targets, None).await?;
-    spaces.retain(|it| {
-        let mut readers = it.space.readers.values();
-        readers.any(|it| it.who.member().is_some_and(is_meant))
+    spaces.retain(|owned| {
+        let mut readers = owned.space.readers.values();
+        readers.any(|reader| reader.who.member().is_some_and(is_meant))
     });
-    let when = leaving.map_or("", |_| "once this member is gone, ");
-    let problems = spaces.iter().filter_map(|it| it.problem(&names));
-    Ok(problems.map(|it| format!("{when}{it}")).collect())
+
+    let when = if leaving.is_some() {
+        "once this member is gone, "
+    } else {
+        ""
+    };
+    let problems = spaces.iter().filter_map(|owned| owned.problem(&names));
+    Ok(problems.map(|problem| format!("{when}{problem}")).collect())
 }

@@ -37,6 +37,7 @@ impl Sealing {
             Some(_) => keyring(client),
             None => Err(Failure::usage(what, "add --genesis FILE")),
         };
+
         Self {
             client: client.clone(),
             keyring: is_possible(targets.genesis.as_ref()).then(keyring),
@@ -48,15 +49,20 @@ impl Sealing {
     /// Returns a client that may send `operation` as it is, if that has keys under `_private/` and
     /// the ledger is proved not to reserve this prefix.
     async fn unreserved(&self, operation: &[u8]) -> Result<Option<Client>, Failure> {
-        let keyring = self.keyring.as_ref();
-        let keyring = keyring.filter(|_| self.client.may_be_unreserved(operation));
-        let Some((keyring, key)) =
-            keyring.and_then(|it| Some((it, private_keys(operation).pop()?)))
-        else {
+        let Some(keyring) = &self.keyring else {
             return Ok(None);
         };
+        if !self.client.may_be_unreserved(operation) {
+            return Ok(None);
+        }
+        let Some(key) = private_keys(operation).pop() else {
+            return Ok(None);
+        };
+
         let mut is_reserved = self.is_reserved.lock().await;
-        if let (None, Ok(keyring)) = (*is_reserved, keyring) {
+        if is_reserved.is_none()
+            && let Ok(keyring) = keyring
+        {
             // If the key has a confidential space, the members would only refuse the probe.
             *is_reserved = Some(matches!(keyring.space(&key).await, Ok(Some(_))));
         }
@@ -64,6 +70,7 @@ impl Sealing {
             return Ok(None);
         }
         drop(is_reserved);
+
         let client = self.client.unreserved(operation).await?;
         if client.is_none() {
             *self.is_reserved.lock().await = Some(true);
@@ -72,10 +79,14 @@ impl Sealing {
     }
 
     fn keyring_for(&self, operation: &[u8]) -> Result<Option<&Keyring>, Failure> {
-        let keyring = self.keyring.as_ref();
-        let needed = keyring.filter(|_| !private_keys(operation).is_empty());
-        let needed = needed.map(|keyring| keyring.as_ref().map_err(Failure::clone));
-        needed.transpose()
+        let Some(keyring) = &self.keyring else {
+            return Ok(None);
+        };
+        if private_keys(operation).is_empty() {
+            return Ok(None);
+        }
+
+        keyring.as_ref().map(Some).map_err(Failure::clone)
     }
 
     /// Decrypts a transaction that `proposer` sealed. Fails if any of its values does not open.
@@ -89,6 +100,7 @@ impl Sealing {
         let Some(keyring) = self.keyring_for(&operation)? else {
             return Ok(sealed.clone());
         };
+
         let opened = keyring.open_transaction(sealed, proposer).await;
         opened.map_err(|error| explain(error, Some(&self.signer)))
     }
@@ -104,6 +116,7 @@ impl Sealing {
         let Some(Ok(keyring)) = &self.keyring else {
             return Ok(());
         };
+
         keyring.check_spaces(opened).await?;
         Ok(keyring.secure_values(agreement).await?)
     }
@@ -113,6 +126,7 @@ impl Sealing {
         let Some(keyring) = self.keyring_for(&operation)? else {
             return Ok(operation);
         };
+
         let sealed = keyring.seal_for_dry_run(&operation).await;
         sealed.map_err(|error| explain(error, Some(&self.signer)))
     }
@@ -129,10 +143,12 @@ impl Sealing {
             let submitted = client.submit_salting(spaces, named, operation, wait);
             return Ok(submitted.await?);
         }
+
         let Some(keyring) = self.keyring_for(&operation)? else {
             let submitted = self.client.submit_salting(spaces, named, operation, wait);
             return Ok(submitted.await?);
         };
+
         let submitted = keyring.submit(operation, named, wait).await;
         submitted.map_err(|error| explain(error, Some(&self.signer)))
     }
@@ -151,6 +167,7 @@ impl LineOrder {
         let private = private_keys(operation);
         let is_confidential = !private.is_empty();
         let was_confidential = std::mem::replace(&mut self.was_confidential, is_confidential);
+
         is_confidential != was_confidential
             || is_confidential && (expects_value(operation) || private != keys_of(operation))
     }

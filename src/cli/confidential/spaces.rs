@@ -133,7 +133,8 @@ impl NewReaders {
         space: NewSpace,
         signing: &Signing,
     ) -> Result<(), Failure> {
-        let (prefix, is_forgettable) = (space.prefix.clone(), space.rules.is_forgettable);
+        let prefix = space.prefix.clone();
+        let is_forgettable = space.rules.is_forgettable;
         let name = prefix.strip_prefix(PRIVATE.as_bytes());
         let end = name.and_then(|name| name.iter().position(|byte| *byte == b'/'));
         let Some(owner) = name.zip(end).map(|(name, end)| &name[..end]) else {
@@ -142,10 +143,12 @@ impl NewReaders {
                 "choose a prefix that begins with _private/MEMBER/, with the name of your member",
             ));
         };
+
         let reader = Reader::find(common, true).await?;
         let secret = signing.or_member(common, str::from_utf8(owner).ok())?;
         let keyring = keyring_of(&reader.targets, secret).await?;
         announce_local(common, &reader.targets, &self.readers).await?;
+
         let names = if self.hide_keys {
             Names::Hidden
         } else {
@@ -153,6 +156,7 @@ impl NewReaders {
         };
         let submitted = keyring.create_space(space, &self.readers, names).await?;
         finish(common, &reader, &keyring, prefix, &submitted).await?;
+
         let risk = if is_forgettable {
             "A reader's stolen key opens the encrypted values until they are forgotten"
         } else {
@@ -189,9 +193,11 @@ impl ReaderChanges {
             let what = "joint owners cannot change the readers together with anything else";
             return Err(Failure::usage(what, "run one command for each"));
         }
-        let secret = signing.or_member(common, owner.and_then(|it| it.accounts().next()))?;
+
+        let secret = signing.or_member(common, owner.and_then(|owner| owner.accounts().next()))?;
         let keyring = keyring_of(&reader.targets, secret).await?;
         announce_local(common, &reader.targets, &self.add_readers).await?;
+
         let added = self.add_readers.iter().cloned();
         let mut change = added.fold(Change::default(), Change::add);
         change = self
@@ -205,6 +211,7 @@ impl ReaderChanges {
         if self.new_epoch {
             change = change.new_epoch();
         }
+
         let submitted = keyring.change_readers(&prefix, &change).await;
         let submitted = submitted.map_err(|error| explain(error, signing.name()))?;
         if is_last {
@@ -217,7 +224,11 @@ impl ReaderChanges {
 
 async fn check(keyring: &Keyring, submitted: &Submitted) -> Result<(), Failure> {
     judge(keyring.client(), &[], submitted).await?;
-    if let Some(waiting) = submitted.result.as_ref().filter(|it| !it.value.is_empty()) {
+    if let Some(waiting) = submitted
+        .result
+        .as_ref()
+        .filter(|result| !result.value.is_empty())
+    {
         let waiting = &waiting.value;
         say(format!(
             "note: the space is owned jointly and its readers are unchanged so far. It is \
@@ -251,20 +262,25 @@ async fn print(common: &Common, reader: &Reader, prefix: Bytes) -> Result<(), Fa
             next!["list the spaces with ", on_ledger("space show _private/")],
         ));
     };
+
     print_space(common, &space)
 }
 
 fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure> {
     let mut readers = Vec::from_iter(&space.readers);
     readers.sort_by_key(|(_, reader)| reader.who.to_string());
-    for (_, reader) in readers.iter().filter(|(_, it)| it.first_epoch == 0) {
-        let (who, prefix) = (&reader.who, advice::word(&space.prefix));
+
+    for (_, reader) in readers.iter().filter(|(_, reader)| reader.first_epoch == 0) {
+        let who = &reader.who;
+        let prefix = advice::word(&space.prefix);
         say(format!(
             "note: {who} cannot read anything yet. The owner must repeat `consortium space change \
              {prefix} --add-readers WHO`, with --from-now if {who} must not read the past"
         ));
     }
-    let (id, hides_keys) = (hex::encode(space.id), space.names == Names::Hidden);
+
+    let id = hex::encode(space.id);
+    let hides_keys = space.names == Names::Hidden;
     let all = readers.iter().map(
         |(key, reader)| json!({"name": reader.who, "key": key, "first_epoch": reader.first_epoch}),
     );
@@ -279,6 +295,7 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
         "fingerprint": fingerprint(space),
         "readers": Vec::from_iter(all),
     });
+
     Output::new(common).document(&document, |_| {
         let removed = if space.is_removed { " (removed)" } else { "" };
         let head = pairs(&[
@@ -288,6 +305,7 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
             ("epoch", space.epoch.to_string()),
             ("fingerprint", fingerprint(space).to_string()),
         ]);
+
         let rows = readers.iter().map(|(key, reader)| {
             let name = show::text(reader.who.to_string().as_bytes());
             vec![name, reader.first_epoch.to_string(), key.to_string()]

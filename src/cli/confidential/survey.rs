@@ -25,19 +25,24 @@ pub(crate) async fn spaces(
     targets: &Targets,
     members: Option<&[&str]>,
 ) -> Result<Vec<Owned>, Failure> {
-    let (scan, mut listed, mut found) = (Scan::start(targets).await?, Vec::new(), Vec::new());
+    let scan = Scan::start(targets).await?;
+    let mut listed = Vec::new();
     let query = Query::Spaces(Range::of(PRIVATE));
     scan.each_page(query, |page| {
         listed.extend(page.answer.spaces.iter().cloned())
     })
     .await?;
+
+    let mut found = Vec::new();
     for space in listed {
         let owner = space.owner;
-        if members.is_none_or(|members| owner.accounts().any(|it| members.contains(&it))) {
+        if members.is_none_or(|members| owner.accounts().any(|account| members.contains(&account)))
+        {
             let readers = containing(&scan, space.prefix).await?;
             found.extend(readers.map(|space| Owned { owner, space }));
         }
     }
+
     Ok(found)
 }
 
@@ -46,32 +51,29 @@ pub(crate) async fn containing(
     scan: &Scan<'_>,
     key: Bytes,
 ) -> Result<Option<ConfidentialSpace>, Failure> {
-    let page = scan
-        .first(Query::Confidential {
-            key,
-            reader: None,
-            from: 1,
-            limit: 1,
-        })
-        .await?;
-    Ok(page
-        .and_then(|it| it.answer.confidential)
-        .filter(|it| !it.is_removed))
+    let query = Query::Confidential {
+        key,
+        reader: None,
+        from: 1,
+        limit: 1,
+    };
+    let page = scan.first(query).await?;
+
+    let space = page.and_then(|page| page.answer.confidential);
+    Ok(space.filter(|space| !space.is_removed))
 }
 
 pub(super) async fn has_reading_key(targets: &Targets, key: &PublicKey) -> Result<bool, Failure> {
-    let page = Scan::start(targets)
-        .await?
-        .first(Query::ReadingKeys(vec![*key]))
-        .await?;
-    Ok(page.is_some_and(|it| !it.answer.reading_keys.is_empty()))
+    let scan = Scan::start(targets).await?;
+    let page = scan.first(Query::ReadingKeys(vec![*key])).await?;
+    Ok(page.is_some_and(|page| !page.answer.reading_keys.is_empty()))
 }
 
 impl Owned {
     /// Returns the readers that have lost their names, each with the key that has that name now.
     pub(crate) fn lost(&self, names: &Signers) -> BTreeMap<PublicKey, Option<PublicKey>> {
         let readers = self.space.readers.iter();
-        let now = readers.map(|(key, it)| (*key, names.key_of(&it.who.to_string())));
+        let now = readers.map(|(key, reader)| (*key, names.key_of(&reader.who.to_string())));
         now.filter(|(key, now)| Some(*key) != *now).collect()
     }
 
@@ -91,8 +93,12 @@ impl Owned {
 
     /// Returns the first epoch that `key` can read, or `u32::MAX` if it can read none.
     pub(crate) fn first_epoch(&self, key: &PublicKey) -> u32 {
-        let reader = self.space.readers.get(key).filter(|it| it.first_epoch > 0);
-        reader.map_or(u32::MAX, |it| it.first_epoch)
+        let reader = self
+            .space
+            .readers
+            .get(key)
+            .filter(|reader| reader.first_epoch > 0);
+        reader.map_or(u32::MAX, |reader| reader.first_epoch)
     }
 
     pub(crate) fn prefix(&self) -> String {
@@ -101,23 +107,28 @@ impl Owned {
 
     /// If the space is blocked, says why, and who must do what.
     pub(crate) fn problem(&self, names: &Signers) -> Option<String> {
-        let (prefix, lost) = (self.prefix(), self.lost(names));
+        let lost = self.lost(names);
+        if lost.is_empty() {
+            return None;
+        }
+
+        let prefix = self.prefix();
         let lost = Vec::from_iter(
             lost.keys()
                 .map(|key| self.space.readers[key].who.to_string()),
         );
-        (!lost.is_empty()).then(|| {
-            terminal::line(&format!(
-                "the confidential space {prefix} rejects writes, because the key of {} has lost \
-                 its name. {}",
-                lost.join(" and of "),
-                self.remedy(names)
-            ))
-        })
+        Some(terminal::line(&format!(
+            "the confidential space {prefix} rejects writes, because the key of {} has lost its \
+             name. {}",
+            lost.join(" and of "),
+            self.remedy(names)
+        )))
     }
 
     fn remedy(&self, names: &Signers) -> String {
-        let (prefix, owner) = (self.prefix(), &self.owner);
+        let prefix = self.prefix();
+        let owner = &self.owner;
+
         if self.is_repairable(names) {
             // Without --trust, the command shows each new key before the owner confirms it.
             return format!("Its owner {owner} must run `consortium space repair`");
@@ -128,7 +139,10 @@ impl Owned {
                  replace`, or give the space up with `consortium space remove {prefix} --vote`"
             );
         }
-        let has_left = owner.accounts().any(|it| names.key_of(it).is_none());
+
+        let has_left = owner
+            .accounts()
+            .any(|account| names.key_of(account).is_none());
         format!(
             "Its owner {owner} can no longer change the readers, so hand it over with `consortium \
              space change {prefix} --owner READER{}`. That reader then runs `consortium space \

@@ -32,6 +32,7 @@ impl DocumentCheck {
     /// Fails unless the documents in the decrypted `transaction` pass the requested checks.
     pub(crate) fn run(&self, common: &Common, transaction: &Transaction) -> Result<(), Failure> {
         let documents = documents_in(transaction);
+
         if let Some(path) = &self.file {
             if only(&documents)?.has_content_of(&store::describe(path)?) {
                 return Ok(());
@@ -42,13 +43,15 @@ impl DocumentCheck {
                 "ask the proposer for the right file",
             ));
         }
+
         if self.save.is_some() {
             only(&documents)?;
         }
         if self.store.is_some() {
             // A value that only looks like a document must not pass as one that was checked.
             let values = transaction.changes.iter().flat_map(|(_, value)| value);
-            let digests = values.filter(|it| String::from_utf8_lossy(it).contains("\"sha256\""));
+            let digests =
+                values.filter(|value| String::from_utf8_lossy(value).contains("\"sha256\""));
             if digests.count() > documents.len() {
                 let what = "a value in the agreement has a digest, but is not a valid document";
                 return Err(Failure::refused(what, "ask for a new proposal"));
@@ -57,6 +60,7 @@ impl DocumentCheck {
                 warn("the agreement has no document, so nothing was fetched or checked");
             }
         }
+
         for document in &documents {
             match &self.store {
                 Some(url) => store::download(common, document, url, self.save.as_deref())?,
@@ -69,7 +73,9 @@ impl DocumentCheck {
 
 pub(super) fn documents_in(transaction: &Transaction) -> Vec<Document> {
     let values = transaction.changes.iter().flat_map(|(_, value)| value);
-    values.filter_map(|it| Document::from_json(it)).collect()
+    values
+        .filter_map(|value| Document::from_json(value))
+        .collect()
 }
 
 pub(super) fn only(documents: &[Document]) -> Result<&Document, Failure> {

@@ -64,11 +64,13 @@ impl GetArgs {
             }
             return Ok(());
         };
+
         // The store may come from the environment, and must not fail a request for a proof.
         if document.id().is_none() && self.out.is_none() {
             say("note: only the digest of this document was recorded, so nothing was fetched");
             return Ok(());
         }
+
         store::download(common, document, url, self.out.as_deref())
     }
 }
@@ -81,22 +83,30 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
             "give --out and --proof different files",
         ));
     }
+
     if let Some(id) = args.agreement {
         let mut agreement = agreements::read(common, id, &args.reader.signing()).await?;
-        let is_chosen = |key: &Bytes| args.key.as_ref().is_none_or(|it| it.as_bytes() == key);
+        let is_chosen = |key: &Bytes| {
+            args.key
+                .as_ref()
+                .is_none_or(|given| given.as_bytes() == key)
+        };
         agreement
             .transaction
             .changes
             .retain(|(key, _)| is_chosen(key));
+
         let documents = acceptance::documents_in(&agreement.transaction);
         let document = acceptance::only(&documents)?;
         args.download(common, document)?;
         return print(common, document, agreement.proposer.height);
     }
+
     let key = Bytes::from(args.key.clone().unwrap_or_default());
     let source = Source::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), args.at)).await?;
+
     let lacking = |what: &str| {
         let next = next!["see what the key has held with ", on_ledger("history KEY")];
         Failure::refused(format!("{} {what}", show::text(&key)), next)
@@ -105,16 +115,19 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
         .answer
         .entries
         .first()
-        .and_then(|it| it.version.as_ref());
-    let Some((version, held)) = version.and_then(|it| Some((it, it.value.clone()?))) else {
+        .and_then(|entry| entry.version.as_ref());
+    let Some((version, held)) = version.and_then(|version| Some((version, version.value.clone()?)))
+    else {
         return Err(lacking("has no value"));
     };
+
     let value = if pages.is_confidential(&key).await? {
         held
     } else {
         source.reveal(&key, page.height, held).await?
     };
     let document = Document::from_json(&value).ok_or_else(|| lacking("is not a document"))?;
+
     args.download(common, &document)?;
     if let Some(path) = &args.proof {
         write_proof(path, &source, &pages, &page, &key, version).await?;
@@ -141,6 +154,7 @@ async fn write_proof(
             let what = "the proof of a forgettable document needs a running member";
             return Err(Failure::usage(what, "omit --archive or --proof"));
         };
+
         let salted = reader.targets.asks().forgettable_with_salt(key, held).await;
         let salted = salted.map_err(|error| reader.targets.request_failed(&error))?;
         let gone = || Failure::refused("the document has just been forgotten", "");
@@ -150,6 +164,7 @@ async fn write_proof(
     } else {
         return source.write_proof(path, &page.proof).await;
     };
+
     packaged::write_file(path, text)?;
     say(format!(
         "note: anyone who has {} can read the document's name, and decrypt it from the store",

@@ -45,6 +45,7 @@ fn print(common: &Common, document: &Document, height: u64) -> Result<(), Failur
         "name": document.name(), "size": document.size(), "sha256": document.sha256(),
         "id": document.id(), "height": height,
     });
+
     Output::new(common).document(&fields, |_| {
         pairs(&[
             ("name", terminal::bytes(document.name().as_bytes())),

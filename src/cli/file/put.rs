@@ -48,6 +48,7 @@ impl PutArgs {
             let put = Transaction::default().put(self.key.clone(), value.to_vec());
             return agreements::proposal(&self.with, self.seconds, put);
         }
+
         let key = self.key.as_bytes();
         let bytes = kv::Operation::Put { key, value }.to_bytes();
         let next = "a key must have 1 to 1024 bytes";
@@ -85,14 +86,20 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
         Some(url) => store::upload(common, &args.path, url)?,
         None => store::describe(&args.path)?,
     };
+
     let operation = args.operation(&document.to_json())?;
     let spaces = client.inspect(&operation).await?;
     let submitted = sealing.submit(&spaces, None, operation.clone(), Wait::Durable);
     let submitted = submitted.await?;
-    let is_rejected = submitted.result.as_ref().is_some_and(|it| it.code != 0);
-    if let Some(url) = args.store.as_ref().filter(|_| is_rejected) {
+
+    let is_rejected = submitted
+        .result
+        .as_ref()
+        .is_some_and(|result| result.code != 0);
+    if is_rejected && let Some(url) = &args.store {
         store::remove(&document, url);
     }
+
     if !args.with.is_empty() {
         return agreements::announce(common, &client, &args.with, &operation, &submitted).await;
     }

@@ -1,6 +1,8 @@
 //! Moves documents between the user's files and a directory or an object store.
 //!
-//! Invariant: an output file gets its name only after all its bytes have been verified.
+//! Invariants:
+//! - An output file gets its name only after all its bytes have been verified. Enforced by
+//!   `download`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -40,6 +42,7 @@ impl Store for Pieces {
         if self.objects.create(name, bytes.into()).map_err(unusable)? {
             return Ok(());
         }
+
         let what = format!("the store already has an object {name}");
         Err(Failure::refused(what, "run the command again"))
     }
@@ -98,7 +101,8 @@ pub(crate) fn describe(path: &Path) -> Result<Document, Failure> {
 /// Encrypts the file at `path` into the store at `url`.
 pub(super) fn upload(common: &Common, path: &Path, url: &str) -> Result<Document, Failure> {
     let file = File::open(path).map_err(|error| Failure::file(path, &error))?;
-    let size = file.metadata().map_or(0, |it| it.len());
+    let size = file.metadata().map_or(0, |metadata| metadata.len());
+
     block_in_place(|| {
         let mut pieces = Pieces {
             objects: Objects::open(url, Access::Write).map_err(unusable)?,
@@ -114,11 +118,15 @@ pub(super) fn remove(document: &Document, url: &str) {
     let Some(id) = document.id() else {
         return;
     };
+
     let removed = block_in_place(|| {
         let objects = Objects::open(url, Access::Write)?;
         let pieces = objects.list(&id)?;
-        pieces.iter().try_for_each(|it| objects.remove(&it.name))
+        pieces
+            .iter()
+            .try_for_each(|piece| objects.remove(&piece.name))
     });
+
     if let Err(error) = removed {
         say(format!(
             "note: the directory {id} stays in the store: {error}"
@@ -144,19 +152,23 @@ pub(crate) fn download(
             fetched.map_err(|error| failure(error, path))
         })
     };
+
     let Some(path) = path else {
         return fetch(&mut io::sink(), Path::new(""));
     };
+
     let failed = |error| Failure::file(path, &error);
     // A link is followed, and a device such as /dev/stdout must not be replaced with a file.
     let target = &as_owner(path, || fs::canonicalize(path))?.unwrap_or_else(|_| path.into());
-    if path.metadata().is_ok_and(|it| !it.is_file()) {
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         let what = format!("{} is not a regular file", path.display());
         return Err(Failure::usage(what, "name the file to create"));
     }
+
     let folder = target.parent().unwrap_or(Path::new("."));
     let mut draft = as_owner(path, || NamedTempFile::new_in(folder))?.map_err(failed)?;
     fetch(&mut draft, path)?;
+
     let save = || {
         draft.as_file().sync_all()?;
         draft.persist(target)?;

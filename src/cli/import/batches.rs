@@ -64,26 +64,36 @@ impl Import<'_> {
             Mode::Try => (BATCH_ROWS_MAX, TRIALS_MAX),
             Mode::Write => (BATCH_ROWS_MAX, WRITES_MAX),
         };
+
         // After a failure, the batches under way still finish, so that their values are uploaded.
-        let (is_stopped, mut failure) = (Cell::new(false), None);
+        let is_stopped = Cell::new(false);
+        let mut failure = None;
         let mut results = stream::iter(self.batches(rows, rows_max))
             .take_while(|_| ready(!is_stopped.get()))
             .map(async |batch| self.settle(rows, batch?, mode).await)
             .buffered(batches_max);
         report.start_pass(mode, rows.count);
+
         // The same applies to a signal, if the next run could not finish those uploads.
         let must_finish = rows.is_erasable && mode == Mode::Write;
         let mut signals = must_finish.then(Signals::listen).transpose()?;
+
         while let Some(batch) = results.next().await {
             if let Err(error) = batch.and_then(|batch| report.rows(batch)) {
                 failure.get_or_insert(error);
             }
-            if let Some(()) = signals.as_mut().and_then(|it| it.any().now_or_never()) {
+            if let Some(signals) = &mut signals
+                && signals.any().now_or_never().is_some()
+            {
                 failure.get_or_insert(Failure::refused("the import was interrupted", ""));
             }
             is_stopped.set(failure.is_some() || report.has_enough_problems());
         }
-        failure.map_or(Ok(()), |failure| Err(report.interrupted(failure)))
+
+        match failure {
+            Some(failure) => Err(report.interrupted(failure)),
+            None => Ok(()),
+        }
     }
 
     fn batches(
@@ -94,10 +104,14 @@ impl Import<'_> {
         let mut spooled = rows.spool.iter().peekable();
         // A short forgettable value is replaced with a longer digest, so half is kept free.
         let bytes_max = self.operation_bytes_max / 2;
+
         std::iter::from_fn(move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while let Some(next) = spooled.next_if(|next| {
-                bytes += next.as_ref().map_or(0, |it| bytes_in_operation(&it.entry));
+                bytes += next
+                    .as_ref()
+                    .map_or(0, |row| bytes_in_operation(&row.entry));
                 batch.is_empty() || batch.len() < rows_max && bytes <= bytes_max
             }) {
                 match next {
@@ -105,6 +119,7 @@ impl Import<'_> {
                     Err(error) => return Some(Err(temporary(error))),
                 }
             }
+
             (!batch.is_empty()).then_some(Ok(batch))
         })
     }
@@ -116,7 +131,8 @@ impl Import<'_> {
         mut batch: Vec<Row>,
         mode: Mode,
     ) -> Result<Vec<Row>, Failure> {
-        let (mut ranges, mut refreshes) = (Vec::from_iter(Some(0..batch.len())), 0);
+        let mut ranges = Vec::from_iter(Some(0..batch.len()));
+        let mut refreshes = 0;
         while let Some(range) = ranges.pop() {
             let part = &mut batch[range.clone()];
             let Some(operation) = operation_of(part)? else {
@@ -126,6 +142,7 @@ impl Import<'_> {
                 part.iter_mut().for_each(|row| row.verdict = Some(Ok(())));
                 continue;
             };
+
             let may_exist = [Code::Unmet as u16, Code::Fixed as u16].contains(&outcome.code);
             if may_exist && refreshes < REFRESHES_MAX && self.refresh(rows, part).await? {
                 refreshes += 1;
@@ -139,6 +156,7 @@ impl Import<'_> {
                     marked.map_err(temporary)?;
                     continue;
                 }
+
                 let mut failure = rejection(&self.client, &operation, &outcome).await;
                 failure.what = describe(Kind::Transact, &outcome);
                 if is_taken {
@@ -153,6 +171,7 @@ impl Import<'_> {
                 ranges.extend([middle..range.end, range.start..middle]);
             }
         }
+
         Ok(batch)
     }
 
@@ -161,13 +180,15 @@ impl Import<'_> {
         let mut has_changed = false;
         for row in part
             .iter_mut()
-            .filter(|it| matches!(it.plan, Plan::Write { .. }))
+            .filter(|row| matches!(row.plan, Plan::Write { .. }))
         {
             let plan = self.current_plan(&row.entry).await?;
-            has_changed |= std::mem::replace(&mut row.plan, plan) != plan;
+            has_changed |= row.plan != plan;
+            row.plan = plan;
             let marked = rows.spool.mark(row.offset, plan.to_mark());
             marked.map_err(temporary)?;
         }
+
         Ok(has_changed)
     }
 
@@ -182,7 +203,8 @@ impl Import<'_> {
             let sealed = self.sealing.sealed(operation.clone()).await?;
             Some(client.dry_run(&sealed).await?.result)
         } else {
-            let (spaces, operation) = (self.client.inspect(operation).await?, operation.clone());
+            let spaces = self.client.inspect(operation).await?;
+            let operation = operation.clone();
             if private_keys(&operation).is_empty() {
                 client.submit_repeatably(&spaces, operation).await?.result
             } else {
@@ -190,7 +212,8 @@ impl Import<'_> {
                 submitted.await?.result
             }
         };
-        Ok(result.filter(|it| it.code != 0))
+
+        Ok(result.filter(|outcome| outcome.code != 0))
     }
 }
 
@@ -216,9 +239,11 @@ fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Failure> {
                 .put(key, Bytes::copy_from_slice(&entry.value));
         }
     }
+
     if transaction.changes.is_empty() {
         return Ok(None);
     }
+
     let bytes = Operation::Transact(transaction).to_bytes();
     let bytes = bytes.map_err(|why| Failure::usage(why, "shorten the longest rows"))?;
     Ok(Some(bytes.into()))

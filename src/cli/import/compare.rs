@@ -46,19 +46,24 @@ impl Import<'_> {
         mut keys: Sorter,
         report: &mut Report<'_>,
     ) -> Result<(), Failure> {
-        let (mut page, mut matches) = (Answer::default(), Vec::new());
+        let mut page = Answer::default();
+        let mut matches = Vec::new();
         page.next = Some(Next::Key(Bytes::new()));
-        let (mut previous, mut done) = (None::<(Vec<u8>, u64)>, 0);
+        let mut previous: Option<(Vec<u8>, u64)> = None;
+        let mut done = 0;
+
         report.start("comparing", rows.count);
         for item in keys.sorted().map_err(temporary)? {
             let (key, offset) = item.map_err(temporary)?;
             done += 1;
+
             if let Some((_, first)) = previous.as_ref().filter(|(earlier, _)| *earlier == key) {
-                let [first, again] = [*first, offset].map(|it| rows.spool.get(it));
-                let (first, again) = (first.map_err(temporary)?, again.map_err(temporary)?);
+                let first = rows.spool.get(*first).map_err(temporary)?;
+                let again = rows.spool.get(offset).map_err(temporary)?;
                 report.repeated(&again.entry, first.entry.line);
                 continue;
             }
+
             if matches!(&page.next, Some(Next::Key(next)) if next[..] <= key[..]) {
                 let limit = (4 * matches.len()).clamp(PAGE_ENTRIES_MIN, LIMIT_MAX.into());
                 self.mark(rows, std::mem::take(&mut matches)).await?;
@@ -70,7 +75,11 @@ impl Import<'_> {
                 page = self.client.query(Query::List(range, None)).await?.answer;
                 report.advance_to(done);
             }
-            if let Ok(index) = page.entries.binary_search_by(|it| it.key[..].cmp(&key)) {
+
+            if let Ok(index) = page
+                .entries
+                .binary_search_by(|entry| entry.key[..].cmp(&key))
+            {
                 let entry = &mut page.entries[index];
                 matches.extend(entry.version.take().map(|version| Match {
                     offset,
@@ -80,6 +89,7 @@ impl Import<'_> {
             }
             previous = Some((key, offset));
         }
+
         self.mark(rows, matches).await
     }
 
@@ -90,6 +100,7 @@ impl Import<'_> {
             let marked = rows.spool.mark(found.offset, plan.to_mark());
             marked.map_err(temporary)
         };
+
         let marked = stream::iter(matches).map(mark);
         marked.buffer_unordered(FETCHES_MAX).try_collect().await
     }
@@ -101,7 +112,7 @@ impl Import<'_> {
             .client
             .query(Query::Get(stored_key.clone(), None))
             .await?;
-        match page.answer.entries.pop().and_then(|it| it.version) {
+        match page.answer.entries.pop().and_then(|entry| entry.version) {
             Some(version) => self.plan(entry, &stored_key, &version).await,
             None => Ok(Plan::Write { version: 0 }),
         }
@@ -115,8 +126,11 @@ impl Import<'_> {
             Some(held) if digest_in(held).is_some() => self.fetch(entry, held, now).await?,
             Some(held) => compare(entry, held),
         };
+
         let version = now.number;
-        let is_newer = entry.exported_version.is_some_and(|it| version > it);
+        let is_newer = entry
+            .exported_version
+            .is_some_and(|exported| version > exported);
         // An export of the current version cannot have anything that was forgotten before it.
         let is_current = entry.exported_version == Some(version);
         let found = match (found, self.args.existing) {
@@ -127,6 +141,7 @@ impl Import<'_> {
             }
             (found, _) => found,
         };
+
         Ok(match (found, self.args.existing) {
             (Found::Same, _) => Plan::Unchanged,
             // An old file must not bring back what somebody has had erased.
@@ -139,8 +154,13 @@ impl Import<'_> {
 
     /// Returns whether a version before `now` was forgotten.
     async fn was_ever_forgotten(&self, stored_key: &[u8], now: &Version) -> Result<bool, Failure> {
-        let is_ordinary =
-            |it: &Version| it.value.as_ref().is_some_and(|it| digest_in(it).is_none());
+        let is_ordinary = |version: &Version| {
+            version
+                .value
+                .as_ref()
+                .is_some_and(|value| digest_in(value).is_none())
+        };
+
         let history = Query::History {
             key: Bytes::copy_from_slice(stored_key),
             from: None,
@@ -149,12 +169,18 @@ impl Import<'_> {
         let mut next = (now.number > 1 && !is_ordinary(now)).then_some(history);
         while let Some(query) = next {
             let answer = self.client.query(query.clone()).await?.answer;
-            let mut versions = answer.entries.iter().filter_map(|it| it.version.as_ref());
-            if let Some(decisive) = versions.find(|it| it.is_forgotten || is_ordinary(it)) {
+            let mut versions = answer
+                .entries
+                .iter()
+                .filter_map(|entry| entry.version.as_ref());
+            if let Some(decisive) =
+                versions.find(|version| version.is_forgotten || is_ordinary(version))
+            {
                 return Ok(decisive.is_forgotten);
             }
             next = query.after(&answer);
         }
+
         Ok(false)
     }
 
@@ -167,11 +193,8 @@ impl Import<'_> {
         version: &Version,
     ) -> Result<Found, Failure> {
         let is_ours = version.client == self.client.public();
-        match self
-            .keyring()?
-            .open(stored_key, &version.client, held)
-            .await
-        {
+        let keyring = self.keyring()?;
+        match keyring.open(stored_key, &version.client, held).await {
             Ok(opened) => Ok(compare(entry, &opened.value)),
             Err(ConfidentialError::Forgotten { .. }) => Ok(Found::Forgotten),
             Err(ConfidentialError::Undelivered { .. }) if is_ours => Ok(Found::Undelivered),
@@ -183,13 +206,15 @@ impl Import<'_> {
     /// Compares a row with a forgettable value. If an earlier run has stopped between writing the
     /// digest and uploading the value, this uploads it.
     async fn fetch(&self, entry: &Entry, held: &[u8], version: &Version) -> Result<Found, Failure> {
-        let (key, value) = (&entry.key[..], &entry.value[..]);
+        let key = &entry.key[..];
+        let value = &entry.value[..];
         match self.targets.asks().forgettable(key, held).await {
             Ok(Some(stored)) => return Ok(compare(entry, &stored)),
             Ok(None) => return Ok(Found::Forgotten),
             Err(AskError::Problem(problem)) if problem.status == 404 => {}
             Err(error) => return Err(self.targets.request_failed(&error)),
         }
+
         let put = kv::Operation::Put { key, value }.to_bytes();
         let put = put.map_err(|why| Failure::usage(why, "shorten the row"))?;
         let spaces = self.client.inspect(&put.into()).await?;
@@ -199,6 +224,7 @@ impl Import<'_> {
         if self.client.repeatable_digest(space, key, value)? != held {
             return Ok(Found::Other);
         }
+
         if !self.args.dry_run {
             let height = Height(version.height);
             self.client.upload_again(space, key, value, height).await?;

@@ -5,9 +5,11 @@
 //! between runs, because the ledger itself shows which rows an interrupted run has written.
 //!
 //! Invariants:
-//! - Nothing is signed unless every row has passed the checks.
+//! - No write is signed unless every row has passed the checks. Tested by
+//!   `nothing_is_written_unless_every_row_passes`.
 //! - Each write is conditional on the key's version, so it cannot take effect twice, even if an
-//!   earlier run's transaction is still under way.
+//!   earlier run's transaction is still under way. Enforced by `operation_of`. Tested by
+//!   `a_killed_import_is_finished_without_writing_a_row_twice`.
 
 mod batches;
 mod compare;
@@ -124,7 +126,7 @@ impl Plan {
 
     fn from_mark(mark: u64) -> Self {
         let mut others = Self::WITHOUT_VERSION.into_iter();
-        let found = others.find(|it| it.to_mark() == mark);
+        let found = others.find(|plan| plan.to_mark() == mark);
         found.unwrap_or(Self::Write { version: mark })
     }
 }
@@ -159,22 +161,27 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         locale: args.locale,
         encoding: args.encoding,
     };
-    let reader = Reader::open(open(&args.path)?, options).map_err(|it| report.unreadable(&it))?;
+    let reader =
+        Reader::open(open(&args.path)?, options).map_err(|error| report.unreadable(&error))?;
     for note in reader.notes() {
         say(format!("note: {note}"));
     }
+
     let import = Import::connect(common, args).await?;
     let mut keys = Sorter::new().map_err(temporary)?;
     let rows = import.read(reader, &mut keys, &mut report).await?;
     report.require_no_problems()?;
+
     import.compare(&rows, keys, &mut report).await?;
     report.require_no_problems()?;
     import.pass(&rows, Mode::Try, &mut report).await?;
     report.require_no_problems()?;
+
     if !args.dry_run {
         import.pass(&rows, Mode::Write, &mut report).await?;
         report.require_no_problems()?;
     }
+
     report.finish()
 }
 
@@ -189,6 +196,7 @@ fn open(path: &Path) -> Result<File, Failure> {
         }
         input = Box::new(file);
     }
+
     let mut copy = tempfile::tempfile().map_err(temporary)?;
     io::copy(&mut input, &mut copy).map_err(failed)?;
     copy.rewind().map_err(temporary)?;
@@ -209,14 +217,19 @@ impl<'a> Import<'a> {
             let what = "'import' needs a ledger with the application 'records'";
             return Err(Failure::usage(what, "write the entries with 'submit -'"));
         }
+
         let options = client::Options {
             limit: targets.limit,
             ..client::Options::default()
         };
         let client = targets.client_of(args.signing.secret(common)?, options);
         let client = args.near_miss.apply(client.await?);
+
         let keyring = targets.need_genesis();
-        let parameters = targets.genesis.as_ref().map(|it| it.parameters.clone());
+        let parameters = targets
+            .genesis
+            .as_ref()
+            .map(|genesis| genesis.parameters.clone());
         let parameters: Parameters = parameters.unwrap_or_default();
         Ok(Self {
             args,
@@ -242,15 +255,17 @@ impl<'a> Import<'a> {
             stored_prefix: Vec::new(),
             is_erasable: false,
         };
+
         for entry in reader {
             let entry = entry.map_err(|error| report.unreadable(&error));
-            let entry = match entry.and_then(|it| self.check_size(it, report)) {
+            let entry = match entry.and_then(|entry| self.check_size(entry, report)) {
                 Ok(entry) => entry,
                 Err(failure) => {
                     report.problem(failure);
                     continue;
                 }
             };
+
             let stored_key = self.stored_key(&entry.key).await?;
             if rows.count == 0 {
                 rows.stored_prefix.clone_from(&stored_key);
@@ -259,10 +274,12 @@ impl<'a> Import<'a> {
             let pairs = rows.stored_prefix.iter().zip(&stored_key);
             let shared = pairs.take_while(|(one, other)| one == other).count();
             rows.stored_prefix.truncate(shared);
+
             let offset = rows.spool.push(&entry).map_err(temporary)?;
             keys.push(stored_key, offset).map_err(temporary)?;
             rows.count += 1;
         }
+
         rows.spool.flush().map_err(temporary)?;
         Ok(rows)
     }
@@ -289,11 +306,13 @@ impl<'a> Import<'a> {
         if !is_private(key) {
             return Ok(key.to_vec());
         }
+
         // This also keeps a hidden name with a mistyped prefix out of every request.
         if self.keyring()?.space(key).await?.is_none() {
             let key = key.to_vec().into();
             return Err(ConfidentialError::<ClientError>::NoSpace { key }.into());
         }
+
         let stored = self.keyring()?.stored_key(key).await;
         let explain = |error| confidential::explain(error, self.args.signing.name());
         Ok(stored.map_err(explain)?.into())
@@ -306,6 +325,7 @@ impl<'a> Import<'a> {
         let Some(space) = self.keyring()?.space(key).await? else {
             return Ok(false);
         };
+
         let keys = self.keyring()?.epoch_keys(&space.prefix, space.epoch).await;
         let explain = |error| confidential::explain(error, self.args.signing.name());
         Ok(keys.map_err(explain)?.is_erasable())

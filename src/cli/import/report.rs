@@ -63,7 +63,8 @@ impl<'a> Report<'a> {
     /// Adds the place of `entry` to `failure`.
     pub(super) fn at_row(&self, entry: &Entry, failure: Failure) -> Failure {
         let key = terminal::quoted(&String::from_utf8_lossy(&entry.key));
-        let (path, line) = (self.args.path.display(), entry.line);
+        let path = self.args.path.display();
+        let line = entry.line;
         Failure {
             what: format!("{path}: line {line}, key {key}: {}", failure.what),
             ..failure
@@ -74,13 +75,17 @@ impl<'a> Report<'a> {
     pub(super) fn problem(&mut self, mut failure: Failure) {
         self.problems += 1;
         self.exit.get_or_insert(failure.exit);
-        if self.problems <= PROBLEMS_MAX {
-            let advice = failure.next.to_string();
-            if std::mem::replace(&mut self.advice, advice) == self.advice {
-                failure.next = "".into();
-            }
-            failure.report(self.common);
+
+        if self.problems > PROBLEMS_MAX {
+            return;
         }
+
+        let advice = failure.next.to_string();
+        if advice == self.advice {
+            failure.next = "".into();
+        }
+        self.advice = advice;
+        failure.report(self.common);
     }
 
     pub(super) fn repeated(&mut self, entry: &Entry, first_line: u64) {
@@ -102,6 +107,7 @@ impl<'a> Report<'a> {
         let Some(exit) = self.exit else {
             return Ok(());
         };
+
         if self.mode == Mode::Write {
             let failure = Failure::new(
                 exit,
@@ -110,6 +116,7 @@ impl<'a> Report<'a> {
             );
             return Err(self.interrupted(failure));
         }
+
         let least = if self.has_enough_problems() {
             "at least "
         } else {
@@ -143,7 +150,9 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn start_pass(&mut self, mode: Mode, total: u64) {
-        (self.mode, self.counts) = (mode, Counts::default());
+        self.mode = mode;
+        self.counts = Counts::default();
+
         match mode {
             // The printed rows show the progress.
             Mode::Try if self.args.dry_run => self.meter = None,
@@ -160,10 +169,13 @@ impl<'a> Report<'a> {
 
     /// Counts the rows of a batch and reports their problems. A dry run also prints them.
     pub(super) fn rows(&mut self, batch: Vec<Row>) -> Result<(), Failure> {
-        let (output, mut table) = (Output::new(self.common), Vec::new());
+        let output = Output::new(self.common);
+        let mut table = Vec::new();
         for row in batch {
             let (verdict, problem) = self.count(&row);
-            let (entry, reason) = (&row.entry, problem.as_ref().map(|it| &it.what));
+            let entry = &row.entry;
+            let reason = problem.as_ref().map(|failure| &failure.what);
+
             if self.args.dry_run && output.is_json() {
                 let (key, key_encoding) = Encoding::write(&entry.key);
                 let (value, encoding) = Encoding::write(&entry.value);
@@ -173,28 +185,29 @@ impl<'a> Report<'a> {
                 });
                 output.line(&item, |_| String::new())?;
             } else if self.args.dry_run {
-                let [key, value] = [&entry.key, &entry.value].map(|it| terminal::bytes(it));
+                let key = terminal::bytes(&entry.key);
+                let value = terminal::bytes(&entry.value);
                 let verdict = reason.map_or(verdict.into(), |why| format!("{verdict}: {why}"));
                 table.push(vec![entry.line.to_string(), key, verdict, value]);
             }
+
             if let Some(problem) = problem {
                 self.problem(self.at_row(entry, problem));
             }
         }
+
         self.advance_to(self.counts.rows);
         if table.is_empty() {
             return Ok(());
         }
-        output.lines(
-            &self
-                .columns
-                .format(&["line", "key", "verdict", "value"], &table),
-        )
+        let heads = ["line", "key", "verdict", "value"];
+        output.lines(&self.columns.format(&heads, &table))
     }
 
     fn count(&mut self, row: &Row) -> (&'static str, Option<Failure>) {
         let counts = &mut self.counts;
         counts.rows += 1;
+
         let (count, verdict) = match (row.plan, &row.verdict) {
             (Plan::Write { version: 0 }, Some(Ok(()))) => (&mut counts.created, "create"),
             (Plan::Write { .. }, Some(Ok(()))) => (&mut counts.replaced, "replace"),
@@ -216,6 +229,7 @@ impl<'a> Report<'a> {
                 return ("conflict", Some(Failure::refused(what, next)));
             }
         };
+
         *count += 1;
         (verdict, None)
     }
@@ -229,6 +243,7 @@ impl<'a> Report<'a> {
             ));
             return Ok(());
         }
+
         Output::new(self.common).document(&self.counts, |counts| {
             pairs(&[
                 ("rows", counts.rows.to_string()),

@@ -49,8 +49,10 @@ impl Job {
     /// Creates a job of the member in `dir`. It reports nothing until [`Self::start`].
     pub(crate) fn new(dir: Option<&Path>, command: &str, name: &str) -> Self {
         let mut report = JobReport::default();
-        (report.command, report.name) = (command.into(), name.into());
+        report.command = command.into();
+        report.name = name.into();
         assert!(report.is_valid(), "the member must know the command");
+
         Self(Arc::new(Mutex::new(State {
             is_established: dir.is_some_and(|dir| jobs::ids(dir).contains(&report.id())),
             dir: dir.map(Path::to_owned),
@@ -66,6 +68,7 @@ impl Job {
     /// Starts a thread that updates the job's file until the job ends.
     pub(crate) fn start(&self) {
         lock(&self.0).report.state = JobState::Running;
+
         let shared = Arc::clone(&self.0);
         thread::spawn(move || {
             loop {
@@ -83,7 +86,8 @@ impl Job {
     /// Records that the job is able to work.
     pub(crate) fn progressed(&self) {
         let mut state = lock(&self.0);
-        (state.progressed_at, state.is_established) = (Instant::now(), true);
+        state.progressed_at = Instant::now();
+        state.is_established = true;
     }
 
     /// Records progress, and the age of the oldest work that is not done.
@@ -95,7 +99,8 @@ impl Job {
     /// Records the age of the oldest work that is not done, while the job is unable to work.
     pub(crate) fn lags(&self, lag: Duration) {
         let mut state = lock(&self.0);
-        (state.lag, state.measured_at) = (lag, Instant::now());
+        state.lag = lag;
+        state.measured_at = Instant::now();
         state.report.is_measured = true;
     }
 
@@ -159,8 +164,10 @@ impl Drop for Job {
 
 impl State {
     fn current(&self) -> JobReport {
-        let (mut report, age) = (self.report.clone(), self.measured_at.elapsed());
+        let mut report = self.report.clone();
+        let age = self.measured_at.elapsed();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+
         report.time_us = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         report.is_measured &= age < MEASUREMENT_AGE_MAX;
         report.lag_seconds = self.lag.saturating_add(age).as_secs();
@@ -177,11 +184,14 @@ impl State {
         let Some(dir) = &self.dir else {
             return;
         };
+
         let store = || jobs::store(dir, &self.current(), self.details.clone());
-        let stored = packaged::as_owner(dir, store).map_err(|it| io::Error::other(it.what));
+        let stored =
+            packaged::as_owner(dir, store).map_err(|failure| io::Error::other(failure.what));
         if let Err(error) = stored.flatten()
-            && !std::mem::replace(&mut self.has_warned, true)
+            && !self.has_warned
         {
+            self.has_warned = true;
             say(format!(
                 "note: the member cannot monitor this process, because {} cannot be written: \
                  {error}",
@@ -197,10 +207,12 @@ pub(super) fn retire(common: &Common, id: &str) -> Result<(), Failure> {
         "--retire needs the member's directory",
         "add --dir MEMBER_DIR",
     )?;
+
     if jobs::retire(dir, id)? {
         say(format!("{id} is no longer monitored, unless it runs again"));
         return Ok(());
     }
+
     let next = match &jobs::ids(dir)[..] {
         [] => "check --dir, because no job has reported to this directory".into(),
         ids => format!("choose one of: {}", ids.join(", ")),

@@ -65,11 +65,13 @@ impl Remote {
             }
             self.warn();
         };
+
         let reports = async {
             loop {
                 self.report_until_the_members_change(job).await;
             }
         };
+
         tokio::join!(reports, warning).0
     }
 
@@ -78,18 +80,21 @@ impl Remote {
         let claims = no_claims(&apis);
         self.claims.replace(Rc::clone(&claims));
         self.failure.replace(Some(UNCLAIMED.into()));
+
         let reports = claims.iter().map(async |(api, is_ours)| {
             loop {
                 let is_foreign = self.send(job, api, is_ours).await.is_ok() && !is_ours.get();
                 sleep(if is_foreign { ASK_EVERY } else { REPORT_EVERY }).await;
             }
         });
+
         let change = async {
             sleep(REPORT_EVERY).await;
             while Arc::ptr_eq(&apis, &self.members.current_apis()) {
                 sleep(REPORT_EVERY).await;
             }
         };
+
         tokio::select! {
             _ = join_all(reports), if !claims.is_empty() => {}
             () = change => {}
@@ -118,17 +123,19 @@ impl Remote {
             let signer = named
                 .signers
                 .iter()
-                .find(|it| it.key == self.secret.public());
-            if signer.is_none_or(|it| it.member != status.member.name) {
+                .find(|signer| signer.key == self.secret.public());
+            if signer.is_none_or(|signer| signer.member != status.member.name) {
                 return Ok(());
             }
             is_ours.set(true);
             self.failure.take();
         }
+
         if lock(&job.0).is_established {
             let signed = SignedJobReport::new(&lock(&job.0).current(), &self.chain, &self.secret);
             let sent = api.report_job(&signed, QUICK).await;
-            self.failure.replace(sent.err().map(|it| it.to_string()));
+            self.failure
+                .replace(sent.err().map(|error| error.to_string()));
         }
         Ok(())
     }

@@ -141,6 +141,7 @@ impl Committee {
         let sample = risk.least(odds);
         let failure = sample.map(|sample| sample.failure.as_f64());
         let median = failure.map(|failure| std::f64::consts::LN_2 / -(-failure).ln_1p());
+
         Self {
             members,
             byzantine_percent: percent(risk.byzantine_ppm),
@@ -174,6 +175,7 @@ fn committee(common: &Common, args: &CommitteeArgs) -> Result<(), Failure> {
     if let Some(path) = &args.csv {
         write(path, &csv(&Committee::HEADS, &rows))?;
     }
+
     Output::new(common).document(&Committees { committees }, |_| {
         table(&Committee::HEADS, &rows)
     })
@@ -237,6 +239,7 @@ fn csv(heads: &[&str], rows: &[Vec<String>]) -> String {
         }
     };
     let line = |row: &Vec<String>| row.iter().map(cell).collect::<Vec<_>>().join(",");
+
     let lines = rows.iter().map(line);
     let lines: Vec<_> = std::iter::once(heads.join(",")).chain(lines).collect();
     lines.join("\n") + "\n"

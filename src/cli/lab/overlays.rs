@@ -40,7 +40,8 @@ pub(crate) struct OverlayArgs {
 
 /// Returns the list of experiments and the example for the `--help` of `lab COMMAND`.
 pub(super) fn help(command: &str, experiments: &[Experiment]) -> String {
-    let line = |one: &Experiment| format!("  {:>2}  {}\n", one.number, one.title);
+    let line =
+        |experiment: &Experiment| format!("  {:>2}  {}\n", experiment.number, experiment.title);
     let lines: String = experiments.iter().map(line).collect();
     format!("Experiments:\n{lines}Example:  consortium lab {command} --members 100 --trials 10")
 }
@@ -61,6 +62,7 @@ pub(super) fn run(
         members_max: args.members.map_or(usize::MAX, |most| most as usize),
         trials_max: args.trials.unwrap_or(u64::MAX),
     };
+
     let mut meter = Meter::new(common, "experiments", chosen.len() as u64 * lab::STEPS);
     let findings = lab::run(&chosen, options, &mut |done| meter.set(done));
     meter.finish();
@@ -80,24 +82,31 @@ pub(super) fn run(
 
 /// Returns the experiments with these numbers, or all of them if `numbers` is empty.
 fn choose<'a>(numbers: &[u32], all: &'a [Experiment]) -> Result<Vec<&'a Experiment>, Failure> {
-    let is_unknown = |number: &&u32| all.iter().all(|one| one.number != **number);
+    let is_unknown = |number: &&u32| all.iter().all(|experiment| experiment.number != **number);
     if let Some(number) = numbers.iter().find(is_unknown) {
-        let known: Vec<_> = all.iter().map(|one| one.number.to_string()).collect();
+        let known: Vec<_> = all
+            .iter()
+            .map(|experiment| experiment.number.to_string())
+            .collect();
         return Err(Failure::usage(
             format!("this overlay has no experiment {number}"),
             format!("choose from {}", known.join(",")),
         ));
     }
-    let is_chosen = |one: &&Experiment| numbers.is_empty() || numbers.contains(&one.number);
+
+    let is_chosen =
+        |experiment: &&Experiment| numbers.is_empty() || numbers.contains(&experiment.number);
     Ok(all.iter().filter(is_chosen).collect())
 }
 
 fn draw(folder: &Path, charts: &[Chart]) -> Result<(), Failure> {
     std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
+
     for chart in charts {
         let path = folder.join(chart.name);
         let points = csv(&chart.heads(), &chart.rows());
         write(&path.with_extension("csv"), &points)?;
+
         let svg = chart.svg();
         let svg = svg.map_err(|error| Failure::refused(error, "omit --pictures"))?;
         write(&path.with_extension("svg"), &svg)?;

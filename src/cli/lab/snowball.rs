@@ -84,9 +84,11 @@ pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<(), Failure> {
         None => "snowball".into(),
     };
     let choice = EngineChoice::parse(&text).map_err(|error| Failure::usage(error, NEXT))?;
+
     let mut rows = args.rows();
     let total = args.decisions * rows.len() as u64;
-    let (mut meter, mut done) = (Meter::new(common, "snowball", total), 0);
+    let mut meter = Meter::new(common, "snowball", total);
+    let mut done = 0;
     for row in &mut rows {
         for before in (0..args.decisions).step_by(STEP_DECISIONS as usize) {
             let decisions = STEP_DECISIONS.min(args.decisions - before);
@@ -97,6 +99,7 @@ pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<(), Failure> {
         }
     }
     meter.finish();
+
     let cells: Vec<_> = rows.iter().map(Row::cells).collect();
     Output::new(common).document(&Report { experiments: rows }, |_| {
         table(&Row::HEADS, &cells)
@@ -145,6 +148,7 @@ impl Row {
             seed,
         };
         let outcome = experiment(&choice.parameters, asked)?;
+
         self.decisions += outcome.decisions;
         self.wrong += outcome.wrong;
         self.undecided += outcome.undecided;

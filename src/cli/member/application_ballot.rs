@@ -23,23 +23,29 @@ use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal
 pub(crate) async fn move_application(common: &Common, operation: Bytes) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     check_format(&targets, "ballots on application operations")?;
+
     let act = Act::MoveApplication(operation);
     let bytes = act.to_bytes();
-    let Some(id) = act.ballot().filter(|_| Act::from_bytes(&bytes).is_ok()) else {
-        return Err(Failure::usage(
-            format!(
-                "the operation in a ballot must have 1 to {MOVED_BYTES_MAX} bytes and must not \
-                 start with a zero byte"
-            ),
-            "split the change into smaller ones",
-        ));
+    let id = match act.ballot() {
+        Some(id) if Act::from_bytes(&bytes).is_ok() => id,
+        Some(_) | None => {
+            return Err(Failure::usage(
+                format!(
+                    "the operation in a ballot must have 1 to {MOVED_BYTES_MAX} bytes and must not \
+                     start with a zero byte"
+                ),
+                "split the change into smaller ones",
+            ));
+        }
     };
+
     vote(common, &targets, act.name(), bytes, id).await
 }
 
 /// Opens a ballot on an account's shares, in the same way as [`move_application`].
 pub(crate) async fn move_shares(common: &Common, change: ShareChange) -> Result<(), Failure> {
-    let (targets, act) = (Targets::find(common)?, Act::MoveShares(change));
+    let targets = Targets::find(common)?;
+    let act = Act::MoveShares(change);
     let id = act
         .ballot()
         .expect("a proposal to change shares must have a ballot id");
@@ -69,6 +75,7 @@ async fn vote(
         if outcome.code != 0 {
             return Err(rejected(outcome));
         }
+
         // While the ballot is open, a vote returns the ballot's state. Any other result means that
         // this vote decided it, and comes from the application executing the operation.
         let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
@@ -76,9 +83,11 @@ async fn vote(
         let open = Done::from_bytes(&value).filter(is_open);
         Ok(Ok(open.unwrap_or(Done::Effective)))
     };
+
     let approval = Operation::Approve(id);
     let mut result = submit_as(targets, &folders(common)?, &approval, &bytes, decode).await?;
     result.operation = name;
+
     Output::new(common).document(&result, OperationResult::table)?;
     if result.result == "open" {
         say(format!(

@@ -5,9 +5,10 @@
 //! argument takes names if its placeholder in `--help` is `WHO` or starts with `MEMBER`.
 //!
 //! Invariants:
-//! - The members are contacted only if such an argument looks like an id.
+//! - The members are contacted only if such an argument looks like an id. Enforced by `with_names`.
 //! - A member's name is never replaced. If it is also the start of another member's id, it is
 //!   ambiguous, because a member could choose such a name to catch what is meant for the other.
+//!   Tested by `ids_are_replaced_with_names_and_everything_else_stays`.
 
 use std::ffi::OsString;
 
@@ -32,26 +33,26 @@ pub(crate) fn with_names(
     arguments: &[OsString],
 ) -> Result<Option<Vec<OsString>>, Failure> {
     let has_id = |text: &str| text.split([',', ' ', '/', '=', '.']).any(is_like_id);
-    if !arguments
-        .iter()
-        .skip(1)
-        .filter_map(|it| it.to_str())
-        .any(has_id)
-    {
+    let mut words = arguments.iter().skip(1).filter_map(|word| word.to_str());
+    if !words.any(has_id) {
         return Ok(None);
     }
+
     let mut places = places(arguments);
     places.retain(|(_, _, value)| has_id(value));
     if places.is_empty() {
         return Ok(None);
     }
+
     // If no member responds, the command itself reports that, or waits for one.
     let names = if reads_archive(arguments) {
         founders(common)
     } else {
         on_runtime(async { lookup::signers(&Targets::find(common)?).await })
     };
-    let (names, mut replaced) = (names.unwrap_or_default(), arguments.to_vec());
+
+    let names = names.unwrap_or_default();
+    let mut replaced = arguments.to_vec();
     for (index, option, value) in places {
         replaced[index] = format!("{option}{}", replace_ids(value, &names)?).into();
     }
@@ -60,14 +61,18 @@ pub(crate) fn with_names(
 
 fn reads_archive(arguments: &[OsString]) -> bool {
     let matches = args::innermost(arguments);
-    matches.is_some_and(|(_, it)| it.try_get_raw("archive").is_ok_and(|it| it.is_some()))
+    matches.is_some_and(|(_, matches)| {
+        matches
+            .try_get_raw("archive")
+            .is_ok_and(|value| value.is_some())
+    })
 }
 
 /// Returns the founders, which are the only members that are known before an archive is read.
 fn founders(common: &Common) -> Result<Matches, Failure> {
     let founders = read_genesis(trusted_genesis(common)?)?.founders.into_iter();
     Ok(founders
-        .map(|it| (MemberId::of(&it.identity), it.name))
+        .map(|founder| (MemberId::of(&founder.identity), founder.name))
         .collect())
 }
 
@@ -77,15 +82,22 @@ fn places(arguments: &[OsString]) -> Vec<(usize, &str, &str)> {
     let Some((command, matches)) = args::innermost(arguments) else {
         return Vec::new();
     };
+
     let words: Vec<&str> = arguments
         .iter()
-        .map(|it| it.to_str().unwrap_or_default())
+        .map(|word| word.to_str().unwrap_or_default())
         .collect();
+
     let mut places = Vec::new();
     for arg in command.get_arguments().filter(|arg| takes_names(arg)) {
         if let Some(long) = arg.get_long() {
-            let (alone, joined) = (format!("--{long}"), format!("--{long}="));
-            for (index, word) in words.iter().enumerate().take_while(|(_, it)| **it != "--") {
+            let alone = format!("--{long}");
+            let joined = format!("--{long}=");
+            for (index, word) in words
+                .iter()
+                .enumerate()
+                .take_while(|(_, word)| **word != "--")
+            {
                 if *word == alone {
                     places.extend(words.get(index + 1).map(|value| (index + 1, "", *value)));
                 } else if word.starts_with(&joined) {
@@ -95,7 +107,7 @@ fn places(arguments: &[OsString]) -> Vec<(usize, &str, &str)> {
             }
         } else if let Some(value) = matches
             .get_raw(arg.get_id().as_str())
-            .and_then(|mut it| it.next())
+            .and_then(|mut values| values.next())
         {
             // Clap does not say which word it was, so leave a value alone that appears twice.
             let same = (0..words.len()).filter(|index| arguments[*index] == value);
@@ -104,14 +116,15 @@ fn places(arguments: &[OsString]) -> Vec<(usize, &str, &str)> {
             }
         }
     }
+
     places
 }
 
 fn takes_names(arg: &Arg) -> bool {
     let placeholder = arg.get_value_names().and_then(|names| names.first());
-    let is_member = |it: &str| it == "WHO" || it.starts_with("MEMBER");
+    let is_member = |text: &str| text == "WHO" || text.starts_with("MEMBER");
     // `--as` chooses among the keys on this machine.
-    placeholder.is_some_and(|it| is_member(it)) && arg.get_long() != Some("as")
+    placeholder.is_some_and(|text| is_member(text)) && arg.get_long() != Some("as")
 }
 
 /// Replaces the ids at the start of each item in the comma-separated list `text`.
@@ -121,6 +134,7 @@ fn replace_ids(text: &str, names: &Matches) -> Result<String, Failure> {
         let (member, rest) = item.split_at(item.find(MEMBER_ENDS).unwrap_or(item.len()));
         let is_end = |rest: &str| rest.is_empty() || rest.starts_with(MEMBER_ENDS);
         let is_named = |name: &String| item.strip_prefix(name).is_some_and(is_end);
+
         let mut found = names.clone();
         found.retain(|id, name| starts_id(member, id) || is_named(name));
         if found.values().all(is_named) {
@@ -134,6 +148,7 @@ fn replace_ids(text: &str, names: &Matches) -> Result<String, Failure> {
             _ => Err(ambiguous(member, &found)),
         }
     };
+
     let replaced: Result<Vec<String>, Failure> = text.split(',').map(replace).collect();
     Ok(replaced?.join(","))
 }
@@ -164,7 +179,7 @@ mod tests {
         ] {
             let words = std::iter::once("consortium").chain(line.split(' '));
             let arguments: Vec<OsString> = words.map(Into::into).collect();
-            let values: Vec<&str> = places(&arguments).iter().map(|it| it.2).collect();
+            let values: Vec<&str> = places(&arguments).iter().map(|place| place.2).collect();
             assert_eq!(values, want, "{line}");
         }
     }

@@ -53,12 +53,16 @@ pub(super) async fn approve(
     if ballot.kind == "application" {
         return application_ballot::approve(common, targets, ballot.id).await;
     }
+
     let approval = Operation::Approve(ballot.id);
-    if let Some(id) = ballot.member.filter(|_| ballot.kind == "exclude") {
+    if ballot.kind == "exclude"
+        && let Some(id) = ballot.member
+    {
         departure::warn_of_removal(targets, &membership(targets, false).await?, id).await;
         let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
         return departure::wait(targets, id, result).await.print(common);
     }
+
     submit_operation(common, targets, &folders(common)?, &approval).await
 }
 

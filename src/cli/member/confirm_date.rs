@@ -30,6 +30,7 @@ pub(super) fn run(common: &Common, date_us: u64) -> Result<(), Failure> {
             "check the date that you typed. If it is right, correct the clock",
         ));
     }
+
     for dir in folders(common)? {
         if !member_dir::has_keys(&dir) {
             let what = format!("{} is not a member's directory", dir.display());
@@ -38,6 +39,7 @@ pub(super) fn run(common: &Common, date_us: u64) -> Result<(), Failure> {
         let saved = trusted_time::save(&dir, Time(date_us));
         saved.map_err(|error| Failure::file(&dir.join(CLOCK_FILE), &error))?;
     }
+
     let document = serde_json::json!({ "confirmed": time::write(date_us) });
     Output::new(common).document(&document, |_| "the date is confirmed".into())?;
     say("note: the ledger resumes when a quorum of its members runs and has confirmed the date");

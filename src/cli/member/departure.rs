@@ -17,9 +17,12 @@ use crate::node::keys;
 
 pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
     let dir = own_folder(common)?;
-    let (me, list) = (keys::member(&dir)?, membership(targets, true).await?);
+    let me = keys::member(&dir)?;
+    let list = membership(targets, true).await?;
+
     let own = entry(&list, me);
-    let is_leaving = own.is_some_and(|it| !has_vote(it) && it.status != Status::Invited.name());
+    let is_leaving =
+        own.is_some_and(|member| !has_vote(member) && member.status != Status::Invited.name());
     let result = if is_leaving || is_former(&list, me) {
         warn_of_departure(targets, me).await;
         OperationResult::in_effect(Operation::Leave.name(), list.height)
@@ -34,10 +37,12 @@ pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Fail
                 ],
             ));
         }
+
         warn_of_size(&list, me);
         warn_of_departure(targets, me).await;
         submit(targets, &[dir], &Operation::Leave).await?
     };
+
     let result = wait(targets, me, result).await;
     if result.remains.is_empty() {
         say("note: this member is no longer part of the ledger, so you can stop it");
@@ -65,8 +70,10 @@ pub(super) async fn remove(
                 .ok_or(failure)?
         }
     };
+
     let operation = Operation::Move(Motion::Exclude(id));
-    let is_excluded = entry(&list, id).is_some_and(|it| it.status == Status::Excluded.name());
+    let is_excluded =
+        entry(&list, id).is_some_and(|member| member.status == Status::Excluded.name());
     let result = if is_excluded || is_former(&list, id) {
         warn_of_departure(targets, id).await;
         OperationResult::in_effect(operation.name(), list.height)
@@ -75,17 +82,13 @@ pub(super) async fn remove(
         if is_gone {
             gone::remove(common, targets, id).await?
         } else {
-            let vote = propose(
-                targets,
-                &folders(common)?,
-                &operation,
-                &operation.to_bytes(),
-            )
-            .await;
+            let voters = folders(common)?;
+            let vote = propose(targets, &voters, &operation, &operation.to_bytes()).await;
             let votes = |list: &Membership| entry(list, id).is_some_and(has_vote);
             unless_overtaken(targets, &operation, vote, |now| votes(&list) && !votes(now)).await?
         }
     };
+
     wait(targets, id, result).await.print(common)
 }
 
@@ -96,12 +99,11 @@ fn is_former(list: &Membership, id: MemberId) -> bool {
         let what = deed.to_string();
         list.history
             .iter()
-            .any(|it| it.member == Some(id) && it.what == what)
+            .any(|record| record.member == Some(id) && record.what == what)
     };
-    let others = list
-        .history
-        .iter()
-        .filter_map(|it| it.member.filter(|_| it.by == Some(id)));
+    let by_member = list.history.iter().filter(|record| record.by == Some(id));
+    let others = by_member.filter_map(|record| record.member);
+
     entry(list, id).is_none() && has(Deed::Dropped) && !others.map(Deed::Identity).any(has)
 }
 
@@ -113,11 +115,13 @@ pub(super) async fn warn_of_removal(targets: &Targets, list: &Membership, id: Me
              that member is gone permanently, create a successor ledger with `consortium restore`",
         );
     }
+
     if let Some(why) = obstacle(targets, Some(id)).await {
         say(format!(
             "warning: the removal cannot take effect yet, because {why}"
         ));
     }
+
     warn_of_size(list, id);
     warn_of_departure(targets, id).await;
 }
@@ -127,7 +131,7 @@ fn warn_of_size(list: &Membership, id: MemberId) {
         small::warn(
             list.members
                 .iter()
-                .filter(|it| has_vote(it) && it.id != id)
+                .filter(|member| has_vote(member) && member.id != id)
                 .count(),
         );
     }
@@ -142,6 +146,7 @@ pub(super) async fn wait(
     if !result.is_accepted() || until_listed(targets, |list| entry(list, id).is_none()).await {
         return result;
     }
+
     result.remaining(
         "the member keeps its seat until the next view (epoch) starts, so leave it running if you \
          can. Start any member that is down, and repeat this command to wait for that view",

@@ -50,7 +50,9 @@ pub(super) async fn unless_overtaken(
     vote: Result<OperationResult, Failure>,
     is_decided: impl Fn(&Membership) -> bool,
 ) -> Result<OperationResult, Failure> {
-    if vote.as_ref().is_err_and(|it| it.exit == Exit::Refused)
+    if vote
+        .as_ref()
+        .is_err_and(|failure| failure.exit == Exit::Refused)
         && let Ok(list) = membership(targets, false).await
         && is_decided(&list)
     {
@@ -74,8 +76,9 @@ pub(super) fn has_vote(member: &MemberEntry) -> bool {
 
 /// Returns whether the member `id` has a seat, or has caught up and is not about to get one.
 pub(super) fn is_in_service(list: &Membership, id: MemberId) -> bool {
-    entry(list, id).is_some_and(|it| {
-        it.status == Status::Seated.name() || it.status == Status::CaughtUp.name() && !list.changed
+    entry(list, id).is_some_and(|member| {
+        member.status == Status::Seated.name()
+            || member.status == Status::CaughtUp.name() && !list.changed
     })
 }
 
@@ -98,7 +101,8 @@ pub(super) async fn obstacle(targets: &Targets, leaving: Option<MemberId>) -> Op
     let found = answers
         .iter()
         .flatten()
-        .map(|it| too_many_down(&it.members, leaving));
+        .map(|health| too_many_down(&health.members, leaving));
+
     // One member may be cut off or lie, so all that respond must see an obstacle.
     found.collect::<Option<Vec<String>>>()?.pop()
 }
@@ -106,18 +110,21 @@ pub(super) async fn obstacle(targets: &Targets, leaving: Option<MemberId>) -> Op
 fn too_many_down(members: &[MemberHealth], leaving: Option<MemberId>) -> Option<String> {
     let staying = members
         .iter()
-        .filter(|it| it.seated && Some(it.id) != leaving);
+        .filter(|member| member.seated && Some(member.id) != leaving);
     let count = staying.clone().count();
-    let down = staying.filter(|it| it.state == MemberState::Unreachable);
+    let down = staying.filter(|member| member.state == MemberState::Unreachable);
     let down: Vec<String> = down
-        .map(|it| terminal::line(&it.name).to_string())
+        .map(|member| terminal::line(&member.name).to_string())
         .collect();
+
     let tolerated = Sizes::of(count.max(1)).f;
-    (down.len() > tolerated).then(|| {
-        format!(
-            "the next committee needs {} of its {count} members, and {} cannot be reached",
-            count - tolerated,
-            down.join(", ")
-        )
-    })
+    if down.len() <= tolerated {
+        return None;
+    }
+
+    Some(format!(
+        "the next committee needs {} of its {count} members, and {} cannot be reached",
+        count - tolerated,
+        down.join(", ")
+    ))
 }

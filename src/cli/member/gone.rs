@@ -31,7 +31,9 @@ pub(super) async fn remove(
     id: MemberId,
 ) -> Result<OperationResult, Failure> {
     check_format(targets, "evidence that a member is gone")?;
-    let (list, rules) = (membership(targets, false).await?, targets.rules().await?);
+
+    let list = membership(targets, false).await?;
+    let rules = targets.rules().await?;
     if list.members.iter().all(|member| member.id != id) {
         let next = next!["list the members with ", on_ledger("member list")];
         return Err(Failure::refused(
@@ -39,20 +41,23 @@ pub(super) async fn remove(
             next,
         ));
     }
+
     let ask = async |api: Api, limit| api.overlay(limit).await;
     let mut overlays = targets.responses(targets.every(ask).await)?;
     // Observers have no vote, so their opinion does not count.
-    overlays.retain(|one| {
+    overlays.retain(|overlay| {
         list.members
             .iter()
-            .any(|it| it.id == one.member && has_vote(it))
+            .any(|member| member.id == overlay.member && has_vote(member))
     });
+
     let reports = detector_reports(overlays, id)?;
     let absence = evidence(&reports, id, &list, rules.chain())?;
     say(format!(
         "note: {} members have signed a statement that the member to be removed is unreachable",
         absence.accusations().count()
     ));
+
     let act = Act::MoveAbsence(absence);
     let means = Operation::Move(Motion::Exclude(id));
     propose(targets, &folders(common)?, &means, &act.to_bytes()).await
@@ -64,9 +69,15 @@ fn detector_reports(
     overlays: Vec<OverlayStatus>,
     id: MemberId,
 ) -> Result<Vec<OverlayMember>, Failure> {
-    let probes = |one: &OverlayStatus| one.offers.iter().any(|it| it == "failure_detection");
+    let probes = |overlay: &OverlayStatus| {
+        overlay
+            .offers
+            .iter()
+            .any(|offer| offer == "failure_detection")
+    };
     let probing = overlays.into_iter().filter(probes);
-    let members = probing.flat_map(|overlay| overlay.members.into_iter().find(|it| it.id == id));
+    let members =
+        probing.flat_map(|overlay| overlay.members.into_iter().find(|member| member.id == id));
     let reports: Vec<OverlayMember> = members.collect();
     if reports.is_empty() {
         return Err(Failure::refused(
@@ -75,10 +86,12 @@ fn detector_reports(
             format!("set overlay = \"swim\" in member.toml, {WITHOUT}"),
         ));
     }
+
     let dead = reports
         .iter()
-        .filter(|it| it.state == Liveness::Dead.name());
-    let (dead, count) = (dead.count(), reports.len());
+        .filter(|report| report.state == Liveness::Dead.name());
+    let dead = dead.count();
+    let count = reports.len();
     if 2 * dead > count {
         Ok(reports)
     } else {
@@ -112,11 +125,13 @@ fn evidence(
         incarnation: entry.incarnation,
         signature: entry.signature,
     });
-    let holds = |one: &Accusation| {
+
+    let holds = |accusation: &Accusation| {
         let mut voters = list.members.iter().filter(|member| has_vote(member));
-        voters.any(|voter| one.holds(chain, &voter.identity, Verifier::ed25519()))
+        voters.any(|voter| accusation.holds(chain, &voter.identity, Verifier::ed25519()))
     };
     let accusations: Vec<Accusation> = accusations.filter(holds).collect();
+
     Absence::of(accused, &accusations).ok_or_else(|| {
         Failure::refused(
             format!(

@@ -41,9 +41,11 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
             "omit --address, and move with `consortium member address`",
         ));
     }
+
     let dir = &own_folder(common)?;
     // The member may switch at any moment, so look for its previous key last.
-    let (current, next) = (identity(dir)?, succession::next(dir)?);
+    let current = identity(dir)?;
+    let next = succession::next(dir)?;
     if !is_running(dir).await {
         return Err(Failure::refused(
             "this member is not running, so it could not take over its seat with a new key",
@@ -54,6 +56,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
             ],
         ));
     }
+
     let previous = succession::previous(dir)?;
     if previous.is_some() || next.is_some() {
         say("note: finishing an earlier replacement. For another key, repeat this command");
@@ -65,6 +68,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
             (current, new, Some(height))
         }
     };
+
     let id = MemberId::of(&new.public());
     let limit = Targets::find(common)?.limit;
     if !until(limit, async || serves_as(common, dir, id).await).await {
@@ -73,6 +77,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
                     running, start any member that is down, and repeat this command";
         return result.remaining(step).print(common);
     }
+
     let targets = &Targets::find(common)?;
     let list = membership(targets, false).await?;
     let result = OperationResult::accepted("identity", height.unwrap_or(list.height));
@@ -82,6 +87,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
     let result = steps
         .iter()
         .fold(result, |result, step| result.remaining(step.as_str()));
+
     let retired = succession::retire(dir, &MemberId::of(&old.public()))?;
     say(format!(
         "note: this member now runs as {id}. Back up {}, because the key in your earlier backups \
@@ -101,11 +107,15 @@ async fn announce(
     next: Option<SecretKey>,
 ) -> Result<(SecretKey, Height), Failure> {
     let list = membership(targets, false).await?;
-    if let Some(next) = next.filter(|it| entry(&list, MemberId::of(&it.public())).is_some()) {
+    if let Some(next) = next
+        && entry(&list, MemberId::of(&next.public())).is_some()
+    {
         return Ok((next, list.height));
     }
+
     check(targets, &list, keys::member(dir)?).await?;
     keep_name(dir)?;
+
     let new = succession::offer(dir)?;
     if !until(ACCEPT_MAX, async || !succession::is_offered(dir)).await {
         succession::withdraw(dir)?;
@@ -115,8 +125,10 @@ async fn announce(
              it still runs an earlier release, restart it with this one",
         ));
     }
+
     let old = identity(dir)?;
     handover::prepare(targets, &old, &old, &new).await?;
+
     // The new identity inherits the consensus key, so it can vote even if it misses the request for
     // a fresh one. A member outside the committee may have none, and creates one when it is drawn.
     let consensus = match keys::consensus(dir) {
@@ -125,6 +137,7 @@ async fn announce(
         }
         held => held?.secret,
     };
+
     let rules = targets.rules().await?;
     let proof = KeyProof::make(rules.chain(), ViewId(0), &Digest::ZERO, &new, &consensus);
     let result = submit(
@@ -142,12 +155,15 @@ pub(super) async fn check<'a>(
     list: &'a Membership,
     me: MemberId,
 ) -> Result<&'a MemberEntry, Failure> {
-    let own = entry(list, me).filter(|it| has_vote(it)).ok_or_else(|| {
-        Failure::refused(
-            format!("nothing was changed, because {me} is not a member of the ledger"),
-            next!["see what became of it with ", on_ledger("member log")],
-        )
-    })?;
+    let own = entry(list, me)
+        .filter(|member| has_vote(member))
+        .ok_or_else(|| {
+            Failure::refused(
+                format!("nothing was changed, because {me} is not a member of the ledger"),
+                next!["see what became of it with ", on_ledger("member log")],
+            )
+        })?;
+
     match obstacle(targets, None).await {
         None => Ok(own),
         Some(why) => Err(Failure::refused(
@@ -167,10 +183,9 @@ fn keep_name(dir: &Path) -> Result<(), Failure> {
     if Config::load(dir)?.name == name {
         return Ok(());
     }
-    let (path, text) = (
-        dir.join(CONFIG_FILE),
-        Settings::text_with(dir, &[("name", &name)])?,
-    );
+
+    let path = dir.join(CONFIG_FILE);
+    let text = Settings::text_with(dir, &[("name", &name)])?;
     replace_file(&path, text.as_bytes()).map_err(|error| Failure::file(&path, &error))
 }
 
@@ -184,12 +199,14 @@ async fn serves_as(common: &Common, dir: &Path, id: MemberId) -> bool {
         dir: Some(dir.into()),
         ..common.clone()
     };
+
     // The member renews the operator's token when it restarts, so connect again each time.
     let Ok(targets) = Targets::find(if common.lists_members() { &own } else { common }) else {
         return false;
     };
+
     let health = targets.first(async |api, _| api.health(QUICK).await).await;
-    health.is_ok_and(|it| it.member == id && it.ready)
+    health.is_ok_and(|health| health.member == id && health.ready)
         && membership(&targets, false)
             .await
             .is_ok_and(|list| is_in_service(&list, id))
@@ -199,21 +216,24 @@ async fn serves_as(common: &Common, dir: &Path, id: MemberId) -> bool {
 /// thief of the identity key probably has this key too.
 async fn renew_inherited_key(targets: &Targets, dir: &Path, id: MemberId) -> Result<(), Failure> {
     let list = membership(targets, true).await?;
-    let key_of = |list: &Membership| entry(list, id).filter(|it| it.seated)?.consensus;
+    let key_of = |list: &Membership| entry(list, id).filter(|member| member.seated)?.consensus;
     let Some(key) = key_of(&list) else {
         return Ok(());
     };
+
     let announced = Deed::Key(key).to_string();
-    if list.history.iter().any(|it| it.what == announced) {
-        if !list.changed {
-            let renewed = submit(targets, &[dir.into()], &Operation::Renew).await;
-            renewed.inspect_err(|_| {
-                say("note: the identity was replaced, and only `consortium key rotate` remains");
-            })?;
-        }
-        if !until_listed(targets, |list| key_of(list) != Some(key)).await {
-            say("note: this member gets a new consensus key when the next view (epoch) starts");
-        }
+    if !list.history.iter().any(|record| record.what == announced) {
+        return Ok(());
+    }
+
+    if !list.changed {
+        let renewed = submit(targets, &[dir.into()], &Operation::Renew).await;
+        renewed.inspect_err(|_| {
+            say("note: the identity was replaced, and only `consortium key rotate` remains");
+        })?;
+    }
+    if !until_listed(targets, |list| key_of(list) != Some(key)).await {
+        say("note: this member gets a new consensus key when the next view (epoch) starts");
     }
     Ok(())
 }

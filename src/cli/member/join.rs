@@ -50,6 +50,7 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
         Some(name) => name.clone(),
         None => member_dir::member_name(dir)?,
     };
+
     if !member_dir::has_keys(dir) {
         check_before_creating(common, args)?;
         let address = args.address.as_deref().unwrap_or_default();
@@ -59,21 +60,25 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
         keys::generate_serving(dir, &name, address, api_port)?;
         packaged::install_genesis(common, dir)?;
     }
+
     let key = signing::identity(dir)?.public();
     let me = MemberId::of(&key);
     let installed = member_dir::read_genesis(&member_dir::genesis_file(dir)?).ok();
     let genesis = packaged::given_genesis(common)?.or(installed);
-    let is_closed = genesis.is_some_and(|it| it.parameters.clients != Clients::Open);
+    let is_closed = genesis.is_some_and(|genesis| genesis.parameters.clients != Clients::Open);
     let is_stranger = is_closed && !member_dir::has_started(dir);
     let advise = |failure| advise_invitation(failure, is_stranger, &key, &name);
+
     let targets = &Targets::find(common).map_err(advise)?;
     let list = membership(targets, false).await.map_err(advise)?;
     if member_dir::genesis_file(dir)?.exists() {
         member_dir::check_ledger(dir, targets.rules().await?.chain())?;
     }
+
     args.root.save(dir)?;
     remember(targets, dir, &list).await?;
-    let result = match entry(&list, me).filter(|it| has_vote(it)) {
+
+    let result = match entry(&list, me).filter(|member| has_vote(member)) {
         Some(_) if member_dir::is_from_backup(dir) => {
             return Err(Failure::refused(
                 "this identity is already a member, but its data and its consensus key are missing",
@@ -91,6 +96,7 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
             ask(targets, dir, &list, args, &name).await?
         }
     };
+
     // A member is usually started only after it has joined.
     let is_running = entry(&list, me).is_some_and(has_vote) && is_running(dir).await;
     finish(targets, dir, me, is_running, result)
@@ -100,7 +106,8 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
 
 /// Returns whether the member in `dir` runs. It waits briefly for a service that was just started.
 pub(super) async fn is_running(dir: &Path) -> bool {
-    let is_owned = async || Config::load(dir).is_ok_and(|it| Store::is_owned(&dir.join(it.data)));
+    let is_owned =
+        async || Config::load(dir).is_ok_and(|config| Store::is_owned(&dir.join(config.data)));
     until(QUICK, is_owned).await
 }
 
@@ -110,9 +117,10 @@ fn check_before_creating(common: &Common, args: &JoinArgs) -> Result<(), Failure
         let what = "a new member must send its request to a current member";
         return Err(Failure::usage(what, "add --api URL"));
     }
+
     let genesis = packaged::given_genesis(common)?;
-    let founders = genesis.iter().flat_map(|it| &it.founders);
-    let others: Vec<&str> = founders.map(|it| it.address.as_str()).collect();
+    let founders = genesis.iter().flat_map(|genesis| &genesis.founders);
+    let others: Vec<&str> = founders.map(|founder| founder.address.as_str()).collect();
     if args.address.is_none() && reachable_from("localhost:7100", &others).is_err() {
         let what = "the other members need the address of this machine";
         return Err(Failure::usage(what, "add --address HOST:PORT"));
@@ -144,6 +152,7 @@ async fn ask(
         None => checked(&member_dir::p2p_address(dir)?, list, me)
             .map_err(|failure| Failure::usage(failure.what, "add --address HOST:PORT"))?,
     };
+
     let mut tags = args.tags.clone();
     tags.sort_unstable();
     tags.dedup();
@@ -153,6 +162,7 @@ async fn ask(
         tags,
         key: member_dir::admission(dir, targets.rules().await?.chain())?,
     };
+
     let is_stranger = list.clients_count.is_some() && entry(list, me).is_none();
     let result = submit(targets, &[dir.into()], &Operation::Join(request)).await;
     let result = result.map_err(|failure| advise_invitation(failure, is_stranger, &key, name))?;
@@ -164,6 +174,7 @@ fn advise_invitation(failure: Failure, is_needed: bool, key: &PublicKey, name: &
     if !is_needed {
         return failure;
     }
+
     let next = format!(
         "this ledger is closed, so its members must first run `consortium member invite {key} \
          --name {}`. If they have done that, {}",
@@ -185,6 +196,7 @@ async fn finish(
     if !genesis.exists() {
         result = result.remaining(format!("copy the genesis file to {}", genesis.display()));
     }
+
     if !is_running {
         return Ok(result.remaining(start_step(dir)));
     }
@@ -223,16 +235,21 @@ pub(super) async fn invite(
             (key, name.or(Some(chosen)), Some(address))
         }
     };
-    let operation =
-        Operation::Move(old.map_or(Motion::Invite(key), |old| Motion::Replace(old, key)));
+
+    let operation = Operation::Move(match old {
+        Some(old) => Motion::Replace(old, key),
+        None => Motion::Invite(key),
+    });
     let is_invited = |list: &Membership| {
-        let listed =
-            entry(list, MemberId::of(&key)).filter(|it| has_vote(it) || it.status == "invited");
-        old.is_none() && listed.is_some_and(|it| name.as_ref().is_none_or(|name| *name == it.name))
+        let listed = entry(list, MemberId::of(&key))
+            .filter(|member| has_vote(member) || member.status == "invited");
+        old.is_none()
+            && listed.is_some_and(|member| name.as_ref().is_none_or(|name| *name == member.name))
     };
     if is_invited(&list) {
         return OperationResult::in_effect(operation.name(), list.height).print(common);
     }
+
     let mut bytes = operation.to_bytes();
     if let Some(name) = name.clone() {
         let what = format!("a member cannot have the name {name:?}");
@@ -240,12 +257,14 @@ pub(super) async fn invite(
         bytes = Act::MoveInvitation(invitation.clone()).to_bytes();
         let next = "choose a name of 1 to 64 bytes without '/', ',' and '#'";
         Act::from_bytes(&bytes).map_err(|_| Failure::usage(what, next))?;
+
         upgrade::require_format(targets, 3, "an invitation with --name").await?;
         if address.is_some() && upgrade::format(targets).await? >= 4 {
             invitation.address = address;
             bytes = Act::MoveInvitation(invitation).to_bytes();
         }
     }
+
     let vote = propose(targets, &folders(common)?, &operation, &bytes).await;
     unless_overtaken(targets, &operation, vote, is_invited)
         .await?
@@ -260,10 +279,12 @@ fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String,
             "give the file that the newcomer's `key generate` printed, or the 64 digits of its key",
         ));
     }
+
     let file = packaged::reading([path], || keys::founders(&[PathBuf::from(path)]))?.remove(0);
     let next = "ask the newcomer for the output of `consortium key show --address HOST:PORT`";
     let address = checked(&file.address, list, MemberId::of(&file.identity))
         .map_err(|failure| Failure::refused(failure.what, next))?;
+
     say(format!(
         "note: voting to admit {:?}, which will listen at {address:?}",
         file.name

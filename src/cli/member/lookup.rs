@@ -56,12 +56,16 @@ fn unknown(text: &str) -> Failure {
 fn listed(text: &str, list: &Membership) -> Matches {
     // A member that has changed its identity key has two entries until the next view.
     let is_departing = |status: &str| matches!(status, "leaving" | "excluded");
-    let mut named = list.members.iter().filter(|it| it.name == text);
-    let has_staying = named.any(|it| !is_departing(&it.status));
-    let found = list.members.iter().filter(|it| {
-        starts_id(text, it.id) || it.name == text && !(has_staying && is_departing(&it.status))
+    let mut named = list.members.iter().filter(|member| member.name == text);
+    let has_staying = named.any(|member| !is_departing(&member.status));
+
+    let found = list.members.iter().filter(|member| {
+        starts_id(text, member.id)
+            || member.name == text && !(has_staying && is_departing(&member.status))
     });
-    found.map(|it| (it.id, it.name.clone())).collect()
+    found
+        .map(|member| (member.id, member.name.clone()))
+        .collect()
 }
 
 /// Returns the id of the member on the list that `text` refers to.
@@ -69,10 +73,12 @@ pub(super) async fn member(targets: &Targets, text: &str) -> Result<MemberId, Fa
     if let Ok(id) = text.parse() {
         return Ok(id);
     }
+
     let (list, signers) = tokio::join!(membership(targets, false), signers(targets));
     let mut found = listed(text, &list?);
     // Applications know a member that has replaced another one by that one's name.
     found.extend(signers?.into_iter().filter(|(_, name)| name == text));
+
     match found.keys().collect::<Vec<_>>()[..] {
         [] => Err(unknown(text)),
         [id] => Ok(*id),
@@ -90,21 +96,26 @@ pub(super) fn in_log(
     if let Ok(id) = text.parse() {
         return Ok(vec![id]);
     }
+
     let logged = log
         .history
         .iter()
-        .flat_map(|it| it.by.iter().chain(&it.member));
-    let entry = |it: &NamedMember| (it.id, it.name.clone());
+        .flat_map(|record| record.by.iter().chain(&record.member));
+    let entry = |member: &NamedMember| (member.id, member.name.clone());
     let is_named =
         |id: &MemberId, label: &str| label == text || label == NamedMember::label(id, text, true);
-    let is_meant = |it: &&NamedMember| is_named(&it.id, &it.name) || starts_id(text, it.id);
+    let is_meant =
+        |member: &&NamedMember| is_named(&member.id, &member.name) || starts_id(text, member.id);
+
     let mut found = listed(text, list);
     found.extend(logged.clone().filter(is_meant).map(entry));
     if found.is_empty() {
         // The log adds the id to some names, such as that of a rejected applicant.
-        let is_labelled = |it: &&NamedMember| it.name == NamedMember::label(&it.id, text, false);
+        let is_labelled =
+            |member: &&NamedMember| member.name == NamedMember::label(&member.id, text, false);
         found.extend(logged.filter(is_labelled).map(entry));
     }
+
     match found.len() {
         0 => Err(unknown(text)),
         2.. if found.iter().any(|(id, name)| !is_named(id, name)) => Err(ambiguous(text, &found)),
@@ -119,22 +130,27 @@ pub(super) async fn ballot(targets: &Targets, text: &str) -> Result<BallotEntry,
     let ballot = choose_ballot(text, &list)?;
     if text.parse::<Digest>().is_err() {
         let described = super::ballots(targets, false).await?.ballots;
-        let described = described.iter().find(|it| it.id == ballot.id);
-        let what = terminal::line(described.map_or(&ballot.what, |it| &it.description));
+        let described = described.iter().find(|open| open.id == ballot.id);
+        let what = terminal::line(described.map_or(&ballot.what, |open| &open.description));
         say(format!("note: voting on the ballot {}: {what}", ballot.id));
     }
     Ok(ballot.clone())
 }
 
 fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry, Failure> {
-    if let Some(ballot) = list.ballots.iter().find(|it| text.parse() == Ok(it.id)) {
+    if let Some(ballot) = list
+        .ballots
+        .iter()
+        .find(|ballot| text.parse() == Ok(ballot.id))
+    {
         return Ok(ballot);
     }
+
     let mut members = listed(text, list);
     let subjects = list
         .ballots
         .iter()
-        .filter_map(|it| Some((it.member?, it.name.as_deref())));
+        .filter_map(|ballot| Some((ballot.member?, ballot.name.as_deref())));
     for (id, name) in subjects.filter(|(id, name)| *name == Some(text) || starts_id(text, id)) {
         members
             .entry(id)
@@ -145,8 +161,9 @@ fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry
         Err(_) if members.len() > 1 => return Err(ambiguous(text, &members)),
         Err(_) => {}
     }
-    let is_meant = |it: &&BallotEntry| {
-        starts_id(text, it.id) || it.member.is_some_and(|id| members.contains_key(&id))
+
+    let is_meant = |ballot: &&BallotEntry| {
+        starts_id(text, ballot.id) || ballot.member.is_some_and(|id| members.contains_key(&id))
     };
     match list.ballots.iter().filter(is_meant).collect::<Vec<_>>()[..] {
         [one] => Ok(one),
@@ -165,10 +182,14 @@ fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry
 pub(super) async fn signers(targets: &Targets) -> Result<Matches, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
     let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    let list = agreed(targets, ask, |it| it.height, is_same).await?;
-    let members = list.signers.into_iter().filter(|it| it.client.is_none());
+    let list = agreed(targets, ask, |list| list.height, is_same).await?;
+
+    let members = list
+        .signers
+        .into_iter()
+        .filter(|signer| signer.client.is_none());
     Ok(members
-        .map(|it| (MemberId::of(&it.key), it.member))
+        .map(|signer| (MemberId::of(&signer.key), signer.member))
         .collect())
 }
 
@@ -232,7 +253,7 @@ mod tests {
                 .collect();
             assert_eq!(
                 found,
-                want.iter().map(|it| id(it)).collect::<Vec<_>>(),
+                want.iter().map(|start| id(start)).collect::<Vec<_>>(),
                 "{text}"
             );
         }
@@ -248,8 +269,12 @@ mod tests {
             ("alice", Err(Exit::Usage)),
             ("aaaa1", Err(Exit::Refused)),
         ] {
-            let found = choose_ballot(text, &list()).map(|it| it.id.to_string());
-            assert_eq!(found.map_err(|it| it.exit), want.map(id), "{text}");
+            let found = choose_ballot(text, &list()).map(|ballot| ballot.id.to_string());
+            assert_eq!(
+                found.map_err(|failure| failure.exit),
+                want.map(id),
+                "{text}"
+            );
         }
     }
 }

@@ -259,6 +259,7 @@ impl ParametersArgs {
         set(&mut rules.risk.byzantine_ppm, self.byzantine_ppm);
         set(&mut rules.risk.crashed_ppm, self.crashed_ppm);
         rules.risk.one_in = self.one_in.unwrap_or(rules.risk.one_in);
+
         let next = "see `consortium member parameters --help` for the allowed values";
         rules.check().map_err(|error| Failure::usage(error, next))?;
         Ok(rules)
@@ -268,9 +269,10 @@ impl ParametersArgs {
 impl PinOption {
     /// Saves the `--pin` option, if it was given, in the settings of the member in `folder`.
     fn save(&self, folder: &Path) -> Result<(), Failure> {
-        Ok(self
-            .pin
-            .map_or(Ok(()), |pin| Config::settle_pin(folder, &pin))?)
+        if let Some(pin) = &self.pin {
+            Config::settle_pin(folder, pin)?;
+        }
+        Ok(())
     }
 }
 
@@ -288,6 +290,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         let (list, found) = Archive::open(common, url)?.audit_log()?;
         return print_log(common, found, member.as_deref().zip(Some(list)));
     }
+
     let targets = &Targets::find(common)?;
     let member = async |text: &str| lookup::member(targets, text).await;
     let operation = match command {
@@ -342,6 +345,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             Operation::Move(Motion::Rules(args.rules(&found.parameters)?))
         }
     };
+
     // In a `dev` ledger, a vote is cast for each member in turn. Other operations use one member.
     let folders = if matches!(operation, Operation::Move(_)) {
         folders(common)?
@@ -373,7 +377,9 @@ pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
 async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), Failure> {
     let folder = own_folder(common)?;
     let output = Output::new(common);
-    let (mut refused, mut is_any) = (None, false);
+
+    let mut refused = None;
+    let mut is_any = false;
     for evidence in faults::accusations(path)? {
         let operation = Operation::Convict(evidence);
         match submit(targets, std::slice::from_ref(&folder), &operation).await {
@@ -387,11 +393,13 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), 
             }
             // The file may also contain evidence from earlier views, which is no longer valid.
             Err(failure) => {
-                let former = refused.replace(failure);
-                former.iter().for_each(Failure::print);
+                if let Some(earlier) = refused.replace(failure) {
+                    earlier.print();
+                }
             }
         }
     }
+
     match refused {
         Some(failure) if !is_any => Err(failure),
         refused => {
@@ -412,6 +420,7 @@ async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), F
         overlay,
         described: described?,
     };
+
     Output::new(common).document(&listed.json(), |_| listed.table())
 }
 
@@ -440,14 +449,15 @@ fn print_log(
                 .by
                 .iter()
                 .chain(&entry.member)
-                .any(|it| ids.contains(&it.id))
+                .any(|member| ids.contains(&member.id))
         };
         found.history.retain(is_about);
         found.clients.retain(is_about);
-        if found.history.is_empty() && !list.members.iter().any(|it| ids.contains(&it.id)) {
+        if found.history.is_empty() && !list.members.iter().any(|member| ids.contains(&member.id)) {
             say(format!("note: there is no member with the id {text}"));
         }
     }
+
     let log = Log {
         height: found.height,
         history: found.history,
@@ -463,7 +473,7 @@ async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
         (a.votes_needed, &a.ballots, &a.history) == (b.votes_needed, &b.ballots, &b.history)
             && a.clients == b.clients
     };
-    super::reads::agreed(targets, ask, |it| it.height, is_same).await
+    super::reads::agreed(targets, ask, |list| list.height, is_same).await
 }
 
 /// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
@@ -478,7 +488,7 @@ async fn membership(targets: &Targets, history: bool) -> Result<Membership, Fail
             ..a.clone()
         } == *b
     };
-    super::reads::agreed(targets, ask, |it| it.height, is_same).await
+    super::reads::agreed(targets, ask, |list| list.height, is_same).await
 }
 
 /// Returns `--dir`, which must be the directory of a single member.
@@ -497,7 +507,11 @@ fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
 pub(super) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     Ok(match Cluster::read(dir)? {
-        Some(cluster) => cluster.members.into_iter().map(|m| m.dir).collect(),
+        Some(cluster) => cluster
+            .members
+            .into_iter()
+            .map(|member| member.dir)
+            .collect(),
         None => vec![dir.to_owned()],
     })
 }
@@ -510,6 +524,7 @@ async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
         .first(async |api, limit| api.status(limit).await)
         .await?;
     let height = Marks::height_below(status.tip.height);
+
     let found = targets
         .first(async |api, limit| api.block(height.0, 0, limit).await)
         .await?;

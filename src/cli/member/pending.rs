@@ -63,29 +63,37 @@ pub(super) async fn run(
         Some(text) => [lookup::member(targets, text).await?].into(),
         None => own_ids(common, targets).await?,
     };
+
     let mut pending = Vec::new();
     for mut ballot in ballots(targets, false).await?.ballots {
-        ballot.waiting_for.retain(|it| own.contains(&it.id));
+        ballot.waiting_for.retain(|member| own.contains(&member.id));
         pending.push(Decision {
             kind: "ballot",
             id: Some(ballot.id),
             expires: deadline(&ballot),
             since: ballot.opened_time,
-            proposer: ballot.proposer.map(|it| it.name),
+            proposer: ballot.proposer.map(|member| member.name),
             waiting_for: ballot.waiting_for,
             description: ballot.description,
         });
     }
     pending.extend(upgrades(targets, &own).await?);
+
     let names = signers(targets).await?;
-    let members = names.signers.iter().filter(|it| it.client.is_none());
-    let members = members.map(|it| NamedMember::new(MemberId::of(&it.key), it.member.clone()));
-    let members = Vec::from_iter(members.filter(|it| own.contains(&it.id)));
+    let members = names
+        .signers
+        .iter()
+        .filter(|signer| signer.client.is_none());
+    let members =
+        members.map(|signer| NamedMember::new(MemberId::of(&signer.key), signer.member.clone()));
+    let members = Vec::from_iter(members.filter(|member| own.contains(&member.id)));
     pending.extend(agreements(targets, &members, &names).await?);
     pending.extend(blocked_spaces(targets, &members, &names).await?);
-    pending.retain(|it| !it.waiting_for.is_empty());
+
+    pending.retain(|decision| !decision.waiting_for.is_empty());
     let pending = Pending { pending };
     Output::new(common).document(&pending, Pending::table)?;
+
     let answers = [
         (
             "ballot",
@@ -98,7 +106,7 @@ pub(super) async fn run(
         ),
     ];
     for (kind, answer) in answers {
-        if pending.pending.iter().any(|it| it.kind == kind) {
+        if pending.pending.iter().any(|decision| decision.kind == kind) {
             say(format!("next: {answer}"));
         }
     }
@@ -112,12 +120,13 @@ async fn own_ids(common: &Common, targets: &Targets) -> Result<BTreeSet<MemberId
     if !folders.is_empty() {
         let ids = folders
             .iter()
-            .map(|it| Ok(MemberId::of(&identity(it)?.public())));
+            .map(|folder| Ok(MemberId::of(&identity(folder)?.public())));
         return ids.collect();
     }
+
     let statuses = targets.every(async |api, limit| api.status(limit).await);
     let statuses = targets.responses(statuses.await)?;
-    Ok(statuses.iter().map(|it| it.member.id).collect())
+    Ok(statuses.iter().map(|status| status.member.id).collect())
 }
 
 /// Returns the upgrades to which another member has consented.
@@ -126,24 +135,29 @@ async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Dec
         .every(async |api, limit| api.upgrade(limit).await)
         .await;
     // A member of an earlier release does not know of upgrades.
-    answers.retain(|it| !matches!(it, Err(AskError::Problem(problem)) if problem.status == 404));
+    answers.retain(
+        |answer| !matches!(answer, Err(AskError::Problem(problem)) if problem.status == 404),
+    );
     if answers.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut statuses = targets.responses(answers)?;
-    statuses.sort_by_key(|it| (own.contains(&it.member), it.height));
+    statuses.sort_by_key(|status| (own.contains(&status.member), status.height));
     let Some(status) = statuses.pop() else {
         return Ok(Vec::new());
     };
-    let steps = status.steps.iter().filter(|it| !it.consents.is_empty());
+
+    let steps = status.steps.iter().filter(|step| !step.consents.is_empty());
     let decisions = steps.map(|step| {
         let members = status
             .members
             .iter()
-            .map(|it| NamedMember::new(it.id, it.name.clone()));
-        let has_consented = |it: &NamedMember| step.consents.iter().any(|by| by.member == it.id);
+            .map(|member| NamedMember::new(member.id, member.name.clone()));
+        let has_consented =
+            |member: &NamedMember| step.consents.iter().any(|by| by.member == member.id);
         let (consenting, mut missing): (Vec<_>, Vec<_>) = members.partition(has_consented);
-        missing.retain(|it| own.contains(&it.id));
+        missing.retain(|member| own.contains(&member.id));
         Decision {
             kind: "upgrade",
             id: None,
@@ -162,7 +176,8 @@ async fn agreements(
     members: &[NamedMember],
     names: &Signers,
 ) -> Result<Vec<Decision>, Failure> {
-    let (scan, mut found) = (Scan::start(targets).await?, BTreeMap::new());
+    let scan = Scan::start(targets).await?;
+    let mut found = BTreeMap::new();
     let mut prospects = Prospects::new(names.clone());
     for member in members {
         let mut next = scan.first(query(&member.name)).await?;
@@ -176,6 +191,7 @@ async fn agreements(
             next = scan.next(&page).await?;
         }
     }
+
     Ok(found.into_values().collect())
 }
 
@@ -184,10 +200,12 @@ async fn blocked_spaces(
     members: &[NamedMember],
     names: &Signers,
 ) -> Result<Vec<Decision>, Failure> {
-    let owners = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
+    let owners = Vec::from_iter(members.iter().map(|member| member.name.as_str()));
     let spaces = survey::spaces(targets, Some(&owners)).await?;
+
     let decisions = spaces.iter().filter_map(|space| {
-        let is_owner = |member: &&NamedMember| space.owner.accounts().any(|it| it == member.name);
+        let is_owner =
+            |member: &&NamedMember| space.owner.accounts().any(|account| account == member.name);
         Some(Decision {
             kind: "space",
             id: None,
@@ -214,18 +232,21 @@ async fn waiting<'a, E>(
     let now_us = page
         .time_us
         .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
+
     let mut found = Vec::new();
     for agreement in &page.answer.agreements {
-        if agreement.state_at(now_us) == AgreementState::Open
-            && prospects
-                .missing(agreement, page.height)
-                .iter()
-                .any(|who| who.member() == Some(member))
-            && prospects
-                .obstacle(agreement, page.height, &space_of)
-                .await?
-                .is_none()
-        {
+        if agreement.state_at(now_us) != AgreementState::Open {
+            continue;
+        }
+        let missing = prospects.missing(agreement, page.height);
+        if !missing.iter().any(|who| who.member() == Some(member)) {
+            continue;
+        }
+
+        let obstacle = prospects
+            .obstacle(agreement, page.height, &space_of)
+            .await?;
+        if obstacle.is_none() {
             found.push(agreement);
         }
     }
@@ -238,6 +259,7 @@ fn decision(agreement: &Agreement) -> Decision {
     if let Some((end, _)) = what.char_indices().nth(AGREEMENT_CHARS_MAX) {
         what.replace_range(end.., "…");
     }
+
     Decision {
         kind: "agreement",
         id: Some(agreement.id),
@@ -254,15 +276,16 @@ impl Pending {
         if self.pending.is_empty() {
             return "no ballot, upgrade or agreement is waiting".into();
         }
-        let rows = self.pending.iter().map(|it| {
+
+        let rows = self.pending.iter().map(|decision| {
             vec![
-                it.kind.to_owned(),
-                or_dash(it.id),
-                or_dash(it.since.as_ref()),
-                or_dash(it.expires.as_ref()),
-                or_dash(it.proposer.as_ref()),
-                names(&it.waiting_for),
-                it.description.clone(),
+                decision.kind.to_owned(),
+                or_dash(decision.id),
+                or_dash(decision.since.as_ref()),
+                or_dash(decision.expires.as_ref()),
+                or_dash(decision.proposer.as_ref()),
+                names(&decision.waiting_for),
+                decision.description.clone(),
             ]
         });
         let heads = [
@@ -316,10 +339,9 @@ impl Count {
         let kinds = kinds.iter().filter(|(count, _)| *count > 0);
         let kinds = kinds
             .map(|(count, kind)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" }));
-        let (name, kinds) = (
-            terminal::line(&self.name),
-            kinds.collect::<Vec<_>>().join(", "),
-        );
+
+        let name = terminal::line(&self.name);
+        let kinds = kinds.collect::<Vec<_>>().join(", ");
         format!("waiting for {name}: {kinds} (see `consortium member pending`)")
     }
 }
@@ -329,30 +351,27 @@ async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option
     if health.counters.transactions == 0 {
         return None;
     }
+
     let names = api.signers(limit).await.ok()?;
     let own = names
         .signers
         .iter()
-        .find(|it| MemberId::of(&it.key) == health.member);
+        .find(|signer| MemberId::of(&signer.key) == health.member);
     let name = own?.member.clone();
-    let (member, rules) = (
-        Members::new([api.clone()], limit),
-        Rules::unchecked(Digest::ZERO, 1),
-    );
+
+    let member = Members::new([api.clone()], limit);
+    let rules = Rules::unchecked(Digest::ZERO, 1);
     let page = member.query(query(&name), &rules).await.ok()?;
+
     let space_of = async |key| {
-        let page = member
-            .query(
-                Query::Confidential {
-                    key,
-                    reader: None,
-                    from: 1,
-                    limit: 1,
-                },
-                &rules,
-            )
-            .await;
-        page.map(|it| it.answer.confidential.filter(|it| !it.is_removed))
+        let query = Query::Confidential {
+            key,
+            reader: None,
+            from: 1,
+            limit: 1,
+        };
+        let page = member.query(query, &rules).await;
+        page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
     };
     let found = waiting(&page, &name, &mut Prospects::new(names), space_of).await;
     Some(found.ok()?.len())

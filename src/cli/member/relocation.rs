@@ -28,15 +28,18 @@ use crate::node::shell_quoting::word;
 
 pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Result<(), Failure> {
     let dir = own_folder(common)?;
-    let (secret, list) = (identity(&dir)?, membership(targets, false).await?);
+    let secret = identity(&dir)?;
+    let list = membership(targets, false).await?;
     let me = MemberId::of(&secret.public());
     let operation = Operation::Address(checked(address, &list, me)?);
     let silence = silence_at(address, &secret, *targets.rules().await?.chain()).await?;
-    let mut result = if entry(&list, me).is_some_and(|it| address_of(it) == address) {
+
+    let mut result = if entry(&list, me).is_some_and(|member| address_of(member) == address) {
         OperationResult::in_effect(operation.name(), list.height)
     } else {
         submit(targets, &[dir], &operation).await?
     };
+
     if let Some(why) = silence {
         result = result.remaining(format!(
             "this member does not respond at {address} yet ({why}). Move it there or change \
@@ -49,7 +52,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
 
 /// Returns `address` if the other members in `list` could reach the member `me` there.
 pub(super) fn checked(address: &str, list: &Membership, me: MemberId) -> Result<String, Failure> {
-    let others = list.members.iter().filter(|it| it.id != me);
+    let others = list.members.iter().filter(|member| member.id != me);
     reachable_from(address, &others.map(address_of).collect::<Vec<_>>())
 }
 
@@ -65,6 +68,7 @@ async fn silence_at(
         Ok(Err(error)) => return Ok(Some(error.to_string())),
         Err(_) => return Ok(Some("the connection timed out".into())),
     };
+
     match timeout(QUICK, probe(socket, secret, chain, secret.public())).await {
         // The member proves its key, and then rejects us because it is not its own peer.
         Ok(Ok(()) | Err(Refusal::Denied)) => Ok(None),

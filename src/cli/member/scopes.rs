@@ -41,6 +41,7 @@ pub(super) fn parse(text: &str) -> Result<May, String> {
     if text == "none" {
         return Ok(May(None));
     }
+
     let scopes = text.parse::<Scopes>().map_err(|error| error.to_string())?;
     if scopes.sign_as().is_some() {
         return Err("a client signs for itself, so sign-as is only for `token add`".into());
@@ -50,6 +51,7 @@ pub(super) fn parse(text: &str) -> Result<May, String> {
             "the scopes are longer than {SCOPES_BYTES_MAX} bytes"
         ));
     }
+
     Ok(May(Some(scopes)))
 }
 
@@ -74,6 +76,7 @@ pub(super) async fn until_serving(targets: &Targets) {
             Err(AskError::Problem(problem)) if problem.passes() => targets.limit,
             Ok(_) | Err(_) => return,
         };
+
         if start.elapsed() >= patience {
             return;
         }
@@ -97,15 +100,19 @@ fn faults(targets: &Targets) -> usize {
 /// Returns the only listing that more than `faults` members report, with a height that a correct
 /// member has reached.
 fn backed(mut listings: Vec<Listing>, faults: usize) -> Option<Listing> {
-    listings.sort_by_key(|it| Reverse(it.height));
+    listings.sort_by_key(|listing| Reverse(listing.height));
     let mut found = (0..listings.len()).filter(|&at| {
         let higher = listings[..at].iter();
         higher
-            .filter(|it| it.clients == listings[at].clients)
+            .filter(|listing| listing.clients == listings[at].clients)
             .count()
             == faults
     });
-    let only = found.next().filter(|_| found.next().is_none())?;
+
+    let only = found.next()?;
+    if found.next().is_some() {
+        return None;
+    }
     Some(listings.swap_remove(only))
 }
 
@@ -117,16 +124,18 @@ async fn confirmed(
     let deadline = Instant::now() + SPREAD_MAX;
     loop {
         let lists = targets.responses(targets.every(ask).await)?;
-        let listings = Vec::from_iter(lists.into_iter().flatten().map(|it| Listing {
-            clients: it.clients.into_iter().filter(&is_wanted).collect(),
-            height: it.height,
+        let listings = Vec::from_iter(lists.into_iter().flatten().map(|list| Listing {
+            clients: list.clients.into_iter().filter(&is_wanted).collect(),
+            height: list.height,
         }));
+
         if listings.is_empty() {
             return Ok(None);
         }
         if let Some(listing) = backed(listings, faults(targets)) {
             return Ok(Some(listing));
         }
+
         if Instant::now() >= deadline {
             return Err(unconfirmed());
         }
@@ -143,14 +152,17 @@ fn unconfirmed() -> Failure {
 
 /// Returns the scopes of the client `name`, which has the form `MEMBER/CLIENT`.
 pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, Failure> {
-    let listing = confirmed(targets, |it| it.name == name).await?;
-    Ok(listing.and_then(|mut it| it.clients.pop()?.may))
+    let listing = confirmed(targets, |client| client.name == name).await?;
+    Ok(listing.and_then(|mut listing| listing.clients.pop()?.may))
 }
 
 /// Returns the limit of the client with `key`, as one member reports it.
 pub(super) async fn limit_of(targets: &Targets, key: &PublicKey) -> Option<WriteLimit> {
     let clients = directory(targets).await.ok()??.clients;
-    clients.into_iter().find(|it| it.key == *key)?.writes
+    clients
+        .into_iter()
+        .find(|client| client.key == *key)?
+        .writes
 }
 
 fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> ClientGrant {
@@ -166,16 +178,21 @@ pub(super) async fn hand_over(
     dir: &Path,
 ) -> Result<(), Failure> {
     let named = super::clients::signers(targets).await?.signers;
-    let Some(own) = named.iter().find(|it| it.key == identity.public()) else {
+    let Some(own) = named.iter().find(|signer| signer.key == identity.public()) else {
         return Ok(());
     };
+
     let prefix = format!("{}/", own.member);
-    let is_own = |it: &DirectoryClient| it.name.starts_with(&prefix) && it.may.is_some();
+    let is_own =
+        |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
     let Some(Listing { clients, .. }) = confirmed(targets, is_own).await? else {
         return Ok(());
     };
+
     let chain = *targets.rules().await?.chain();
-    let sign = |it: &DirectoryClient| claims(it, it.may.as_ref(), it.serial).sign(identity, &chain);
+    let sign = |client: &DirectoryClient| {
+        claims(client, client.may.as_ref(), client.serial).sign(identity, &chain)
+    };
     let texts = serde_json::Value::from_iter(clients.iter().map(sign)).to_string();
     let path = dir.join(STATEMENTS_FILE);
     replace_file(&path, texts.as_bytes()).map_err(|error| Failure::file(&path, &error))
@@ -197,27 +214,30 @@ pub(crate) async fn grant(
                 "upgrade and restart it, and then run `consortium client allow`",
             )
         };
-        confirmed(targets, |it| it.key == client)
+        confirmed(targets, |listed| listed.key == client)
             .await?
             .ok_or_else(lacking)
     };
+
     let deadline = Instant::now() + targets.limit;
     loop {
-        let (before, mut failure) = (look().await?, unconfirmed());
+        let before = look().await?;
+        let mut failure = unconfirmed();
         if let Some(named) = before.clients.first() {
             let serial = next_serial(named.serial, before.height);
             let text = claims(named, scopes.as_ref(), serial).sign(identity, &chain);
             let send = async |api: Api, limit| api.add_grant(text.clone(), limit).await;
             let sent = targets.every(send).await;
+
             let is_denied = sent
                 .iter()
-                .all(|it| it.as_ref().is_err_and(AskError::is_access_denied));
+                .all(|response| response.as_ref().is_err_and(AskError::is_access_denied));
             match targets.responses(sent) {
                 Ok(_) => {
                     let spread = until_spread(targets).await;
                     // A peer may have had a newer grant, which the selected members had lost.
                     let is_in_force =
-                        |it: &DirectoryClient| it.serial == serial && it.may == scopes;
+                        |listed: &DirectoryClient| listed.serial == serial && listed.may == scopes;
                     if look().await?.clients.iter().any(is_in_force) {
                         spread.iter().for_each(report);
                         return Ok(());
@@ -227,6 +247,7 @@ pub(crate) async fn grant(
                 Err(other) => failure = other,
             }
         }
+
         if Instant::now() >= deadline {
             return Err(failure);
         }
@@ -239,7 +260,11 @@ async fn until_spread(targets: &Targets) -> Option<Directory> {
     let deadline = Instant::now() + SPREAD_MAX;
     loop {
         let list = directory(targets).await.ok()??;
-        if list.members.iter().all(|it| it.is_in_sync != Some(false)) || Instant::now() >= deadline
+        if list
+            .members
+            .iter()
+            .all(|member| member.is_in_sync != Some(false))
+            || Instant::now() >= deadline
         {
             return Some(list);
         }
@@ -248,12 +273,16 @@ async fn until_spread(targets: &Targets) -> Option<Directory> {
 }
 
 fn report(directory: &Directory) {
-    let accepting = directory.members.iter().filter(|it| it.url.is_some());
+    let accepting = directory
+        .members
+        .iter()
+        .filter(|member| member.url.is_some());
     if accepting.clone().next().is_none() {
         say("note: the scopes have no effect until members set api_ledger_keys = true");
     }
-    let late = accepting.filter(|it| it.is_in_sync != Some(true));
-    let late = Vec::from_iter(late.map(|it| it.name.as_str())).join(", ");
+
+    let late = accepting.filter(|member| member.is_in_sync != Some(true));
+    let late = Vec::from_iter(late.map(|member| member.name.as_str())).join(", ");
     if !late.is_empty() {
         let late = terminal::line(&late);
         say(format!(
@@ -265,7 +294,9 @@ fn report(directory: &Directory) {
 /// Says that the new client `name` cannot use the API yet, if any member accepts keys.
 pub(super) async fn note_lack(targets: &Targets, name: &str) {
     let directory = directory(targets).await.ok().flatten();
-    if directory.is_some_and(|it| it.members.iter().any(|it| it.url.is_some())) {
+    if directory
+        .is_some_and(|directory| directory.members.iter().any(|member| member.url.is_some()))
+    {
         say(format!(
             "note: the key has no access to the API until you run `consortium client allow {} \
              --may SCOPES`",
@@ -281,22 +312,28 @@ pub(super) async fn print_list(
     found: &Signers,
 ) -> Result<(), Failure> {
     let directory = directory(targets).await.ok().flatten();
-    let mut clients = directory.map(|it| it.clients).unwrap_or_default();
-    clients.retain(|it| it.may.is_some() || it.writes.is_some());
-    let has_limits = clients.iter().any(|it| it.writes.is_some());
+    let mut clients = directory
+        .map(|directory| directory.clients)
+        .unwrap_or_default();
+    clients.retain(|client| client.may.is_some() || client.writes.is_some());
+    let has_limits = clients.iter().any(|client| client.writes.is_some());
     let columns = 3 + usize::from(!clients.is_empty()) + usize::from(has_limits);
-    let (mut document, mut rows) = (serde_json::json!(found), Vec::new());
+
+    let mut document = serde_json::json!(found);
+    let mut rows = Vec::new();
     for (index, signer) in found.signers.iter().enumerate() {
-        let client = clients.iter().find(|it| it.key == signer.key);
-        let may = client.and_then(|it| it.may.as_ref());
-        let writes = client.and_then(|it| it.writes.as_ref());
+        let client = clients.iter().find(|client| client.key == signer.key);
+        let may = client.and_then(|client| client.may.as_ref());
+        let writes = client.and_then(|client| client.writes.as_ref());
         if let Some(writes) = writes {
             document["signers"][index]["writes"] = serde_json::json!(writes);
         }
         if let Some(may) = may {
             document["signers"][index]["may"] = may.to_string().into();
         }
-        let (key, since) = (signer.key.to_string(), signer.since.to_string());
+
+        let key = signer.key.to_string();
+        let since = signer.since.to_string();
         let row = [
             signer.name.clone(),
             key,
@@ -306,6 +343,7 @@ pub(super) async fn print_list(
         ];
         rows.push(row[..columns].to_vec());
     }
+
     let heads = &["name", "key", "since", "may", "writes"][..columns];
     Output::new(common).document(&document, |_| table(heads, &rows))
 }

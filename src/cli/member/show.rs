@@ -32,6 +32,7 @@ impl Log {
     pub(super) fn table(&self) -> String {
         let mut all = [&self.history[..], &self.clients].concat();
         all.sort_by_key(|entry| entry.height);
+
         if all.is_empty() {
             "the audit trail has no matching entries".to_owned()
         } else {
@@ -44,8 +45,8 @@ impl Log {
 fn entry_json(entry: &AuditEntry) -> Value {
     let mut json = json!(entry);
     for (field, member) in [("by", &entry.by), ("member", &entry.member)] {
-        json[field] = json!(member.as_ref().map(|it| it.id));
-        json[format!("{field}_name")] = json!(member.as_ref().map(|it| &it.name));
+        json[field] = json!(member.as_ref().map(|member| member.id));
+        json[format!("{field}_name")] = json!(member.as_ref().map(|member| &member.name));
     }
     json
 }
@@ -68,14 +69,24 @@ impl Listed {
     pub(super) fn json(&self) -> Value {
         let mut json = json!(self);
         for (index, ballot) in self.membership.ballots.iter().enumerate() {
-            if let Some(found) = self.described.ballots.iter().find(|it| it.id == ballot.id) {
+            if let Some(found) = self
+                .described
+                .ballots
+                .iter()
+                .find(|open| open.id == ballot.id)
+            {
                 let ballot = &mut json["ballots"][index];
                 ballot["description"] = json!(found.description);
                 ballot["opened_time"] = json!(found.opened_time);
                 ballot["expires_time"] = json!(found.expires_time);
-                ballot["waiting_for"] = found.waiting_for.iter().map(|it| json!(it.id)).collect();
+                ballot["waiting_for"] = found
+                    .waiting_for
+                    .iter()
+                    .map(|member| json!(member.id))
+                    .collect();
             }
         }
+
         if !self.described.history.is_empty() {
             json["history"] = self.described.history.iter().map(entry_json).collect();
         }
@@ -94,7 +105,7 @@ impl Listed {
 /// Formats a cell with the names of `members`.
 pub(super) fn names(members: &[NamedMember]) -> String {
     let (first, others) = members.split_at(members.len().min(NAMES_MAX));
-    let first: Vec<&str> = first.iter().map(|it| it.name.as_str()).collect();
+    let first: Vec<&str> = first.iter().map(|member| member.name.as_str()).collect();
     match (first.join(","), others.len()) {
         (first, _) if first.is_empty() => "-".into(),
         (first, 0) => first,
@@ -124,6 +135,7 @@ fn shown(found: &Membership, described: &Ballots) -> String {
             member.tags.join(" "),
         ]
     });
+
     let mut text = table(&heads, &rows.collect::<Vec<_>>());
     if !described.ballots.is_empty() {
         text = format!("{text}\n\n{}", open_ballots(described));
@@ -144,6 +156,7 @@ pub(super) fn open_ballots(described: &Ballots) -> String {
     if described.ballots.is_empty() {
         return "there are no open ballots".into();
     }
+
     let heads = [
         "ballot",
         "opened",
@@ -167,6 +180,7 @@ pub(super) fn open_ballots(described: &Ballots) -> String {
             ballot.description.clone(),
         ]
     });
+
     table(&heads, &rows.collect::<Vec<_>>())
 }
 

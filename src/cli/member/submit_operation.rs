@@ -48,13 +48,12 @@ pub(super) async fn propose(
     } else {
         Digest::of(Domain::Operation, bytes)
     };
-    if let Some(ballot) = list.ballots.iter().find(|it| it.id == id) {
+
+    if let Some(ballot) = list.ballots.iter().find(|ballot| ballot.id == id) {
         let has_voted =
-            |dir: &PathBuf| keys::member(dir).is_ok_and(|it| ballot.approvals.contains(&it));
-        let (approvals, needed) = (
-            u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX),
-            list.votes_needed,
-        );
+            |dir: &PathBuf| keys::member(dir).is_ok_and(|voter| ballot.approvals.contains(&voter));
+        let approvals = u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX);
+        let needed = list.votes_needed;
         // A repeated vote closes a ballot that has enough approvals because members have left.
         if folders.iter().all(has_voted) && approvals < needed {
             let open = Done::Open {
@@ -65,6 +64,7 @@ pub(super) async fn propose(
             return Ok(OperationResult::of(operation.name(), list.height, &open));
         }
     }
+
     submit_as(targets, folders, operation, bytes, outcome).await
 }
 
@@ -114,6 +114,7 @@ pub(crate) async fn submit_as(
             }
         }
     }
+
     match (result, refused) {
         (Some(result), _) => Ok(result),
         (None, Some(Refusal::AlreadyInvited)) if matches!(operation, Operation::Join(_)) => {
@@ -186,9 +187,11 @@ pub(super) fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Fa
         };
         return Err(Failure::refused(refusal, next));
     }
+
     if result.code != 0 {
         return Refusal::of(result.code).map(Err).ok_or_else(unreadable);
     }
+
     let bytes = result.encoding.read(&result.value);
     let done = bytes.and_then(|bytes| Done::from_bytes(&bytes));
     done.map(Ok).ok_or_else(unreadable)
@@ -200,6 +203,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
              (epoch) starts"
             .into();
     }
+
     let list = on_ledger("member list");
     match refusal {
         Refusal::NotListed => "name the directory of a current member with --dir".into(),
@@ -266,6 +270,7 @@ impl OperationResult {
                 needed,
             } => ("open", Some((ballot, approvals, needed))),
         };
+
         Self {
             operation,
             result,
@@ -315,6 +320,7 @@ impl OperationResult {
         } else {
             self.result
         };
+
         let mut rows = vec![
             ("operation", self.operation.to_owned()),
             ("result", result.to_owned()),

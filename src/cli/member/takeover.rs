@@ -60,7 +60,9 @@ pub(super) async fn prepare(
     let from = from
         .canonicalize()
         .map_err(|error| Failure::file(&from, &error))?;
-    let (old, list) = (keys::member(&from)?, membership(targets, false).await?);
+
+    let old = keys::member(&from)?;
+    let list = membership(targets, false).await?;
     if keys::member(dir).is_ok_and(|id| entry(&list, id).is_some()) {
         return Err(Failure::refused(
             format!("the identity in {} is already a member", dir.display()),
@@ -71,6 +73,7 @@ pub(super) async fn prepare(
         ));
     }
     let name = &check(targets, &list, old).await?.name;
+
     let has_settings = member_dir::has_settings(dir);
     let config = if has_settings {
         Config::load(dir)?
@@ -84,6 +87,7 @@ pub(super) async fn prepare(
     };
     let next = "add --address HOST:PORT, or omit NEW_DIR to replace the key in place";
     checked(&address, &list, old).map_err(|failure| Failure::usage(failure.what, next))?;
+
     if !member_dir::has_keys(dir) {
         keys::generate(dir, name, &address)?;
     }
@@ -94,10 +98,12 @@ pub(super) async fn prepare(
     member_dir::prepare_to_join(dir, Some(&member_dir::genesis_file(&from)?))?;
     succession::inherit(dir, &from)?;
     remember(targets, dir, &list).await?;
+
     let path = dir.join(FILE);
     let text = serde_json::to_vec(&Takeover { from, address }).map_err(std::io::Error::from);
     text.and_then(|text| replace_file(&path, &text))
         .map_err(|error| Failure::file(&path, &error))?;
+
     let dir = word(dir);
     OperationResult::accepted("identity", list.height)
         .remaining(format!(
@@ -132,9 +138,12 @@ fn inherit_settings(
     for name in INHERITED.iter().filter(|name| from.join(name).exists()) {
         copy(&from.join(name), &dir.join(name))?;
     }
+
     settings.api_url.clear();
     settings.api_proxy_certificate.clear();
-    let (config, defaults) = (&mut settings.config, Config::default());
+    let config = &mut settings.config;
+    let defaults = Config::default();
+
     let (first, second) = ports::free_pairs(1, &ports::of_siblings(dir))?[0];
     let free = if second.port() == listen_p2p.port() {
         first
@@ -142,8 +151,12 @@ fn inherit_settings(
         second
     };
     config.listen_api.set_port(free.port());
-    (config.name, config.listen_p2p, config.observer) = (name.into(), listen_p2p, false);
-    (config.data, config.genesis) = (defaults.data, defaults.genesis);
+    config.name = name.into();
+    config.listen_p2p = listen_p2p;
+    config.observer = false;
+    config.data = defaults.data;
+    config.genesis = defaults.genesis;
+
     let path = dir.join(CONFIG_FILE);
     replace_file(&path, settings.to_toml().as_bytes()).map_err(|error| Failure::file(&path, &error))
 }
@@ -154,6 +167,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
         if !from.is_dir() {
             return fs::copy(from, to).map(drop);
         }
+
         fs::create_dir_all(to)?;
         for entry in fs::read_dir(from)? {
             let name = entry?.file_name();
@@ -166,10 +180,12 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
 
 /// Moves the seat to the member that is starting with `options`, if it was prepared for that.
 pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Failure> {
-    let (dir, path) = (&options.dir, options.dir.join(FILE));
+    let dir = &options.dir;
+    let path = options.dir.join(FILE);
     if !path.exists() {
         return Ok(());
     }
+
     consortium_node::check_member(options)?;
     let takeover = serde_json::from_str(&member_dir::read_text(&path)?).ok();
     let Some((Takeover { from, address }, old)) = takeover.zip(succession::previous(dir)?) else {
@@ -179,12 +195,15 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
             "repeat `consortium member identity NEW_DIR`",
         ));
     };
+
     let targets = &Targets::find(&Common {
         dir: Some(from),
         ..common.clone()
     })?;
-    let (list, key) = (membership(targets, false).await?, identity(dir)?.public());
+    let list = membership(targets, false).await?;
+    let key = identity(dir)?.public();
     remember(targets, dir, &list).await?;
+
     let own = entry(&list, MemberId::of(&key));
     let listed = own.or(entry(&list, MemberId::of(&old.public())));
     if own.is_none() {
@@ -196,7 +215,8 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
         outcome(&submit_bytes(targets, old, operation).await?)?
             .map_err(|refusal| Failure::refused(refusal, next))?;
     }
-    if listed.is_none_or(|it| address_of(it) != address) {
+
+    if listed.is_none_or(|member| address_of(member) != address) {
         submit(
             targets,
             std::slice::from_ref(dir),
@@ -204,5 +224,6 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
         )
         .await?;
     }
+
     fs::remove_file(&path).map_err(|error| Failure::file(&path, &error))
 }

@@ -59,7 +59,9 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
     let trials = trials(args)?;
     let weight = |trial: &Trial| trial.members.pow(2) as u64;
     let total = trials.iter().map(|(.., trial)| weight(trial)).sum();
-    let (mut meter, mut done) = (Meter::new(common, "engines", total), 0);
+
+    let mut meter = Meter::new(common, "engines", total);
+    let mut done = 0;
     let rows = trials.iter().map(|(text, choice, trial)| {
         let row = Row::measure(text, choice, *trial);
         done += weight(trial);
@@ -73,6 +75,7 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
     let mut heads = vec!["engine", "members", "loss_percent"];
     heads.extend(FIGURES.map(|(head, _)| head));
     let cells: Vec<_> = report.engines.iter().map(Row::cells).collect();
+
     // Print first, so that the results are not lost if a file cannot be written.
     Output::new(common).document(&report, |_| format!("{TITLE}\n{}", table(&heads, &cells)))?;
     if let Some(path) = &args.csv {
@@ -80,10 +83,8 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
     }
     if let Some(path) = &args.svg {
         let drawn = picture::draw(&report.engines);
-        write(
-            path,
-            &drawn.map_err(|error| Failure::refused(error, "omit --svg"))?,
-        )?;
+        let svg = drawn.map_err(|error| Failure::refused(error, "omit --svg"))?;
+        write(path, &svg)?;
     }
     Ok(())
 }
@@ -96,6 +97,7 @@ fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Fa
     } else {
         args.group_engine.iter().map(String::as_str).collect()
     };
+
     let mut trials = Vec::new();
     for &loss_percent in &args.loss {
         for &members in &args.members {
@@ -148,12 +150,14 @@ const FIGURES: [Figure; 6] = [
 
 impl<'a> Row<'a> {
     fn measure(engine: &'a str, choice: &EngineChoice<'_>, trial: Trial) -> Result<Self, Failure> {
-        let (members, loss_percent) = (trial.members, trial.loss_percent);
+        let members = trial.members;
+        let loss_percent = trial.loss_percent;
         let before_ms = processor_ms();
         let measured = measure(choice, trial).map_err(|broken| {
             let what = format!("at --members {members} --loss {loss_percent}, {broken}");
             Failure::refused(what, "lower --members or --loss")
         })?;
+
         Ok(Self {
             engine,
             members,
@@ -168,7 +172,8 @@ impl<'a> Row<'a> {
     }
 
     fn cells(&self) -> Vec<String> {
-        let (members, loss) = (self.members.to_string(), self.loss_percent.to_string());
+        let members = self.members.to_string();
+        let loss = self.loss_percent.to_string();
         let mut cells = vec![self.engine.to_owned(), members, loss];
         cells.extend(FIGURES.map(|(_, of)| number(of(self))));
         cells

@@ -40,6 +40,7 @@ fn page(page: &Area<'_>, rows: &[Row<'_>]) -> Result<(), DrawError> {
         .into_iter()
         .zip(COLOURS.into_iter().cycle())
         .collect();
+
     page.fill(&WHITE)?;
     let title = format!("{TITLE}; zeros are not drawn");
     let (legend, body) = page
@@ -67,6 +68,7 @@ fn page(page: &Area<'_>, rows: &[Row<'_>]) -> Result<(), DrawError> {
                 .collect(),
         },
     ];
+
     for (strip, sweep) in body.split_evenly((2, 1)).iter().zip(&sweeps) {
         for (area, (name, of)) in strip.split_evenly((1, FIGURES.len())).iter().zip(FIGURES) {
             sweep.chart(area, name, of, &engines)?;
@@ -93,6 +95,7 @@ impl Sweep<'_> {
         let points = self.rows.iter().map(|(x, row)| (row.engine, *x, of(row)));
         let mut points: Vec<_> = points.filter(|(.., y)| *y > 0.0).collect();
         points.sort_by_key(|(_, x, _)| *x);
+
         let left = points.first().map_or(0, |(_, x, _)| *x);
         let right = points.last().map_or(0, |(_, x, _)| *x).max(left + 1);
         let powers = points.iter().map(|(.., y)| y.log10().floor() as i32);
@@ -114,6 +117,7 @@ impl Sweep<'_> {
             .y_label_formatter(&|y| tick(*y))
             .x_desc(&self.label)
             .draw()?;
+
         for (engine, colour) in engines {
             let own = points.iter().filter(|(of, ..)| of == engine);
             let style = colour.filled().stroke_width(2);

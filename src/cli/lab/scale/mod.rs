@@ -98,7 +98,10 @@ impl ScaleArgs {
 }
 
 pub(super) fn run(common: &Common, args: &ScaleArgs) -> Result<(), Failure> {
-    let members: usize = args.experiments().map(|one| one.members).sum();
+    let members: usize = args
+        .experiments()
+        .map(|experiment| experiment.members)
+        .sum();
     let mut meter = Meter::new(common, "scale", (members * STEPS_PER_MEMBER) as u64);
     let report = Report::measure(args, |done| meter.set(done));
     meter.finish();
@@ -137,9 +140,11 @@ const COUNTS: [Column<Counts>; 8] = [
 
 impl Report {
     fn measure(args: &ScaleArgs, mut progress: impl FnMut(u64)) -> Result<Self, Failure> {
-        let (mut ledgers, mut before) = (Vec::new(), 0.0);
+        let mut ledgers = Vec::new();
+        let mut before = 0.0;
         for experiment in args.experiments() {
-            let (members, clients) = (experiment.members, experiment.load.clients);
+            let members = experiment.members;
+            let clients = experiment.load.clients;
             let steps = (members * STEPS_PER_MEMBER) as f64;
             let figures = experiment.run(|share| progress((before + share * steps) as u64));
             ledgers.push(figures.map_err(|stalled| {
@@ -148,6 +153,7 @@ impl Report {
             })?);
             before += steps;
         }
+
         Ok(Self {
             costs: args.costs(),
             operation_bytes: OPERATION_BYTES,
@@ -185,6 +191,7 @@ impl Report {
     fn table<T>(&self, columns: &[Column<T>], part: fn(&Figures) -> &T) -> String {
         let mut heads = vec!["clients", "members"];
         heads.extend(columns.iter().map(|(head, _)| *head));
+
         let rows = self.ledgers.iter().map(|ledger| {
             let mut row = vec![ledger.load.clients.to_string(), ledger.members.to_string()];
             row.extend(columns.iter().map(|(_, cell)| cell(part(ledger))));

@@ -29,14 +29,17 @@ pub(crate) struct LimitArgs {
 }
 
 fn parse(text: &str) -> Result<WriteLimit, String> {
-    let prefixes = Vec::from_iter(text.split(',').map(|it| it.trim_ascii().to_owned()));
+    let prefixes = Vec::from_iter(text.split(',').map(|prefix| prefix.trim_ascii().to_owned()));
     WriteLimit::try_from(prefixes).map_err(|error| error.to_string())
 }
 
 impl LimitArgs {
     fn limit(&self) -> Option<WriteLimit> {
-        let read_only = self.read_only.then_some(WriteLimit::READ_ONLY);
-        read_only.or_else(|| self.writes_under.clone())
+        if self.read_only {
+            Some(WriteLimit::READ_ONLY)
+        } else {
+            self.writes_under.clone()
+        }
     }
 
     pub(super) fn is_given(&self) -> bool {
@@ -56,9 +59,13 @@ impl LimitArgs {
     /// client submits a transaction, to announce its reading key.
     pub(super) fn default_scopes(&self) -> Option<May> {
         let limit = self.limit()?;
+
         let read = |prefix: &String| format!("read:{}", prefix.replace('%', "%25"));
         let mut items = Vec::from_iter(limit.prefixes().iter().map(read));
-        items.extend(limit.is_read_only().then(|| "read".to_owned()));
+        if limit.is_read_only() {
+            items.push("read".to_owned());
+        }
+
         scopes::parse(&format!("{},submit", items.join(","))).ok()
     }
 
@@ -84,6 +91,7 @@ pub(super) async fn set(
     limit: Option<WriteLimit>,
 ) -> Result<(), Failure> {
     upgrade::require_format(targets, 4, "a limit on a client's writes").await?;
+
     let operation = Act::LimitClient(name.into(), limit).to_bytes();
     let submitted = submit_bytes(targets, member.identity.clone(), operation).await?;
     match submitted.result.ok_or_else(unreadable)?.code {

@@ -136,9 +136,12 @@ struct Consented {
 
 pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), Failure> {
     // A key without a name has no access yet, so its consent must not need a member.
-    if let (ClientCommand::Consent { signer, key }, Some(path)) = (command, &common.genesis) {
+    if let ClientCommand::Consent { signer, key } = command
+        && let Some(path) = &common.genesis
+    {
         return consent(common, &read_genesis(path)?.chain(), signer, key.as_deref());
     }
+
     let targets = Targets::find(common)?;
     match command {
         ClientCommand::Restore(args) => restore::run(common, &targets, args).await?,
@@ -174,12 +177,14 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
+
             let given = key.as_deref().unwrap_or(name);
             let (consent, is_here) = match read_consent(given, &member.name, name)? {
                 Some(consent) => (consent, false),
                 None => (consent_of(&targets, given, &member.name, name).await?, true),
             };
             let may = may.clone().or_else(|| limit.default_scopes());
+
             match member.key_of(name) {
                 // An earlier attempt may have been interrupted before it set the scopes.
                 Some(key) if key == consent.key && (may.is_some() || limit.is_given()) => {
@@ -191,6 +196,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 Some(_) => {}
                 None => limit.apply(&targets, &member, name).await?,
             }
+
             let identity = member.identity.clone();
             let act = Act::ListClient(name.clone(), consent);
             let changed = member.submit(&targets, &act, name).await?;
@@ -199,10 +205,12 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 writes: limit.in_effect(&targets, &consent.key).await,
                 ..changed
             };
+
             match may {
                 Some(May(may)) => scopes::grant(&targets, &identity, consent.key, may).await?,
                 None => scopes::note_lack(&targets, name).await,
             }
+
             Output::new(common).document(&changed, Changed::table)?;
             if is_here {
                 let name = &changed.name;
@@ -218,7 +226,9 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 Some(key) => scopes::limit_of(&targets, &key).await,
                 None => None,
             };
+
             member.revoke(&targets, name).await?.print(common)?;
+
             // The ledger would keep the limit for the name's next key, but its room for limits is
             // bounded.
             if limit.is_some() {
@@ -237,6 +247,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 .print(common)?;
         }
     }
+
     Ok(())
 }
 
@@ -257,19 +268,25 @@ impl Member {
     ) -> Result<Self, Failure> {
         check_format(targets, "named clients")?;
         let identity = Signing { key: None, member }.or_member(common, None)?;
+
         scopes::until_serving(targets).await;
         Self::of(targets, identity).await
     }
 
     pub(crate) async fn of(targets: &Targets, identity: SecretKey) -> Result<Self, Failure> {
-        let (named, key) = (signers(targets).await?, identity.public());
-        let mut members = named.signers.iter().filter(|it| it.client.is_none());
-        let Some(found) = members.find(|it| it.key == key) else {
+        let named = signers(targets).await?;
+        let key = identity.public();
+        let mut members = named
+            .signers
+            .iter()
+            .filter(|signer| signer.client.is_none());
+        let Some(found) = members.find(|signer| signer.key == key) else {
             return Err(Failure::refused(
                 "only a voting member can manage clients, and the signer is not one",
                 "name a voting member's directory with --dir",
             ));
         };
+
         Ok(Self {
             name: found.member.clone(),
             identity,
@@ -290,6 +307,7 @@ impl Member {
             Err(failure) => self.revocation(targets, name).await.ok_or(failure)?,
             Ok(changed) => changed,
         };
+
         if let Some(key) = &changed.key {
             let follow_up = async {
                 withdraw_orphans(targets, &self.identity, key).await?;
@@ -301,6 +319,7 @@ impl Member {
                 )]
             });
         }
+
         Ok(changed)
     }
 
@@ -310,12 +329,16 @@ impl Member {
         let log = super::ballots(targets, true).await.ok()?;
         let (height, key) = log.clients.iter().rev().find_map(|entry| {
             let rest = entry.what.strip_prefix("client_revoked ")?;
-            let (key, _) = rest.split_once(' ').filter(|(_, it)| *it == full_name)?;
+            let (key, _) = rest
+                .split_once(' ')
+                .filter(|(_, revoked)| *revoked == full_name)?;
             Some((entry.height, key.parse::<PublicKey>().ok()?))
         })?;
+
         if signers(targets).await.ok()?.key_of(&full_name).is_some() {
             return None;
         }
+
         say("note: the ledger already has this change");
         Some(Changed {
             operation: Act::StrikeClient(name.into()).name(),
@@ -335,11 +358,13 @@ impl Member {
         may: Option<&May>,
         limit: &LimitArgs,
     ) -> Result<(), Failure> {
-        let (client, key) = (name, self.key_of(name));
+        let client = name;
+        let key = self.key_of(name);
         let name = format!("{}/{client}", self.name);
         let list = next!["list the named clients with ", on_ledger("client list")];
         let key =
             key.ok_or_else(|| Failure::refused(format!("there is no client {name}"), list))?;
+
         limit.apply(targets, self, client).await?;
         let may = match may {
             Some(May(may)) => {
@@ -348,6 +373,7 @@ impl Member {
             }
             None => scopes::of(targets, &name).await?,
         };
+
         let writes = limit.in_effect(targets, &key).await;
         let allowed = serde_json::json!({ "name": name, "key": key, "may": may, "writes": writes });
         let mut rows = vec![("name", name), ("may", or_dash(may))];
@@ -364,6 +390,7 @@ impl Member {
     ) -> Result<Changed, Failure> {
         let name = format!("{}/{name}", self.name);
         let submitted = submit_bytes(targets, self.identity.clone(), act.to_bytes()).await?;
+
         let before = self.named.key_of(&name);
         let code = submitted.result.as_ref().ok_or_else(unreadable)?.code;
         if code != 0 {
@@ -377,6 +404,7 @@ impl Member {
                 return Err(refused(&name, code));
             }
         }
+
         Ok(Changed {
             operation: act.name(),
             key: before,
@@ -401,6 +429,7 @@ fn refused(name: &str, code: u16) -> Failure {
         };
         return Failure::refused(format!("{name}: {refusal}"), next);
     }
+
     let Some(refusal) = Refusal::of(code) else {
         return unreadable();
     };
@@ -445,6 +474,7 @@ fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>,
     let Ok(key) = key.parse::<PublicKey>() else {
         return Ok(None);
     };
+
     let signature = hex::decode(signature).ok();
     match signature.and_then(|bytes| bytes.try_into().ok().map(Signature)) {
         Some(signature) => Ok(Some(Consent { key, signature })),
@@ -488,13 +518,15 @@ fn consent(
         return Err(Failure::usage(what, "write for example alice/billing"));
     };
     check_name(name)?;
+
     let Consent { key, signature } = sign_consent(chain, file.unwrap_or(name), member, name)?;
     let consented = Consented {
         name: signer.to_owned(),
         key,
         consent: format!("{key}:{}", hex::encode(signature.0)),
     };
-    Output::new(common).document(&consented, |it| it.consent.clone())?;
+
+    Output::new(common).document(&consented, |consented| consented.consent.clone())?;
     say(format!(
         "next: send the line above to that member's operator, who runs `consortium client add {} \
          LINE --may SCOPES --dir MEMBER_DIR`",
@@ -507,7 +539,7 @@ fn consent(
 pub(crate) async fn signers(targets: &Targets) -> Result<Signers, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
     let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    crate::cli::reads::agreed(targets, ask, |it| it.height, is_same).await
+    crate::cli::reads::agreed(targets, ask, |list| list.height, is_same).await
 }
 
 impl Changed {
@@ -526,7 +558,12 @@ impl Changed {
             ("key", or_dash(self.key)),
             ("height", self.height.to_string()),
         ];
-        rows.extend(self.writes.iter().map(|it| ("writes", it.to_string())));
+
+        rows.extend(
+            self.writes
+                .iter()
+                .map(|limit| ("writes", limit.to_string())),
+        );
         pairs(&rows)
     }
 }

@@ -65,6 +65,7 @@ pub(super) async fn run(
     let given = line
         .map(|line| replacement.checked_consent(line))
         .transpose()?;
+
     let directory = replacement
         .keystore
         .directory("replacements", &replacement.chain)?;
@@ -72,28 +73,34 @@ pub(super) async fn run(
         "{}.json",
         sha256(&[replacement.full_name.as_bytes()])
     ));
+
     let earlier = load(&path)?;
-    let plan = if let Some(plan) = earlier
+    let unfinished = earlier
         .clone()
-        .filter(|it| replacement.continues(it, given))
-    {
+        .filter(|plan| replacement.continues(plan, given));
+    let plan = if let Some(plan) = unfinished {
         say("note: finishing an earlier replacement. For another key, repeat this command");
         plan
     } else {
         let mut plan = replacement.plan(given).await?;
         // An abandoned attempt may already have taken the scopes from the old key.
-        let abandoned = earlier.filter(|it| it.old == plan.old);
-        plan.scopes = plan.scopes.or(abandoned.and_then(|it| it.scopes));
+        let abandoned = earlier.filter(|earlier| earlier.old == plan.old);
+        plan.scopes = plan
+            .scopes
+            .or(abandoned.and_then(|abandoned| abandoned.scopes));
         plan
     };
+
     let text = serde_json::json!(plan).to_string();
     replace_file(&path, text.as_bytes()).map_err(|error| Failure::file(&path, &error))?;
+
     let changed = replacement.execute(&plan, given).await.inspect_err(|_| {
         say(
             "warning: the replacement is unfinished, so repeat this command. If `consortium client \
              list` still shows a leaked key, stop it at once with `consortium client revoke`",
         );
     })?;
+
     fs::remove_file(&path).map_err(|error| Failure::file(&path, &error))?;
     Ok(changed)
 }
@@ -108,18 +115,23 @@ fn load(path: &Path) -> Result<Option<Plan>, Failure> {
 impl Replacement<'_> {
     fn local(&self, key: &PublicKey) -> Option<&(String, SecretKey)> {
         // If a key has several files, the application probably uses the one with the client's name.
-        let files = self.local.iter().filter(|(_, it)| it.public() == *key);
+        let files = self
+            .local
+            .iter()
+            .filter(|(_, secret)| secret.public() == *key);
         files.max_by_key(|(file, _)| file == self.name)
     }
 
     /// Checks a consent as the ledger will, which would be too late to keep the old key.
     fn checked_consent(&self, line: &str) -> Result<Consent, Failure> {
-        let (member, full_name) = (self.member, &self.full_name);
+        let member = self.member;
+        let full_name = &self.full_name;
         let statement = Consent::statement(&self.chain, &member.name, self.name);
+
         let consent = read_consent(line, &member.name, self.name)?;
-        let Some(consent) =
-            consent.filter(|it| Verifier::ed25519().is_valid(&it.key, &statement, &it.signature))
-        else {
+        let Some(consent) = consent.filter(|consent| {
+            Verifier::ed25519().is_valid(&consent.key, &statement, &consent.signature)
+        }) else {
             let what = format!("this is not a consent to the name {full_name} on this ledger");
             return Err(Failure::usage(what, ask_for_consent(full_name)));
         };
@@ -130,7 +142,7 @@ impl Replacement<'_> {
     fn continues(&self, plan: &Plan, given: Option<Consent>) -> bool {
         let current = self.member.key_of(self.name);
         current.is_none_or(|key| key == plan.old || key == plan.new)
-            && given.is_none_or(|it| it.key == plan.new)
+            && given.is_none_or(|consent| consent.key == plan.new)
     }
 
     async fn plan(&mut self, given: Option<Consent>) -> Result<Plan, Failure> {
@@ -147,7 +159,7 @@ impl Replacement<'_> {
                 ],
             ));
         };
-        if let Some(named) = given.and_then(|it| self.member.named.entry_of(&it.key)) {
+        if let Some(named) = given.and_then(|consent| self.member.named.entry_of(&consent.key)) {
             return Err(Failure::refused(
                 format!(
                     "nothing was changed, because this key already has the name {}",
@@ -156,9 +168,12 @@ impl Replacement<'_> {
                 "for another key, give a new KEY to `consortium client consent MEMBER/NAME KEY`",
             ));
         }
-        if self.local(&old).is_none() || given.is_some_and(|it| self.local(&it.key).is_none()) {
+        if self.local(&old).is_none()
+            || given.is_some_and(|consent| self.local(&consent.key).is_none())
+        {
             self.check_spaces(&old).await?;
         }
+
         let scopes = scopes::of(self.targets, &self.full_name).await?;
         if let Some(Consent { key: new, .. }) = given {
             return Ok(Plan {
@@ -168,12 +183,14 @@ impl Replacement<'_> {
                 file: None,
             });
         }
+
         let Some((file, _)) = self.local(&old).cloned() else {
             let what = format!("the key of {} is not in $CONSORTIUM_HOME", self.full_name);
             let next = "create a new key with `consortium client consent MEMBER/NAME NEW_KEY` on \
                         the application's machine, and add the line that it prints to this command";
             return Err(Failure::refused(what, next));
         };
+
         let draft = format!("replaces-{:.12}", old.to_string());
         let secret = self.keystore.key(&draft)?;
         let new = secret.public();
@@ -188,10 +205,13 @@ impl Replacement<'_> {
 
     /// Fails if only the key `old` can change the readers of some space.
     async fn check_spaces(&self, old: &PublicKey) -> Result<(), Failure> {
-        let (names, identity) = (&self.member.named, self.member.identity.public());
+        let names = &self.member.named;
+        let identity = self.member.identity.public();
         let spaces = survey::spaces(self.targets, Some(&[&self.member.name])).await?;
-        let mut own = spaces.iter().filter(|it| it.is_managed_by(old, names));
-        match own.find(|it| !it.is_managed_by(&identity, names)) {
+        let mut own = spaces
+            .iter()
+            .filter(|owned| owned.is_managed_by(old, names));
+        match own.find(|owned| !owned.is_managed_by(&identity, names)) {
             None => Ok(()),
             Some(space) => Err(Failure::refused(
                 format!(
@@ -207,13 +227,16 @@ impl Replacement<'_> {
     }
 
     async fn execute(&self, plan: &Plan, given: Option<Consent>) -> Result<Changed, Failure> {
-        let (targets, identity) = (self.targets, &self.member.identity);
+        let targets = self.targets;
+        let identity = &self.member.identity;
         let new = self.local(&plan.new).map(|(_, key)| key);
+
         if self.member.key_of(self.name) != Some(plan.new) {
             let own = new.map(|new| Consent::make(&self.chain, &self.member.name, self.name, new));
             let lacking = || Failure::usage("the new key is not here", "give its consent again");
             let consent = given.or(own).ok_or_else(lacking)?;
-            if let Some(((_, old), new)) = self.local(&plan.old).zip(new)
+            if let Some((_, old)) = self.local(&plan.old)
+                && let Some(new) = new
                 && let Err(failure) = self.pass_on_spaces(plan, old, new).await
             {
                 let member = Member::of(targets, identity.clone()).await?;
@@ -226,6 +249,7 @@ impl Replacement<'_> {
             }
             self.move_name(consent).await?;
         }
+
         if plan.scopes.is_some() {
             scopes::grant(targets, identity, plan.new, plan.scopes.clone()).await?;
         }
@@ -233,6 +257,7 @@ impl Replacement<'_> {
             self.move_files(plan, file)?;
         }
         withdraw_orphans(targets, identity, &plan.old).await?;
+
         Ok(Changed {
             operation: "replace_client",
             name: self.full_name.clone(),
@@ -250,28 +275,26 @@ impl Replacement<'_> {
         old: &SecretKey,
         new: &SecretKey,
     ) -> Result<(), Failure> {
-        let (targets, member) = (self.targets, self.member);
+        let targets = self.targets;
+        let member = self.member;
         if member.key_of(self.name).is_none() {
             let spaces = survey::spaces(targets, Some(&[&member.name])).await?;
-            let needs_old_key = spaces.iter().any(|it| {
-                it.owner.to_string() == self.full_name
-                    && it.first_epoch(&plan.old) < it.first_epoch(&plan.new)
+            let needs_old_key = spaces.iter().any(|owned| {
+                owned.owner.to_string() == self.full_name
+                    && owned.first_epoch(&plan.old) < owned.first_epoch(&plan.new)
             });
             if !needs_old_key {
                 return Ok(());
             }
+
             say("note: naming the old key again, until it has passed on its spaces");
             let consent = Consent::make(&self.chain, &member.name, self.name, old);
-            member
-                .submit(
-                    targets,
-                    &Act::ListClient(self.name.into(), consent),
-                    self.name,
-                )
-                .await?;
+            let act = Act::ListClient(self.name.into(), consent);
+            member.submit(targets, &act, self.name).await?;
         } else if plan.scopes.is_some() {
             scopes::grant(targets, &member.identity, plan.old, None).await?;
         }
+
         handover::prepare(targets, &member.identity, old, new).await
     }
 
@@ -284,6 +307,7 @@ impl Replacement<'_> {
                     .await?;
             }
         }
+
         let act = Act::ListClient(self.name.into(), consent);
         member.submit(self.targets, &act, self.name).await.map(drop)
     }
@@ -298,6 +322,7 @@ impl Replacement<'_> {
                 moved.map_err(|error| Failure::file(&to, &error))?;
             }
         }
+
         say(format!(
             "note: {} now holds the new key, and the old one is called {retired}. Back it up, and \
              restart the programs that use it, such as `share` and `apply`",

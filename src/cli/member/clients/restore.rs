@@ -76,7 +76,9 @@ impl FormerClients {
         let clients = signers.filter(|signer| matches!(signer, Signer::Client { .. }));
         Self(
             clients
-                .filter_map(|it| Some((it.name()?, FormerClient::of(register, *it.key()?))))
+                .filter_map(|signer| {
+                    Some((signer.name()?, FormerClient::of(register, *signer.key()?)))
+                })
                 .collect(),
         )
     }
@@ -87,6 +89,7 @@ impl FormerClients {
 
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(&self.0).expect("keys should serialize to JSON");
+
         // Root may run this in the service user's directory, so it must follow no symbolic link.
         let draft = draft_path(path);
         fs::remove_file(&draft).ok(); // It exists only after an interrupted write.
@@ -131,52 +134,64 @@ pub(super) async fn run(
     let path = PredecessorState::clients_path(&member_dir::genesis_file(dir)?);
     // The member's settings choose this path, so its directory decides whose rights are used.
     let mut former = packaged::as_owner(dir, || FormerClients::read(&path))??;
+
     let member = Member::find(common, targets, None).await?;
-    let (chain, prefix) = (*targets.rules().await?.chain(), format!("{}/", member.name));
+    let chain = *targets.rules().await?.chain();
+    let prefix = format!("{}/", member.name);
+
     let named = member
         .named
         .signers
         .iter()
-        .map(|it| (it.name.clone(), it.key));
+        .map(|signer| (signer.name.clone(), signer.key));
     let mut named = BTreeMap::from_iter(named);
     let known = named
         .iter()
-        .chain(former.0.iter().map(|(name, it)| (name, it.key())));
-    let known =
-        Vec::from_iter(known.filter_map(|(it, key)| Some((it.strip_prefix(&prefix)?, key))));
+        .chain(former.0.iter().map(|(name, client)| (name, client.key())));
+    let known = Vec::from_iter(
+        known.filter_map(|(signer, key)| Some((signer.strip_prefix(&prefix)?, key))),
+    );
     let given = args.check(&member.name, &known)?;
-    let (local, mut done) = (local_keys(), Restored::default());
+
+    let local = local_keys();
+    let mut done = Restored::default();
     for (signer, client) in former.0.clone() {
         let key = *client.key();
         let Some(name) = signer.strip_prefix(&prefix) else {
             continue;
         };
+
         if !named.contains_key(&signer) {
             // Set the limit even without a consent, in case the name gets a key by `client add`.
             if let FormerClient::Limited { writes, .. } = client {
                 limits::set(targets, &member, name, Some(writes)).await?;
             }
+
             let made = local
                 .get(&key)
-                .map(|it| Consent::make(&chain, &member.name, name, it));
+                .map(|secret| Consent::make(&chain, &member.name, name, secret));
             let Some(consent) = made.or(given.get(&key).copied()) else {
                 done.waiting.push(signer);
                 continue;
             };
+
             member
                 .submit(targets, &Act::ListClient(name.into(), consent), name)
                 .await?;
             named.insert(signer.clone(), key);
             done.restored.push(signer.clone());
         }
+
         former.0.remove(&signer);
         packaged::as_owner(dir, || former.write(&path))??;
     }
+
     for (name, may) in &args.may {
         if let Some(key) = named.get(&format!("{prefix}{name}")) {
             scopes::grant(targets, &member.identity, *key, may.0.clone()).await?;
         }
     }
+
     Output::new(common).document(&done, Restored::table)?;
     done.conclude(args, &path)
 }
@@ -195,16 +210,19 @@ impl RestoreArgs {
                 "correct it, or add a new client with `consortium client add`",
             )
         };
+
         let mut names = self.may.iter().map(|(name, _)| name);
-        if let Some(name) = names.find(|name| known.iter().all(|(it, _)| it != name)) {
+        if let Some(name) = names.find(|name| known.iter().all(|(client, _)| client != name)) {
             return Err(unknown(format!(
                 "--may names '{name}', which is not a client of {member}"
             )));
         }
+
         let mut consents = BTreeMap::new();
         for path in &self.consents {
             let consent = read_consent(member_dir::read_text(path)?.trim(), member, "NAME")?;
-            let consent = consent.filter(|it| known.iter().any(|(_, key)| **key == it.key));
+            let consent =
+                consent.filter(|consent| known.iter().any(|(_, key)| **key == consent.key));
             let consent = consent.ok_or_else(|| {
                 let path = path.display();
                 unknown(format!(
@@ -213,6 +231,7 @@ impl RestoreArgs {
             })?;
             consents.insert(consent.key, consent);
         }
+
         Ok(consents)
     }
 }
@@ -222,6 +241,7 @@ fn local_keys() -> BTreeMap<PublicKey, SecretKey> {
     let Ok(keystore) = Keystore::from_environment() else {
         return BTreeMap::new();
     };
+
     let keys = keystore.names().into_iter().flat_map(|name| {
         let key = keystore.key(&name);
         key.inspect_err(|error| say(format!("note: skipping the key {name}: {error}")))
@@ -234,11 +254,12 @@ impl Restored {
         let restored = self
             .restored
             .iter()
-            .map(|it| vec![it.clone(), "restored".into()]);
+            .map(|name| vec![name.clone(), "restored".into()]);
         let waiting = self
             .waiting
             .iter()
-            .map(|it| vec![it.clone(), "needs consent".into()]);
+            .map(|name| vec![name.clone(), "needs consent".into()]);
+
         table(&["name", "state"], &Vec::from_iter(restored.chain(waiting)))
     }
 
@@ -247,6 +268,7 @@ impl Restored {
         if args.may.len() < self.restored.len() {
             say("note: a client's key opens the API only if you give it --may NAME=SCOPES");
         }
+
         if self.waiting.is_empty() {
             return Ok(());
         }

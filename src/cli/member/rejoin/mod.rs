@@ -5,8 +5,10 @@
 //! the next committee. See `docs/operate/recover.md`.
 //!
 //! Invariants:
-//! - A usable key or data is discarded only if the ledger can continue without it.
-//! - If the command is interrupted, running it again continues where it stopped.
+//! - A usable key or data is discarded only if the ledger can continue without it. Enforced by
+//!   `check_quorum_remains`.
+//! - If the command is interrupted, running it again continues where it stopped. Tested by
+//!   `a_second_run_succeeds_if_the_request_of_the_first_executes_meanwhile`.
 
 use std::path::Path;
 
@@ -56,6 +58,7 @@ pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     if !args.start {
         return Ok(());
     }
+
     // Any `--pin` option has already been saved in member.toml.
     let start = StartArgs {
         pin: None,
@@ -72,16 +75,21 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     } else {
         Targets::siblings(common, &folder)?
     };
-    let (rules, list) = (targets.rules().await?, membership(&targets, false).await?);
+
+    let rules = targets.rules().await?;
+    let list = membership(&targets, false).await?;
     crate::cli::packaged::install_genesis(common, &folder)?;
     member_dir::check_ledger(&folder, rules.chain())?;
+
     let own = own_entry(&folder, &list)?;
-    let (me, status) = (member(&folder)?, ledger_status(&targets).await?);
+    let me = member(&folder)?;
+    let status = ledger_status(&targets).await?;
     if !member_dir::has_started(&folder) {
         check_others_can_decide(&status, me)?;
     } else if args.replace_key && !args.replace_data {
         check_quorum_remains(&status.order, &status.views, me)?;
     }
+
     // Keep the data locked until the key is replaced, so that the member cannot start in between.
     let _data = if args.replace_data {
         replace(&status, &folder, args.replace_key)?
@@ -89,11 +97,13 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
         None
     };
     let key = member_dir::fresh_admission(&folder, rules.chain(), args.replace_key)?;
+
     remember(&targets, &folder, &list).await?;
     if let Some(own) = own {
         restore_settings(&targets, &folder, own).await?;
     }
     args.root.save(&folder)?;
+
     let operation = Operation::Rejoin(key);
     let result = match own {
         Some(own) if own.consensus != Some(key.key) => {
@@ -102,7 +112,7 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
                 // The request of an interrupted run may have executed since `list` was read.
                 Err(failure) => {
                     let now = membership(&targets, false).await.ok();
-                    let has_key = |it: &MemberEntry| it.consensus == Some(key.key);
+                    let has_key = |member: &MemberEntry| member.consensus == Some(key.key);
                     let now = now.filter(|list| entry(list, me).is_some_and(has_key));
                     OperationResult::in_effect(operation.name(), now.ok_or(failure)?.height)
                 }
@@ -114,6 +124,7 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
             return Ok(());
         }
     };
+
     let step = if args.start {
         "keep this member running. It gets its seat when it has caught up".into()
     } else {
@@ -125,16 +136,18 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
 /// Returns the entry of the member in `folder`, or `None` for an observer. Completes the switch to
 /// a new identity key if the member failed in the middle of it.
 fn own_entry<'a>(folder: &Path, list: &'a Membership) -> Result<Option<&'a MemberEntry>, Failure> {
-    let next = succession::next(folder)?.map(|it| MemberId::of(&it.public()));
+    let next = succession::next(folder)?.map(|key| MemberId::of(&key.public()));
     if next.is_some_and(|id| entry(list, id).is_some()) && entry(list, member(folder)?).is_none() {
         let _stopped = LockedData::lock(folder)?;
         succession::switch(folder)?;
     }
+
     let me = member(folder)?;
-    let own = entry(list, me).filter(|it| has_vote(it));
+    let own = entry(list, me).filter(|member| has_vote(member));
     if own.is_some() || Config::load(folder)?.observer {
         return Ok(own);
     }
+
     Err(Failure::refused(
         format!("nothing was changed, because {me} is not a member of the ledger"),
         "if the member has replaced its identity key, restore the newer identity.key. If it has \
@@ -148,22 +161,26 @@ async fn restore_settings(
     folder: &Path,
     own: &MemberEntry,
 ) -> Result<(), Failure> {
-    if !member_dir::has_settings(folder) {
-        let mut settings = Settings::from(keys::new_settings(folder, &own.name, address_of(own))?);
-        let mut clients = "clients";
-        if let Some(port) = published_port(targets, own).await {
-            settings.config.listen_api = (settings.config.listen_p2p.ip(), port).into();
-            (settings.api_ledger_keys, clients) = (true, "the ledger's keys (api_ledger_keys)");
-        }
-        keys::write_new(&folder.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
-        say(format!(
-            "created {}/member.toml: this member listens for members at {} and for {clients} at \
-             {}; all other settings have their defaults",
-            folder.display(),
-            settings.config.listen_p2p,
-            settings.config.listen_api
-        ));
+    if member_dir::has_settings(folder) {
+        return note_listener(folder, address_of(own));
     }
+
+    let mut settings = Settings::from(keys::new_settings(folder, &own.name, address_of(own))?);
+    let mut clients = "clients";
+    if let Some(port) = published_port(targets, own).await {
+        settings.config.listen_api = (settings.config.listen_p2p.ip(), port).into();
+        settings.api_ledger_keys = true;
+        clients = "the ledger's keys (api_ledger_keys)";
+    }
+    keys::write_new(&folder.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
+
+    say(format!(
+        "created {}/member.toml: this member listens for members at {} and for {clients} at {}; \
+         all other settings have their defaults",
+        folder.display(),
+        settings.config.listen_p2p,
+        settings.config.listen_api
+    ));
     note_listener(folder, address_of(own))
 }
 
@@ -173,8 +190,9 @@ async fn published_port(targets: &Targets, own: &MemberEntry) -> Option<u16> {
     let members = super::scopes::directory(targets).await.ok()??.members;
     let url = members
         .into_iter()
-        .find(|it| it.identity == own.identity)?
+        .find(|member| member.identity == own.identity)?
         .url?;
+
     let (host, _) = address_of(own).rsplit_once(':')?;
     let port = url.strip_prefix(&format!("https://{host}:"))?;
     port.parse().ok().filter(|port| *port > 1023)
@@ -206,12 +224,13 @@ fn check_others_can_decide(status: &Status, me: MemberId) -> Result<(), Failure>
         .views
         .committee
         .iter()
-        .filter(|it| it.id != me)
+        .filter(|seat| seat.id != me)
         .count() as u64;
     let needed = seats_needed(&status.order, &status.views, me);
     if others >= needed {
         return Ok(());
     }
+
     Err(Failure::refused(
         format!(
             "the ledger cannot continue without this member's lost data, because {needed} members \
@@ -233,6 +252,7 @@ fn replace(status: &Status, folder: &Path, moves_all: bool) -> Result<Option<Loc
         );
         return Ok(None);
     }
+
     if data.exists() {
         check_quorum_remains(&status.order, &status.views, member(folder)?)?;
     }
@@ -262,9 +282,11 @@ fn check_quorum_remains(order: &Order, views: &ViewStatus, me: MemberId) -> Resu
             ],
         ));
     }
+
     let seats = &views.committee;
     let others = seats.iter().filter(|seat| seat.id != me && !seat.lost);
-    let (others, quorum) = (others.count() as u64, seats_needed(order, views, me));
+    let others = others.count() as u64;
+    let quorum = seats_needed(order, views, me);
     if seats.iter().any(|seat| seat.id == me) && others < quorum {
         return Err(Failure::refused(
             format!(
@@ -281,6 +303,7 @@ fn check_quorum_remains(order: &Order, views: &ViewStatus, me: MemberId) -> Resu
             ],
         ));
     }
+
     Ok(())
 }
 
