@@ -1,8 +1,11 @@
 //! How the copies follow migrations of the source's tables without an operator.
 
-use serde_json::json;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
 
 use super::destination::{delete, put, schema};
+use super::source::Session;
 use super::{Rig, assert_says, program, rig};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9), c boolean);
@@ -108,6 +111,61 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
             &format!("consortium.as_of(null::alice.{table}, {first})"),
             rows,
         );
+    }
+}
+
+#[test]
+fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
+    let Some(mut rig) = rig(&[]) else { return };
+    // The check reads the tables in the order of their names.
+    rig.alter(
+        "CREATE TABLE early (id int PRIMARY KEY); INSERT INTO early VALUES (1);
+        CREATE TABLE gate (id int PRIMARY KEY);
+        CREATE TABLE late (id int, a int, b int); INSERT INTO late VALUES (1, 2, 3), (4, 5, 6)",
+    );
+    rig.share(&["--schema", "public"]);
+    rig.apply(&[]);
+    let all_current = "(SELECT count(*) FROM consortium.tables WHERE state = 'current') = 3";
+    rig.arrives(all_current);
+
+    for (migration, has_arrived) in [
+        // This drops the child table in which a copy without a key has its rows.
+        (
+            "ALTER TABLE late ADD PRIMARY KEY (id)",
+            r#"to_regclass('alice."late/rows"') IS NULL"#,
+        ),
+        // This rewrites the copy, which then looks empty in an older snapshot.
+        (
+            "ALTER TABLE late ALTER a TYPE bigint",
+            "EXISTS (SELECT FROM pg_attribute
+                WHERE attrelid = 'alice.late'::regclass AND atttypid = 'bigint'::regtype)",
+        ),
+        // The old names now refer to other columns. The check has finished with `early`, and must
+        // not delay its migration.
+        (
+            "BEGIN; ALTER TABLE late RENAME a TO x; ALTER TABLE late RENAME b TO a;
+            ALTER TABLE late RENAME x TO b; ALTER TABLE early ADD c int; COMMIT",
+            "(SELECT min(a) = 3 AND count(c) = 0 FROM alice.late, alice.early)",
+        ),
+    ] {
+        let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.gate");
+        let url = rig.bob.url("bob");
+        let mut command = rig.command(&["apply", &url, "--dir=bob", "--check", "-o", "json"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let check = command.spawn().expect("the check starts");
+        rig.arrives(
+            "EXISTS (SELECT FROM pg_locks WHERE relation = 'alice.gate'::regclass
+                AND mode = 'AccessShareLock' AND NOT granted)",
+        );
+        rig.alter(migration);
+        rig.arrives(&format!("{has_arrived} AND {all_current}"));
+        gate.run("COMMIT");
+
+        let output = check.wait_with_output().expect("the check ends");
+        assert_eq!(output.status.code(), Some(0), "{migration}: {output:?}");
+        assert_says(&String::from_utf8_lossy(&output.stderr), "starts again");
+        let checked: Value = serde_json::from_slice(&output.stdout).expect("a report");
+        assert_eq!(checked[2]["rows"], 2, "{migration}");
     }
 }
 

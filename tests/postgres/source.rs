@@ -8,15 +8,19 @@ use consortium::tables::{Row, Schema};
 use serde_json::Value;
 
 use super::Rig;
-use super::postgres::run;
+use super::postgres::{Server, run};
 
-/// A `psql` session with alice's server that stays open until it is dropped.
+/// A `psql` session that stays open until it is dropped.
 pub(crate) struct Session(Child);
 
 impl Session {
-    /// Opens a session, and returns once it has run `statements`.
+    /// Opens a session with alice's server, and returns once it has run `statements`.
     pub(crate) fn open(rig: &Rig, database: &str, statements: &str) -> Self {
-        let mut psql = rig.alice.tool("psql");
+        Self::open_at(&rig.alice, database, statements)
+    }
+
+    pub(crate) fn open_at(server: &Server, database: &str, statements: &str) -> Self {
+        let mut psql = server.tool("psql");
         psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", database]);
         let child = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut session = Self(child.expect("psql starts"));

@@ -1,7 +1,8 @@
 //! The `apply --check` command, which compares the copies with the certified state of the ledger.
 //!
 //! It reads one database snapshot and writes nothing, so `apply` can keep running. The list of
-//! tables, their columns and their rows all come from verified proofs.
+//! tables, their columns and their rows all come from verified proofs. If a copy is migrated after
+//! the snapshot was taken, the check starts again (see `snapshot`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -20,6 +21,7 @@ use super::super::connect::{Access, quoted, session};
 use super::super::halt::plain;
 use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
+use super::snapshot::{self, Lock, Snapshot};
 use super::state::{self, Source, Stored};
 use super::table::Condition;
 use super::watch::{audience_positions, positions};
@@ -32,6 +34,9 @@ const NAMED_MAX: usize = 10;
 /// certificate covers such a state.
 const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
+/// The number of snapshots that a check tries. In the last one, it reports the tables that were
+/// altered and compares the rest, so that one member's migrations cannot prevent a check.
+const SNAPSHOTS_MAX: usize = 5;
 
 /// Reported instead of a row's key if the ledger does not have the table at all.
 pub(super) const WHOLE_TABLE: &str = "(whole table)";
@@ -66,15 +71,35 @@ pub struct Checked {
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address, Access::Read).await?;
+    let mut snapshots_count = 0;
+    loop {
+        let state = aligned(&mut plan, &client).await?;
+        snapshots_count += 1;
+        let snapshot = Snapshot::new(&client, snapshots_count == SNAPSHOTS_MAX);
+        let all = check_snapshot(&plan, &snapshot, state).await?;
+        if !snapshot.is_abandoned() {
+            return Ok(all);
+        }
+        client.batch_execute("ROLLBACK").await?;
+        plan.report
+            .note("a copy was altered during the check, so the check starts again");
+    }
+}
+
+async fn check_snapshot(
+    plan: &Plan<'_>,
+    snapshot: &Snapshot<'_>,
+    state: Aligned,
+) -> Result<Vec<Checked>, Halt> {
     let Aligned {
         stored,
         height,
         unaligned,
-    } = aligned(&mut plan, &client).await?;
-    let mut shared = BTreeMap::from_iter(positions(&plan, height).await?);
-    let (mut audiences, _) = audience::search(&plan, height, |_| false).await?;
+    } = state;
+    let mut shared = BTreeMap::from_iter(positions(plan, height).await?);
+    let (mut audiences, _) = audience::search(plan, height, |_| false).await?;
     audiences.extend(stored.sources.keys().cloned());
-    shared.extend(audience_positions(&plan, &audiences, height).await);
+    shared.extend(audience_positions(plan, &audiences, height).await);
     let is_copied = |owner: &String| {
         let source = stored.sources.get(owner);
         source.is_some_and(|it| {
@@ -91,8 +116,8 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     plan.report
         .begin("check", rows.fold(0, u64::saturating_add));
     let mut checker = Checker {
-        plan: &plan,
-        client: &client,
+        plan,
+        snapshot,
         unaligned,
         rows_done: 0,
     };
@@ -103,14 +128,14 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
         }
     }
     plan.report.end();
-    all.extend(sql::check(&plan, &client).await?);
+    all.extend(sql::check(plan, snapshot).await?);
     Ok(all)
 }
 
 /// Compares the copies in one database snapshot with the ledger.
 struct Checker<'a> {
     plan: &'a Plan<'a>,
-    client: &'a Client,
+    snapshot: &'a Snapshot<'a>,
     unaligned: BTreeSet<String>,
     rows_done: u64,
 }
@@ -161,7 +186,7 @@ impl Checker<'_> {
         {
             return Ok(vec![result("*", Condition::Paused)]);
         }
-        let mut copies = strays::copies(self.client, source).await?;
+        let mut copies = strays::copies(self.snapshot.client, source).await?;
         let mut all = Vec::new();
         // Without a position, our height may lie beyond the end of the ledger (see `recent`).
         let state = match now {
@@ -184,7 +209,7 @@ impl Checker<'_> {
                 _ if is_held => {}
                 (Ok(schema), Some(namespace)) if has_copy => {
                     let copy = TableCopy {
-                        client: self.client,
+                        client: self.snapshot.client,
                         owner,
                         namespace,
                         table: &name,
@@ -220,11 +245,14 @@ impl Checker<'_> {
         let (ledger, schema) = (&self.plan.ledger, copy.schema);
         let listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);
         let mut listing = listing.sorted().await?;
+        if !checked.lock(self.snapshot, &copy.storage()).await? {
+            return Ok(());
+        }
         let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
         let (columns, key, table) = (columns.join(", "), copy.key_text(), copy.storage());
         let select =
             format!("SELECT {key}, {columns} FROM {table} ORDER BY convert_to({key}, 'UTF8')");
-        let mut rows = pin!(self.client.simple_query_raw(&select).await?);
+        let mut rows = pin!(self.snapshot.client.simple_query_raw(&select).await?);
         while let Some(message) = rows.try_next().await? {
             let SimpleQueryMessage::Row(values) = message else {
                 continue;
@@ -253,9 +281,15 @@ impl Checker<'_> {
             checked.differs(&other, MISSING);
         }
         self.rows_done += checked.rows;
-        if copy.is_keyless() {
+        if copy.is_keyless() && checked.lock(self.snapshot, &copy.name()).await? {
             let ask = format!("SELECT EXISTS (SELECT FROM ONLY {})", copy.name());
-            if self.client.query_typed_one(&ask, &[]).await?.get(0) {
+            if self
+                .snapshot
+                .client
+                .query_typed_one(&ask, &[])
+                .await?
+                .get(0)
+            {
                 checked.differs("(rows without a key)", NOT_ON_LEDGER);
             }
         }
@@ -277,8 +311,7 @@ struct Aligned {
 async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let start = Instant::now();
     while state::is_set_up(client).await? {
-        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
-        client.batch_execute(begin).await?;
+        client.batch_execute(snapshot::BEGIN).await?;
         if let Some(stored) = state::load(client).await? {
             if stored.chain != plan.ledger.rules.chain().to_string() {
                 return Err(Halt::stop(
@@ -343,6 +376,25 @@ async fn is_at_end_of_block(plan: &Plan<'_>, owner: &str, source: &Source) -> Re
 }
 
 impl Checked {
+    /// Locks `table` and returns whether it can be read. If it cannot, records the reason.
+    pub(super) async fn lock(
+        &mut self,
+        snapshot: &Snapshot<'_>,
+        table: &str,
+    ) -> Result<bool, Halt> {
+        let lock = snapshot.lock(table).await?;
+        match lock {
+            Lock::Held => {}
+            Lock::Missing => self.differs(WHOLE_TABLE, MISSING),
+            Lock::Outdated => {
+                let why = format!("{} was altered during the check, so try again", self.table);
+                self.paused = Some(plain(&why));
+                self.state = Condition::Paused;
+            }
+        }
+        Ok(lock == Lock::Held)
+    }
+
     pub(super) fn differs(&mut self, key: &str, how: &'static str) {
         self.differences_count += 1;
         if self.differences.len() < NAMED_MAX {

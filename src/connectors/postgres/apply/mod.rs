@@ -27,6 +27,7 @@ mod prepared;
 mod recent;
 mod retry;
 mod rows;
+mod snapshot;
 mod sql;
 mod state;
 mod strays;

@@ -244,8 +244,11 @@ async fn save_table(
     client.execute_typed(save, &values).await
 }
 
+/// Returns whether the schema `consortium` has the table `name`. Unlike `to_regclass`, the query
+/// does not find a table that was created after the snapshot of a check.
 pub(super) async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
-    let ask = "SELECT to_regclass('consortium.' || $1) IS NOT NULL";
+    let ask = "SELECT EXISTS (SELECT FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace \
+        WHERE nspname = 'consortium' AND relname = $1)";
     let found = client.query_typed_one(ask, &[(&name, Type::TEXT)]).await?;
     Ok(found.get(0))
 }

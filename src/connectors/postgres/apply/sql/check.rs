@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use consortium_application::records::{Moment, Query};
 use consortium_client::Page;
-use tokio_postgres::Client;
 
 use super::listing::{Listing, Sweep};
 use super::present;
@@ -16,15 +15,17 @@ use super::state::{self, Condition, Saved};
 use super::table::Table;
 use crate::Halt;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER, WHOLE_TABLE};
+use crate::apply::snapshot::Snapshot;
 use crate::apply::{self, Checked, Plan};
 use crate::compare::State;
 use crate::halt::plain;
 
-/// Compares the tables in the open snapshot of `client`.
+/// Compares the tables as they are in `snapshot`.
 pub(in crate::apply) async fn check(
     plan: &Plan<'_>,
-    client: &Client,
+    snapshot: &Snapshot<'_>,
 ) -> Result<Vec<Checked>, Halt> {
+    let client = snapshot.client;
     let Some(saved) = state::load(client).await? else {
         return Ok(Vec::new());
     };
@@ -55,6 +56,8 @@ pub(in crate::apply) async fn check(
         if let Some(why) = why_not {
             checked.paused = Some(plain(&format!("{} {why}", checked.table)));
             checked.state = apply::Condition::Paused;
+        } else if !checked.lock(snapshot, &table.qualified()).await? {
+            // `checked` now says why the table cannot be read.
         } else if table.exists().await? {
             let mut comparison = Comparison {
                 plan,
