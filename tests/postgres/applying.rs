@@ -4,11 +4,12 @@ use consortium::tables::{LargeRow, Row, Schema};
 use serde_json::json;
 
 use super::destination::{put, schema};
-use super::{Rig, assert_says, rig};
+use super::tables::MEMBERS;
+use super::{Rig, alone, assert_says, destination_of, pair, rig_of, servers, with_ledger};
 
 #[test]
 fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice.sql(
         "alice",
         "CREATE TABLE t (id int PRIMARY KEY, a text);
@@ -64,7 +65,7 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
 
 #[test]
 fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = pair() else { return };
     rig.alice
         .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, a text)");
     rig.share(&["--tables", "t"]);
@@ -138,7 +139,7 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
     };
     let history = ["history", "_tables/alice/table/t/2", "--dir", "bob"];
     assert!(succeeds(&rig, &history));
-    for voter in ["bob", "carol"] {
+    for voter in rig.members_among(&["bob", "carol"]) {
         let approve = ["ballot", "approve", ballot, "--dir", voter];
         rig.until("an approval", |rig| succeeds(rig, &approve));
     }
@@ -155,7 +156,9 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
 
 #[test]
 fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = rig_of(&["alice", "bob", "carol"]) else {
+        return;
+    };
     rig.alice.sql(
         "alice",
         "CREATE TABLE t (id int PRIMARY KEY, a text, secret text);
@@ -214,9 +217,8 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
 
 #[test]
 fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
-    let Some(mut rig) = rig(&["--checkpoint-blocks", "8"]) else {
-        return;
-    };
+    let Some(rig) = servers() else { return };
+    let mut rig = with_ledger(rig, &["alice"], &["--checkpoint-blocks", "8"]);
     rig.alice.sql(
         "alice",
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)",
@@ -229,9 +231,9 @@ fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
     rig.alice.sql("alice", "UPDATE t SET id = 3 WHERE id = 1");
     let padding = "x".repeat(100_000);
     rig.until("pruned events", |rig| {
-        rig.done(&["submit", "--dir", "bob", "put", "padding", &padding]);
+        rig.done(&["submit", "--dir", rig.reader(), "put", "padding", &padding]);
         let asked = rig
-            .command(&["tail", "--from", &next, "--dir", "bob"])
+            .command(&["tail", "--from", &next, "--dir", rig.reader()])
             .output();
         String::from_utf8_lossy(&asked.expect("it runs").stderr).contains("pruned")
     });
@@ -241,7 +243,7 @@ fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
 
 #[test]
 fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
     rig.alice.sql("alice", table);
     rig.share(&["--tables", "t"]);
@@ -276,7 +278,9 @@ fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
 
 #[test]
 fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = rig_of(&MEMBERS) else {
+        return;
+    };
     let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
     rig.alice.sql("alice", table);
     rig.share(&["--tables", "t"]);
@@ -314,7 +318,9 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
 
 #[test]
 fn a_database_that_is_not_utf8_is_refused() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["alice"]) else {
+        return;
+    };
     for encoding in ["SQL_ASCII", "LATIN1"] {
         let create = format!("CREATE DATABASE bob ENCODING '{encoding}' TEMPLATE template0");
         rig.bob.sql("postgres", "DROP DATABASE bob WITH (FORCE)");
@@ -326,7 +332,9 @@ fn a_database_that_is_not_utf8_is_refused() {
 
 #[test]
 fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["carol"]) else {
+        return;
+    };
     let old = schema(&[("id", "integer"), ("a", "text")]);
     rig.create_space("carol");
     rig.writes(
@@ -379,7 +387,7 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
 
 #[test]
 fn a_transaction_of_many_buffered_batches_is_written_in_order() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice
         .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
     rig.share(&["--tables", "t"]);

@@ -11,7 +11,8 @@ use consortium::client::{Api, Client, Doors, Options, Rules};
 
 use super::front::Front;
 use super::postgres::run;
-use super::{Rig, assert_says, rig};
+use super::tables::MEMBERS;
+use super::{Rig, assert_says, pair, rig_of};
 
 /// Every value that no outsider may see contains `secret`.
 const INVOICES: &str = "
@@ -111,7 +112,9 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 #[test]
 fn each_audience_gets_only_its_own_rows_and_columns() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = rig_of(&MEMBERS) else {
+        return;
+    };
     rig.alter(INVOICES);
     let for_bob = |more: &[&'static str]| {
         let columns = ["--columns", "id,amount,note"];
@@ -285,7 +288,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
 
 #[test]
 fn a_failed_start_does_not_let_the_next_one_share_more() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = pair() else { return };
     rig.alter(
         "CREATE TABLE deal (id int PRIMARY KEY, customer text, price int) PARTITION BY RANGE (id);
         CREATE TABLE secret_first PARTITION OF deal FOR VALUES FROM (0) TO (10);
@@ -361,7 +364,9 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
 
 #[test]
 fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = rig_of(&["alice", "bob", "carol"]) else {
+        return;
+    };
     rig.alter(
         "CREATE TABLE item (id int, region text, price int, PRIMARY KEY (id, region))
             PARTITION BY LIST (region);

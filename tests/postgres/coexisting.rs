@@ -1,7 +1,7 @@
 //! `share` and the owner's other sessions do not wait for each other.
 
 use super::source::Session;
-use super::{assert_says, rig};
+use super::{assert_says, source_of};
 
 /// Whether `share` holds or awaits a lock on a user's table, or has an open snapshot.
 const IS_IN_THE_WAY: &str = "EXISTS (SELECT FROM pg_stat_activity a
@@ -10,7 +10,9 @@ const IS_IN_THE_WAY: &str = "EXISTS (SELECT FROM pg_stat_activity a
 
 #[test]
 fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(
         "CREATE TABLE locked (id int PRIMARY KEY) PARTITION BY LIST (id);
         CREATE TABLE part PARTITION OF locked DEFAULT; INSERT INTO locked VALUES (1);
@@ -51,11 +53,17 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
 
 #[test]
 fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice", "bob"]) else {
+        return;
+    };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)");
     rig.share(&["--tables", "t"]);
     rig.wait_for_log("share", "alice shares");
-    let absent = ["carol", "dave"].map(|member| (member, rig.kill(member)));
+    // Without these members, the ledger has no quorum.
+    let mut absent = Vec::new();
+    for member in rig.members_among(&["bob", "carol"]) {
+        absent.push((member, rig.kill(member)));
+    }
     // More transactions than `share` keeps in flight, so that it stops reading the stream.
     let insert = |id| format!("INSERT INTO t VALUES ({id});");
     rig.alter(&(1..600).map(insert).collect::<String>());
@@ -76,7 +84,9 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
 
 #[test]
 fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter("CREATE TABLE t (id text PRIMARY KEY); INSERT INTO t VALUES ('first')");
     let lock = "BEGIN; LOCK t IN SHARE UPDATE EXCLUSIVE MODE";
     let mut holder = Session::open(&rig, "alice", lock);
@@ -127,7 +137,9 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
 
 #[test]
 fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(
         "CREATE TABLE other (id int PRIMARY KEY); CREATE SCHEMA busy;
         CREATE TABLE busy.doc (id int PRIMARY KEY, n int, body text);

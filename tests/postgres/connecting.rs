@@ -9,7 +9,7 @@ use consortium_admin::ports;
 
 use super::postgres::run;
 use super::tables::Rig;
-use super::{assert_says, pair, rig};
+use super::{alone, assert_says, source_of};
 
 /// Who is let in how; nobody without TLS but `hashed`.
 const RULES: &str = "local all postgres trust
@@ -61,7 +61,7 @@ fn listen(rig: &mut Rig) -> u16 {
 
 #[test]
 fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     let port = listen(&mut rig);
     rig.alice.sql(
         "alice",
@@ -79,15 +79,7 @@ fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
         "bob",
         "CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
     );
-    rig.start(
-        "apply",
-        &[
-            "apply",
-            &(rig.bob.url("bob") + "&user=copier"),
-            "--dir",
-            "bob",
-        ],
-    );
+    rig.apply_as("apply", &(rig.bob.url("bob") + "&user=copier"), &[]);
     fs::write(rig.path(".pgpass"), "*:*:alice:plain:secret").expect("written");
     fs::set_permissions(rig.path(".pgpass"), fs::Permissions::from_mode(0o600)).expect("ours");
     let pairs = format!("host=127.0.0.1 port={port} dbname=alice");
@@ -167,7 +159,9 @@ const UNUSUAL_CERTIFICATES: &str = r"set -e
 
 #[test]
 fn a_connection_is_encrypted_or_refused_whenever_that_of_psql_is() {
-    let Some(mut rig) = pair() else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     let port = listen(&mut rig);
     let mut shell = Command::new("sh");
     run(shell

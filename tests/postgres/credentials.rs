@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{Rig, program};
+use super::{Rig, servers};
 
 /// Adds a token to alice, and writes its secret to the file `token`.
 fn issue(rig: &Rig, name: &str, scopes: &str) {
@@ -13,7 +13,7 @@ fn issue(rig: &Rig, name: &str, scopes: &str) {
 
 #[test]
 fn share_and_apply_take_a_replaced_token_and_stop_at_a_rejected_one() {
-    let Some(mut rig) = Rig::without_ledger(program()) else {
+    let Some(mut rig) = servers() else {
         return;
     };
     rig.new_ledger(&["alice"], &[]);

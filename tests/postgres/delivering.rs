@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{Rig, pair};
+use super::{Rig, source_of};
 
 /// Waits until the delivery `name` has sent `count` events, and returns a summary of each.
 fn delivered(rig: &mut Rig, name: &str, count: usize) -> Vec<Value> {
@@ -25,7 +25,9 @@ fn delivered(rig: &mut Rig, name: &str, count: usize) -> Vec<Value> {
 
 #[test]
 fn rows_arrive_with_their_old_values_and_an_audience_only_for_its_reader() {
-    let Some(mut rig) = pair() else { return };
+    let Some(mut rig) = source_of(&["alice", "bob"]) else {
+        return;
+    };
     rig.done(&["reading-key", "announce", "--dir", "bob", "--as", "bob"]);
     rig.alter("CREATE TABLE deal (id int PRIMARY KEY, note text)");
     rig.alter("CREATE TABLE news (LIKE deal INCLUDING ALL)");

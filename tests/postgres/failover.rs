@@ -9,11 +9,11 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::postgres::{LIMIT, Server, run};
-use super::{Rig, assert_says, pair};
+use super::{Rig, assert_says, source_of};
 
 /// Starts a standby that streams from `primary` through the physical slot `name`.
 fn standby_of(primary: &Server, name: &str) -> Server {
-    let mut standby = Server::new("", &[]).expect("PostgreSQL is installed");
+    let mut standby = Server::without_cluster().expect("PostgreSQL is installed");
     standby.follow(primary, name);
     standby
 }
@@ -27,7 +27,7 @@ fn start_both(rig: &mut Rig, hosts: &str, more: &[&str]) {
         "share",
         &[&["share", &alice, "--dir=alice", "--tables=t"], more].concat(),
     );
-    rig.start("apply", &["apply", &bob, "--dir=bob"]);
+    rig.apply_as("apply", &bob, &[]);
 }
 
 /// Waits until `table` in the database `bob` on alice's server has `rows`.
@@ -38,7 +38,9 @@ fn copy_has(rig: &mut Rig, table: &str, rows: &str) {
 
 #[test]
 fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
-    let Some(mut rig) = pair() else { return };
+    let Some(mut rig) = source_of(&["alice", "bob"]) else {
+        return;
+    };
     rig.alter(
         "CREATE DATABASE bob; CREATE TABLE t (id int PRIMARY KEY, price int, cost int);
         INSERT INTO t VALUES (1, 10, 777)",
@@ -100,7 +102,9 @@ fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
 
 #[test]
 fn a_restored_snapshot_is_noticed_after_its_wal_has_grown_again() {
-    let Some(mut rig) = pair() else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     rig.share(&["--tables=t"]);
     rig.shares("t");
@@ -156,7 +160,9 @@ fn relay(runtime: &Runtime, directory: &Path, server: &Server) -> watch::Sender<
 
 #[test]
 fn cancelled_queries_and_silent_connections_pass_and_a_slow_statement_is_left_alone() {
-    let Some(mut rig) = pair() else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter("CREATE DATABASE bob; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     let (runtime, directory) = (Runtime::new().expect("a runtime"), rig.path(""));
     let silence = relay(&runtime, &directory, &rig.alice);

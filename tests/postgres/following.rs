@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::destination::{delete, put, schema};
 use super::source::Session;
-use super::{Rig, assert_says, program, rig};
+use super::{Rig, alone, assert_says, destination_of};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9), c boolean);
     INSERT INTO @ VALUES (1, 10, 'one', true), (2, 20, '2', NULL);";
@@ -74,7 +74,7 @@ fn same_as_source(rig: &mut Rig, table: &str, copy: &str) {
 
 #[test]
 fn migrations_reach_the_copy_and_a_newcomer_with_history() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&for_all_tables(|_| CREATE));
     rig.share(&["--schema", "public"]);
     rig.apply(&[]);
@@ -116,7 +116,7 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
 
 #[test]
 fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     // The check reads the tables in the order of their names.
     rig.alter(
         "CREATE TABLE early (id int PRIMARY KEY); INSERT INTO early VALUES (1);
@@ -149,8 +149,7 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
         ),
     ] {
         let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.gate");
-        let url = rig.bob.url("bob");
-        let mut command = rig.command(&["apply", &url, "--dir=bob", "--check", "-o", "json"]);
+        let mut command = rig.check_command();
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let check = command.spawn().expect("the check starts");
         rig.arrives(
@@ -171,12 +170,12 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
 
 #[test]
 fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&CREATE.replace('@', "t"));
     rig.share(&["--tables", "t"]);
     rig.local("CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier");
     let url = rig.bob.url("bob") + "&user=copier";
-    rig.start("apply", &["apply", &url, "--dir", "bob"]);
+    rig.apply_as("apply", &url, &[]);
     rig.equal("t");
     rig.local(
         "CREATE ROLE analyst; CREATE ROLE guest; CREATE ROLE reporter ROLE copier;
@@ -222,7 +221,7 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
 
 #[test]
 fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&(CREATE.replace('@', "t") + "CREATE PUBLICATION chosen FOR TABLE t"));
     rig.share(&["--publication", "chosen"]);
     rig.apply(&[]);
@@ -250,7 +249,7 @@ fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return()
 
 #[test]
 fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(
         "CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text);
         CREATE TABLE log (at int, page xml); ALTER TABLE log REPLICA IDENTITY FULL",
@@ -282,14 +281,10 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
 
 #[test]
 fn a_row_of_8_mib_reaches_the_copy() {
-    let Some(mut rig) = Rig::without_ledger(program()) else {
-        return;
-    };
-    rig.new_ledger(&["alice"], &[]);
+    let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text)");
     rig.share(&["--tables", "scan"]);
-    let [url, api, genesis] = &rig.apply_without_member("bob");
-    rig.start("apply", &["apply", url, api, genesis]);
+    rig.apply(&[]);
     rig.copy_becomes("alice.scan", "current");
     let digest = rig.alter(
         "INSERT INTO scan SELECT 1, string_agg(sha256(int4send(n)), ''),
@@ -303,7 +298,9 @@ fn a_row_of_8_mib_reaches_the_copy() {
 
 #[test]
 fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["carol"]) else {
+        return;
+    };
     let with = |kind| schema(&[("id", "integer"), ("a", kind)]);
     let row = |id: &str, a: &str| put(&format!("table/t/{id}"), json!({"id": id, "a": a}));
     let mut converting = with("numeric(6,2)");
@@ -342,7 +339,9 @@ fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
 
 #[test]
 fn migrations_that_the_first_release_of_share_wrote_are_followed() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["carol"]) else {
+        return;
+    };
     let first = schema(&[("id", "integer"), ("status", "text")]);
     let row = json!({"id": "1", "status": "due"});
     rig.create_space("carol");

@@ -9,11 +9,15 @@ use consortium::tables::{LargeRow, Row, Schema, TABLES_EVER_MAX};
 use serde_json::json;
 
 use super::destination::{delete, put, schema};
-use super::{Rig, assert_says, rig};
+use super::{Rig, alone, assert_says, destination_of};
 
 /// Creates the spaces of alice and carol, and alice's table `t`.
 fn two_members() -> Option<Rig> {
-    let rig = rig(&[])?;
+    two_members_among(&["alice", "carol"])
+}
+
+fn two_members_among(needed: &[&str]) -> Option<Rig> {
+    let rig = destination_of(needed)?;
     rig.create_space("alice");
     rig.create_space("carol");
     rig.writes("alice", &[put("schema/t", schema(&[("id", "integer")]))]);
@@ -41,7 +45,10 @@ fn metrics(rig: &Rig) -> String {
 
 #[test]
 fn a_bad_row_pauses_only_its_owner_until_it_is_corrected() {
-    let Some(mut rig) = two_members() else { return };
+    // Bob is a member, because his `status` must report the pause.
+    let Some(mut rig) = two_members_among(&["alice", "bob", "carol"]) else {
+        return;
+    };
     let columns = schema(&[
         ("id", "integer"),
         ("at", "timestamp with time zone"),
@@ -133,7 +140,13 @@ fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
     assert_eq!(rig.check().1, Some(0));
 
     let tail = ["tail", "--from", "0", "--format", "cloudevents", "--rows"];
-    let events = rig.done(&[&tail[..], &["--prefix", "_tables/alice/", "--dir", "bob"]].concat());
+    let events = rig.done(
+        &[
+            &tail[..],
+            &["--prefix", "_tables/alice/", "--dir", rig.reader()],
+        ]
+        .concat(),
+    );
     assert_eq!(events.lines().count(), 3, "carol's schema ends no feed");
     let forged = json!({"put": {"key": "_tables/alice/table/t/9", "value": "{}"}});
     let forged = json!({"transact": {"do": [forged]}}).to_string();
@@ -280,7 +293,7 @@ fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
 
 #[test]
 fn a_value_of_a_newer_server_is_reported_with_both_versions() {
-    let Some(mut rig) = super::pair() else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY, span interval); INSERT INTO t VALUES (1)");
     rig.share(&["--tables=t"]);
     rig.apply(&[]);

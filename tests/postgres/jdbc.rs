@@ -7,7 +7,7 @@ use std::process::Command;
 use consortium_admin::ports;
 
 use super::postgres::run;
-use super::{Rig, program};
+use super::{Rig, destination};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
 const DRIVER: &str = "/usr/share/java/postgresql.jar";
@@ -39,7 +39,7 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     if !Path::new(DRIVER).exists() {
         return consortium_testing::skip("the JDBC driver of PostgreSQL is not installed");
     }
-    let Some(mut rig) = Rig::without_ledger(program()) else {
+    let Some(mut rig) = destination() else {
         return;
     };
     rig.new_ledger(&COMPANIES, &[]);

@@ -7,9 +7,11 @@
 
 use std::path::Path;
 
+use consortium_testing::{members, tiered};
+use postgres::{LOGICAL, Server};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-use tables::Rig;
+use tables::{MEMBERS, Rig};
 
 mod applying;
 mod audiences;
@@ -48,15 +50,62 @@ fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_consortium"))
 }
 
-/// Starts a ledger of only alice and bob, which is cheaper if no member has to fail.
-fn pair() -> Option<Rig> {
-    let mut rig = Rig::without_ledger(program())?;
-    rig.new_ledger(&["alice", "bob"], &[]);
-    Some(rig)
+/// A small server starts faster, and compiling a test's query costs more than it saves.
+const SMALL: &str = "shared_buffers = 16MB\nmax_connections = 40\njit = off";
+
+fn server(database: &str) -> Option<Server> {
+    Server::new(&format!("{LOGICAL}\n{SMALL}"), &[database])
 }
 
-fn rig(init: &[&str]) -> Option<Rig> {
-    Rig::new(program(), init)
+/// Starts the servers of alice and bob, but no ledger.
+fn servers() -> Option<Rig> {
+    Some(Rig::with_servers(
+        program(),
+        server("alice")?,
+        server("bob")?,
+    ))
+}
+
+/// Starts a ledger of the `needed` members, or of all four under `./test --long`.
+fn with_ledger(mut rig: Rig, needed: &[&str], init: &[&str]) -> Rig {
+    let has_all = members() == MEMBERS.len();
+    rig.new_ledger(if has_all { &MEMBERS } else { needed }, init);
+    rig
+}
+
+/// Starts both servers, and a ledger that has at least the `needed` members.
+fn rig_of(needed: &[&str]) -> Option<Rig> {
+    Some(with_ledger(servers()?, needed, &[]))
+}
+
+/// Like [`rig_of`], for a test that does not use bob's server.
+fn source_of(needed: &[&str]) -> Option<Rig> {
+    let rig = Rig::with_servers(program(), server("alice")?, Server::without_cluster()?);
+    Some(with_ledger(rig, needed, &[]))
+}
+
+/// Like [`rig_of`], for a test that does not use alice's server.
+fn destination_of(needed: &[&str]) -> Option<Rig> {
+    Some(with_ledger(destination()?, needed, &[]))
+}
+
+/// Starts only bob's server, and no ledger.
+fn destination() -> Option<Rig> {
+    Some(Rig::with_servers(
+        program(),
+        Server::without_cluster()?,
+        server("bob")?,
+    ))
+}
+
+/// The usual set-up, in which bob copies alice's tables and need not be a member.
+fn alone() -> Option<Rig> {
+    rig_of(&["alice"])
+}
+
+/// The set-up for a test in which bob needs a member's key, for example to read as an audience.
+fn pair() -> Option<Rig> {
+    rig_of(&["alice", "bob"])
 }
 
 /// The statements that a message gives to run: its lines that are set in furthest.
@@ -76,9 +125,11 @@ fn assert_says(said: &str, what: &str) {
 
 #[test]
 fn whatever_is_killed_under_load_each_transaction_is_applied_once() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = rig_of(&MEMBERS) else {
+        return;
+    };
     let dice = &mut ChaCha8Rng::seed_from_u64(1);
-    let (faults, transactions) = rig.storm((dice, 60), |round| round < 10);
+    let (faults, transactions) = rig.storm((dice, 60), |round| round < tiered(6, 10));
     assert_eq!(faults.len(), 6, "every kind of fault");
     assert!(transactions > 10);
 }

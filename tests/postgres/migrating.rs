@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::source::Session;
-use super::{assert_says, rig};
+use super::{assert_says, source_of};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9));
     INSERT INTO @ VALUES (1, 10, 'one'), (2, 20, '2');";
@@ -88,7 +88,9 @@ const MIGRATIONS: [(&str, bool); 23] = [
 
 #[test]
 fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     // Each migration runs once while `share` is running, and once while it is stopped.
     let script = |prefix: &str, statements: fn(usize) -> &'static str| -> String {
         let each = |n| statements(n).replace('@', &format!("{prefix}{n}")) + ";";
@@ -113,11 +115,11 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
 
     // A renamed column keeps its field, so its rows are not written again.
     assert_eq!(rig.stored("table/live1/1")[0]["version"], 1);
-    let row = rig.done(&["row", "alice.live1", "1", "--dir", "bob"]);
+    let row = rig.done(&["row", "alice.live1", "1", "--dir", rig.reader()]);
     assert_eq!(row, r#"{"key":"1","c":"10","b":"one"}"#);
     let prefix = "_tables/alice/table/late8/3";
     let tail = ["tail", "--from", "0", "--format", "cloudevents", "--rows"];
-    let event = rig.done(&[&tail[..], &["--prefix", prefix, "--dir", "bob"]].concat());
+    let event = rig.done(&[&tail[..], &["--prefix", prefix, "--dir", rig.reader()]].concat());
     let event: Value = serde_json::from_str(&event).expect("one event");
     assert_eq!(
         event["data"]["after"],
@@ -127,7 +129,9 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
 
 #[test]
 fn changes_that_bypass_the_stream_are_shared() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     let tables = ["parted", "returns", "deep", "composite", "grown", "muted"];
     rig.alter(
         "CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY RANGE (id);
@@ -186,7 +190,9 @@ fn changes_that_bypass_the_stream_are_shared() {
 
 #[test]
 fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(
         "CREATE TABLE hourly (id int PRIMARY KEY) PARTITION BY LIST (id);
         CREATE TABLE steady PARTITION OF hourly FOR VALUES IN (1);
@@ -226,7 +232,9 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
 
 #[test]
 fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(&(CREATE.replace('@', "t") + "CREATE TABLE log AS VALUES (1), (1)"));
     rig.share(&["--tables", "t,log", "--compare-every", "0"]);
     rig.wait_for_log("share", "alice shares");
@@ -260,7 +268,9 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
 
 #[test]
 fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(
         "CREATE SCHEMA eu; CREATE TABLE eu.orders (id int PRIMARY KEY, price money, scan oid);
         CREATE SCHEMA us; CREATE TABLE us.orders (id int PRIMARY KEY, kind regclass);
@@ -281,7 +291,7 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
         &rig.log("share"),
         r#"REPLICA IDENTITY USING INDEX "coded_code_key""#,
     );
-    let row = rig.done(&["row", "alice.eu.orders", "1", "--dir", "bob"]);
+    let row = rig.done(&["row", "alice.eu.orders", "1", "--dir", rig.reader()]);
     assert_eq!(row, r#"{"id":"1","price":"-$1,234.50","scan":"7"}"#);
 
     // Being shared does not stop the owner from updating tables without a replica identity.
@@ -309,7 +319,9 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
 
 #[test]
 fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
     rig.alter(
         "CREATE TABLE t (id int PRIMARY KEY, state text, scan bytea);
         INSERT INTO t VALUES (1, 'copied', decode(repeat('00ff', 100000), 'hex'))",
@@ -320,7 +332,7 @@ fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
     // The stream omits the unchanged long value, so it is read from the pieces.
     rig.alter("UPDATE t SET state = 'moved', id = 2");
     rig.until("the moved row", |rig| !rig.stored("table/t/2").is_empty());
-    let row = rig.done(&["row", "alice.t", "2", "--proof", "p", "--dir", "bob"]);
+    let row = rig.done(&["row", "alice.t", "2", "--proof", "p", "--dir", rig.reader()]);
     let scan = format!("\\x{}", "00ff".repeat(100_000));
     let want = json!({"id": "2", "state": "moved", "scan": scan});
     assert!(serde_json::from_str::<Value>(&row).is_ok_and(|row| row == want));
@@ -346,7 +358,7 @@ fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
         (0, 0)
     );
     let tail = ["tail", "--from", "0", "--format", "cloudevents", "--rows"];
-    let events = rig.done(&[&tail[..], &["--dir", "bob"]].concat());
+    let events = rig.done(&[&tail[..], &["--dir", rig.reader()]].concat());
     let last = serde_json::from_str::<Value>(events.lines().last().expect("events"));
     assert!(last.is_ok_and(|event| event["data"]["before"] == want));
 }

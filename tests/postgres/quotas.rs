@@ -1,10 +1,10 @@
 //! How `share` copes with the ledger's bounds on work and with a member that has no room left.
 
-use super::{assert_says, rig};
+use super::{assert_says, pair};
 
 #[test]
 fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = pair() else { return };
     rig.alter(
         "CREATE TABLE t (id int PRIMARY KEY, body text);
         INSERT INTO t SELECT id, repeat('x', 60000) FROM generate_series(1, 70) id",
@@ -19,7 +19,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
 
     // Bob's share now takes all the common room, and alice has none of her own.
     let vote = |rig: &super::Rig, account: &str, share: &str| {
-        for member in ["alice", "bob", "carol"] {
+        for member in rig.members_among(&["alice", "bob", "carol"]) {
             rig.done(&[
                 "usage",
                 "share",

@@ -1,10 +1,10 @@
 //! Replacing the key with which `share` writes to an audience.
 
-use crate::rig;
+use crate::pair;
 
 #[test]
 fn an_audience_continues_after_the_key_of_share_is_replaced() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = pair() else { return };
     rig.alter("CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1), (2)");
     rig.done(&["client", "add", "erp", "--dir", "alice"]);
     rig.apply(&[]);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::postgres::run;
 use super::source::Session;
-use super::{assert_says, rig, statements};
+use super::{alone, assert_says, statements};
 
 /// A type, and values at its edges.
 const TYPES: [(&str, [&str; 3]); 30] = [
@@ -60,7 +60,7 @@ const TYPES: [(&str, [&str; 3]); 30] = [
 
 #[test]
 fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_settings() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     let columns = TYPES
         .iter()
         .enumerate()
@@ -123,7 +123,7 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
     let differs = "SELECT count(*) FROM (SELECT t::text FROM alice.kinds t EXCEPT \
         SELECT t::text FROM consortium.as_of(null::alice.kinds, now()) t) missed";
     assert_eq!(rig.bob.sql("bob", differs), "0");
-    let key = ["t", "a/b/", "2026-12-25 12:00:00+00", "--dir", "bob"];
+    let key = ["t", "a/b/", "2026-12-25 12:00:00+00", "--dir", rig.reader()];
     let row = rig.done(&[&["row", r#"alice.Odd "name"; --"#], &key[..]].concat());
     assert_eq!(
         row,
@@ -133,7 +133,7 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
 
 #[test]
 fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     let columns = "note text, code varchar(4), fixed char(3), price numeric(9,2), free numeric, \
                    at timestamptz, local timestamp(2), day date, flag bool, id2 uuid, raw bytea";
     let rows = |table: &str, first: i32, price: &str| {
@@ -186,7 +186,7 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
 
 #[test]
 fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice.sql(
         "alice",
         "
@@ -235,7 +235,8 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
     assert_says(&rig.log("share"), "ALTER TABLE doc REPLICA IDENTITY FULL");
     assert_eq!(rig.check().1, Some(0));
 
-    let row = |key| ["row", "alice.doc", key, "--proof", "p", "--dir", "bob"];
+    let reader = rig.reader();
+    let row = |key| ["row", "alice.doc", key, "--proof", "p", "--dir", reader];
     let gone = run(&mut rig.command(&row("11"))).expect_err("it was truncated");
     assert_says(&gone, "proved absent");
     assert_eq!(rig.done(&row("17")), r#"{"id":"17","state":"paid"}"#);
@@ -245,7 +246,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
     let words = [
         "tail",
         "--dir",
-        "bob",
+        reader,
         "--from",
         "0",
         "--format",
@@ -279,7 +280,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 
 #[test]
 fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice
         .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
     rig.share(&["--tables", "t"]);
@@ -299,7 +300,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
     // Nor does who comes now see the half that the state has.
     rig.bob.sql("postgres", "CREATE DATABASE late");
-    rig.start("late", &["apply", &rig.bob.url("late"), "--dir", "carol"]);
+    rig.apply_as("late", &rig.bob.url("late"), &[]);
     rig.wait_for_log("late", "applies the shared tables");
     assert_eq!(
         rig.bob.sql("late", "SELECT to_regclass('alice.t') IS NULL"),
@@ -317,7 +318,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
 
 #[test]
 fn a_row_that_does_not_fit_ends_only_its_table_until_it_is_fixed() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     let columns: String = (0..1500).map(|n| format!("c{n:062} time,")).collect();
     rig.alter(&format!(
         "CREATE TABLE copied (id text PRIMARY KEY); INSERT INTO copied VALUES (repeat('x', 2000));
@@ -346,13 +347,13 @@ fn a_row_that_does_not_fit_ends_only_its_table_until_it_is_fixed() {
     rig.share(&["--schema", "public", "--leave-out"]);
     rig.arrives("EXISTS (SELECT FROM alice.large WHERE id = 7 AND body IS NULL)");
     assert_eq!(rig.check().1, Some(0));
-    let row = rig.done(&["row", "alice.large", "7", "--dir", "bob"]);
+    let row = rig.done(&["row", "alice.large", "7", "--dir", rig.reader()]);
     assert_eq!(row, r#"{"id":"7","":["body"]}"#);
 }
 
 #[test]
 fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice.put(
         "postgresql.auto.conf",
         "wal_level = replica\nmax_slot_wal_keep_size = -1",
@@ -449,7 +450,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
 
 #[test]
 fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_restored() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alice.sql(
         "alice",
         "CREATE TABLE small (id int PRIMARY KEY);

@@ -40,6 +40,26 @@ impl Session {
         let mut lines = output.lines().map_while(Result::ok);
         assert!(lines.any(|line| line == "done"), "{statements} failed");
     }
+
+    /// Returns the output of `query`, or `None` if it fails. The session stays open either way.
+    pub(crate) fn try_query(&mut self, query: &str) -> Option<String> {
+        let input = self.0.stdin.as_mut().expect("a pipe");
+        writeln!(
+            input,
+            "\\unset ON_ERROR_STOP\n{query};\n\\echo failed: :ERROR"
+        )
+        .expect("psql reads its input");
+        let mut rows = Vec::new();
+        for line in BufReader::new(self.0.stdout.as_mut().expect("a pipe")).lines() {
+            let line = line.expect("psql prints text");
+            match line.as_str() {
+                "failed: true" => return None,
+                "failed: false" => return Some(rows.join("\n")),
+                _ => rows.push(line),
+            }
+        }
+        panic!("psql has ended during {query}");
+    }
 }
 
 impl Drop for Session {

@@ -13,11 +13,11 @@ use std::path::Path;
 use std::process::Command;
 
 use super::postgres::run;
-use super::{Rig, program};
+use super::{Rig, servers};
 
 /// Restores the ledger and both databases from `fixture`, and starts the member.
 fn restore(fixture: &str) -> Option<Rig> {
-    let mut rig = Rig::without_ledger(program())?;
+    let mut rig = servers()?;
     // The archive replaces everything but the member's settings, which have free ports.
     rig.done(&["init", "--members", "1", "--names", "alice", "--dir", "."]);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture);

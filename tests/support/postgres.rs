@@ -44,6 +44,22 @@ impl Server {
     /// Starts a server with these settings and databases. Returns `None` if PostgreSQL is not
     /// installed.
     pub(crate) fn new(settings: &str, databases: &[&str]) -> Option<Self> {
+        let mut server = Self::without_cluster()?;
+        server.create_cluster();
+        let socket = server.socket().display();
+        server.add("postgresql.conf", &format!(
+            "listen_addresses = ''\nunix_socket_directories = '{socket}'\nfsync = off\n{settings}"
+        ));
+        server.start();
+        for database in databases {
+            server.sql("postgres", &format!("CREATE DATABASE {database}"));
+        }
+        Some(server)
+    }
+
+    /// Returns a server that has no data and does not run, until [`Self::follow`] makes it a
+    /// standby. Returns `None` if PostgreSQL is not installed.
+    pub(crate) fn without_cluster() -> Option<Self> {
         let Some(programs) = programs() else {
             skip("PostgreSQL is not installed");
             return None;
@@ -59,7 +75,7 @@ impl Server {
             let text = run(Command::new("id").args([flag, "postgres"]));
             text.expect("a user postgres").parse().expect("a number")
         };
-        let mut server = Self {
+        let server = Self {
             account: is_root.then(|| (id("-u"), id("-g"))),
             port: 5432,
             child: None,
@@ -67,15 +83,6 @@ impl Server {
             folder,
         };
         server.set_owner(server.socket());
-        server.create_cluster();
-        let socket = server.socket().display();
-        server.add("postgresql.conf", &format!(
-            "listen_addresses = ''\nunix_socket_directories = '{socket}'\nfsync = off\n{settings}"
-        ));
-        server.start();
-        for database in databases {
-            server.sql("postgres", &format!("CREATE DATABASE {database}"));
-        }
         Some(server)
     }
 
@@ -193,7 +200,9 @@ impl Server {
     pub(crate) fn follow(&mut self, primary: &Self, name: &str) {
         self.stop("QUIT");
         let data = self.socket().join("data");
-        fs::remove_dir_all(&data).expect("the directory is ours");
+        if data.exists() {
+            fs::remove_dir_all(&data).expect("the directory is ours");
+        }
         let source = format!("dbname=postgres application_name={name}");
         let mut backup = primary.as_server("pg_basebackup");
         backup.args(["-RNC", "-cfast", "-d", &source, "-S", name, "-D"]);

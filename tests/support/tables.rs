@@ -20,6 +20,8 @@ pub(crate) struct Rig {
     program: PathBuf,
     /// The running processes with their arguments, by the name that the test gave them.
     running: BTreeMap<String, (Child, Vec<String>)>,
+    /// The members that [`Rig::new_ledger`] has started.
+    members: Vec<String>,
     pub(crate) alice: Server,
     pub(crate) bob: Server,
     folder: tempfile::TempDir,
@@ -35,19 +37,28 @@ impl Rig {
 
     /// Starts only the two servers. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn without_ledger(program: &Path) -> Option<Self> {
-        Some(Self {
-            alice: Server::new(LOGICAL, &["alice"])?,
-            bob: Server::new(LOGICAL, &["bob"])?,
+        let alice = Server::new(LOGICAL, &["alice"])?;
+        let bob = Server::new(LOGICAL, &["bob"])?;
+        Some(Self::with_servers(program, alice, bob))
+    }
+
+    /// Uses these two servers, and starts no ledger.
+    pub(crate) fn with_servers(program: &Path, alice: Server, bob: Server) -> Self {
+        Self {
+            alice,
+            bob,
             program: program.into(),
             running: BTreeMap::new(),
+            members: Vec::new(),
             folder: tempfile::tempdir().expect("a temporary directory"),
-        })
+        }
     }
 
     /// Kills all programs, and starts a ledger of `members` in a new directory.
     pub(crate) fn new_ledger(&mut self, members: &[&str], init: &[&str]) {
         self.kill_all();
         self.folder = tempfile::tempdir().expect("a temporary directory");
+        self.members = members.iter().map(ToString::to_string).collect();
         let (count, names) = (members.len().to_string(), members.join(","));
         let args = ["init", "--members", &count, "--names", &names, "--dir", "."];
         self.done(&[&args, init].concat());
@@ -59,6 +70,20 @@ impl Rig {
             self.until("a member that orders", |rig| {
                 run(&mut rig.command(&request)).is_ok()
             });
+        }
+    }
+
+    /// Returns those of `names` that are members of the ledger.
+    pub(crate) fn members_among(&self, names: &[&'static str]) -> Vec<&'static str> {
+        let is_member = |name: &&str| self.members.iter().any(|member| member == name);
+        names.iter().copied().filter(is_member).collect()
+    }
+
+    /// Returns the member that serves Bob's reads, which is his own unless he is not a member.
+    pub(crate) fn reader(&self) -> &str {
+        match self.members.first() {
+            Some(first) if self.members_among(&["bob"]).is_empty() => first,
+            Some(_) | None => "bob",
         }
     }
 
@@ -109,21 +134,46 @@ impl Rig {
     }
 
     pub(crate) fn apply(&mut self, more: &[&str]) {
+        self.apply_as("apply", &self.bob.url("bob"), more);
+    }
+
+    /// Starts Bob's `apply` for the database at `url`, under the name `name`.
+    pub(crate) fn apply_as(&mut self, name: &str, url: &str, more: &[&str]) {
+        let [place, trust] = self.bobs_access();
+        self.start(name, &[&["apply", url, &place, &trust], more].concat());
+    }
+
+    /// Returns the command `apply --check` for Bob's database, with a report in JSON.
+    pub(crate) fn check_command(&self) -> Command {
         let url = self.bob.url("bob");
-        self.start("apply", &[&["apply", &url, "--dir", "bob"], more].concat());
+        let [place, trust] = self.bobs_access();
+        self.command(&["apply", &url, &place, &trust, "--check", "-o", "json"])
+    }
+
+    /// Returns the arguments with which Bob's `apply` reaches the ledger. If he is not a member, it
+    /// uses another member's API, because with that member's directory it would skip its tables.
+    fn bobs_access(&self) -> [String; 2] {
+        match self.reader() {
+            "bob" => ["--dir".into(), "bob".into()],
+            other => self.api_of(other),
+        }
+    }
+
+    fn api_of(&self, member: &str) -> [String; 2] {
+        let settings = fs::read_to_string(self.path(member).join("member.toml")).expect("a member");
+        let settings: toml::Table = settings.parse().expect("valid settings");
+        let address = settings["listen_api"].as_str().expect("an address");
+        [
+            format!("--api=http://{address}"),
+            "--genesis=genesis.json".into(),
+        ]
     }
 
     /// Returns arguments with which `apply` copies to `database` on bob's server, if alice is the
     /// only member. With her directory as `--dir`, it would skip her tables.
     pub(crate) fn apply_without_member(&self, database: &str) -> [String; 3] {
-        let settings = fs::read_to_string(self.path("alice/member.toml")).expect("a member");
-        let settings: toml::Table = settings.parse().expect("valid settings");
-        let address = settings["listen_api"].as_str().expect("an address");
-        [
-            self.bob.url(database),
-            format!("--api=http://{address}"),
-            "--genesis=genesis.json".into(),
-        ]
+        let [api, genesis] = self.api_of("alice");
+        [self.bob.url(database), api, genesis]
     }
 
     /// Kills the process with SIGKILL if it is running, and returns its arguments.
@@ -206,18 +256,9 @@ impl Rig {
 
     /// Runs `apply --check` on Bob's database, and returns its report and exit code.
     pub(crate) fn check(&mut self) -> (Value, Option<i32>) {
-        let args = [
-            "apply",
-            &self.bob.url("bob"),
-            "--dir",
-            "bob",
-            "--check",
-            "-o",
-            "json",
-        ];
         let mut report = None;
         self.until("a check that its member answers", |rig| {
-            let output = rig.command(&args).output().expect("the process runs");
+            let output = rig.check_command().output().expect("the process runs");
             let text = String::from_utf8_lossy(&output.stderr);
             let found = serde_json::from_slice(&output.stdout).ok();
             assert!(found.is_some() || text.contains("try again"), "{text}");

@@ -22,6 +22,12 @@ pub fn tiered<T>(quick: T, long: T) -> T {
     if is_long { long } else { quick }
 }
 
+/// Returns the number of members for a test that needs no more than one: four under
+/// `./test --long`, where races between members can appear, and otherwise one.
+pub fn members() -> usize {
+    tiered(1, 4)
+}
+
 /// Reports that a test cannot run on this machine. Under `./test`, which installs everything that
 /// the tests need, this fails the test.
 #[track_caller]

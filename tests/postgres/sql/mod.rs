@@ -12,14 +12,15 @@ use std::fs;
 use serde_json::Value;
 
 use super::postgres::run;
-use super::{Rig, program};
+use super::source::Session;
+use super::{Rig, destination};
 
 /// With this `expiry_blocks_max`, the outbox has windows of ten blocks.
 const SHORT_EXPIRY: u32 = 20;
 
 /// Starts a ledger of bob alone with the space `t/`, and with the clients `erp` and `shop`.
 fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
-    let mut rig = Rig::without_ledger(program())?;
+    let mut rig = destination()?;
     rig.done(&[&["init", "--names=bob", "--dir=."], init].concat());
     for file in ["genesis.json", "bob/genesis.json"] {
         let text = fs::read(rig.path(file)).expect("a genesis file");
@@ -59,10 +60,12 @@ impl Rig {
 
     /// Waits until `query` has the one value `want`.
     fn shows(&mut self, query: &str, want: &str) {
-        let mut got = Ok(String::new());
+        // All polls use one session, because starting one costs far more than the query.
+        let mut session = Session::open_at(&self.bob, "bob", "");
+        let mut got = None;
         let found = consortium_testing::try_until(super::postgres::LIMIT, || {
-            got = self.bob.try_sql("bob", query);
-            (got.as_deref() == Ok(want)).then_some(())
+            got = session.try_query(query);
+            (got.as_deref() == Some(want)).then_some(())
         });
         assert!(found.is_some(), "{query}\nwant {want}\ngot {got:?}");
     }
