@@ -1,9 +1,12 @@
 //! How the copies follow migrations of the source's tables without an operator.
 
-use serde_json::json;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
 
 use super::destination::{delete, put, schema};
-use super::{Rig, assert_says, program, rig};
+use super::source::Session;
+use super::{Rig, alone, assert_says, destination_of};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9), c boolean);
     INSERT INTO @ VALUES (1, 10, 'one', true), (2, 20, '2', NULL);";
@@ -71,7 +74,7 @@ fn same_as_source(rig: &mut Rig, table: &str, copy: &str) {
 
 #[test]
 fn migrations_reach_the_copy_and_a_newcomer_with_history() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&for_all_tables(|_| CREATE));
     rig.share(&["--schema", "public"]);
     rig.apply(&[]);
@@ -112,13 +115,67 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
 }
 
 #[test]
+fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
+    let Some(mut rig) = alone() else { return };
+    // The check reads the tables in the order of their names.
+    rig.alter(
+        "CREATE TABLE early (id int PRIMARY KEY); INSERT INTO early VALUES (1);
+        CREATE TABLE gate (id int PRIMARY KEY);
+        CREATE TABLE late (id int, a int, b int); INSERT INTO late VALUES (1, 2, 3), (4, 5, 6)",
+    );
+    rig.share(&["--schema", "public"]);
+    rig.apply(&[]);
+    let all_current = "(SELECT count(*) FROM consortium.tables WHERE state = 'current') = 3";
+    rig.arrives(all_current);
+
+    for (migration, has_arrived) in [
+        // This drops the child table in which a copy without a key has its rows.
+        (
+            "ALTER TABLE late ADD PRIMARY KEY (id)",
+            r#"to_regclass('alice."late/rows"') IS NULL"#,
+        ),
+        // This rewrites the copy, which then looks empty in an older snapshot.
+        (
+            "ALTER TABLE late ALTER a TYPE bigint",
+            "EXISTS (SELECT FROM pg_attribute
+                WHERE attrelid = 'alice.late'::regclass AND atttypid = 'bigint'::regtype)",
+        ),
+        // The old names now refer to other columns. The check has finished with `early`, and must
+        // not delay its migration.
+        (
+            "BEGIN; ALTER TABLE late RENAME a TO x; ALTER TABLE late RENAME b TO a;
+            ALTER TABLE late RENAME x TO b; ALTER TABLE early ADD c int; COMMIT",
+            "(SELECT min(a) = 3 AND count(c) = 0 FROM alice.late, alice.early)",
+        ),
+    ] {
+        let mut gate = Session::open_at(&rig.bob, "bob", "BEGIN; LOCK alice.gate");
+        let mut command = rig.check_command();
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let check = command.spawn().expect("the check starts");
+        rig.arrives(
+            "EXISTS (SELECT FROM pg_locks WHERE relation = 'alice.gate'::regclass
+                AND mode = 'AccessShareLock' AND NOT granted)",
+        );
+        rig.alter(migration);
+        rig.arrives(&format!("{has_arrived} AND {all_current}"));
+        gate.run("COMMIT");
+
+        let output = check.wait_with_output().expect("the check ends");
+        assert_eq!(output.status.code(), Some(0), "{migration}: {output:?}");
+        assert_says(&String::from_utf8_lossy(&output.stderr), "starts again");
+        let checked: Value = serde_json::from_slice(&output.stdout).expect("a report");
+        assert_eq!(checked[2]["rows"], 2, "{migration}");
+    }
+}
+
+#[test]
 fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&CREATE.replace('@', "t"));
     rig.share(&["--tables", "t"]);
     rig.local("CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier");
     let url = rig.bob.url("bob") + "&user=copier";
-    rig.start("apply", &["apply", &url, "--dir", "bob"]);
+    rig.apply_as("apply", &url, &[]);
     rig.equal("t");
     rig.local(
         "CREATE ROLE analyst; CREATE ROLE guest; CREATE ROLE reporter ROLE copier;
@@ -164,7 +221,7 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
 
 #[test]
 fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(&(CREATE.replace('@', "t") + "CREATE PUBLICATION chosen FOR TABLE t"));
     rig.share(&["--publication", "chosen"]);
     rig.apply(&[]);
@@ -192,7 +249,7 @@ fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return()
 
 #[test]
 fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = alone() else { return };
     rig.alter(
         "CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text);
         CREATE TABLE log (at int, page xml); ALTER TABLE log REPLICA IDENTITY FULL",
@@ -224,14 +281,10 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
 
 #[test]
 fn a_row_of_8_mib_reaches_the_copy() {
-    let Some(mut rig) = Rig::without_ledger(program()) else {
-        return;
-    };
-    rig.new_ledger(&["alice"], &[]);
+    let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text)");
     rig.share(&["--tables", "scan"]);
-    let [url, api, genesis] = &rig.apply_without_member("bob");
-    rig.start("apply", &["apply", url, api, genesis]);
+    rig.apply(&[]);
     rig.copy_becomes("alice.scan", "current");
     let digest = rig.alter(
         "INSERT INTO scan SELECT 1, string_agg(sha256(int4send(n)), ''),
@@ -245,7 +298,9 @@ fn a_row_of_8_mib_reaches_the_copy() {
 
 #[test]
 fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["carol"]) else {
+        return;
+    };
     let with = |kind| schema(&[("id", "integer"), ("a", kind)]);
     let row = |id: &str, a: &str| put(&format!("table/t/{id}"), json!({"id": id, "a": a}));
     let mut converting = with("numeric(6,2)");
@@ -284,7 +339,9 @@ fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
 
 #[test]
 fn migrations_that_the_first_release_of_share_wrote_are_followed() {
-    let Some(mut rig) = rig(&[]) else { return };
+    let Some(mut rig) = destination_of(&["carol"]) else {
+        return;
+    };
     let first = schema(&[("id", "integer"), ("status", "text")]);
     let row = json!({"id": "1", "status": "due"});
     rig.create_space("carol");

@@ -8,15 +8,19 @@ use consortium::tables::{Row, Schema};
 use serde_json::Value;
 
 use super::Rig;
-use super::postgres::run;
+use super::postgres::{Server, run};
 
-/// A `psql` session with alice's server that stays open until it is dropped.
+/// A `psql` session that stays open until it is dropped.
 pub(crate) struct Session(Child);
 
 impl Session {
-    /// Opens a session, and returns once it has run `statements`.
+    /// Opens a session with alice's server, and returns once it has run `statements`.
     pub(crate) fn open(rig: &Rig, database: &str, statements: &str) -> Self {
-        let mut psql = rig.alice.tool("psql");
+        Self::open_at(&rig.alice, database, statements)
+    }
+
+    pub(crate) fn open_at(server: &Server, database: &str, statements: &str) -> Self {
+        let mut psql = server.tool("psql");
         psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", database]);
         let child = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut session = Self(child.expect("psql starts"));
@@ -35,6 +39,26 @@ impl Session {
         let output = BufReader::new(self.0.stdout.as_mut().expect("a pipe"));
         let mut lines = output.lines().map_while(Result::ok);
         assert!(lines.any(|line| line == "done"), "{statements} failed");
+    }
+
+    /// Returns the output of `query`, or `None` if it fails. The session stays open either way.
+    pub(crate) fn try_query(&mut self, query: &str) -> Option<String> {
+        let input = self.0.stdin.as_mut().expect("a pipe");
+        writeln!(
+            input,
+            "\\unset ON_ERROR_STOP\n{query};\n\\echo failed: :ERROR"
+        )
+        .expect("psql reads its input");
+        let mut rows = Vec::new();
+        for line in BufReader::new(self.0.stdout.as_mut().expect("a pipe")).lines() {
+            let line = line.expect("psql prints text");
+            match line.as_str() {
+                "failed: true" => return None,
+                "failed: false" => return Some(rows.join("\n")),
+                _ => rows.push(line),
+            }
+        }
+        panic!("psql has ended during {query}");
     }
 }
 

@@ -321,7 +321,7 @@ fn a_claimed_length_is_limited_by_the_size_of_the_input() {
     let exceeds_limit = |input_bytes: usize, claimed_bytes: u64| {
         let mut input = vec![0; input_bytes];
         input[..8].copy_from_slice(&claimed_bytes.to_le_bytes());
-        let error = codec::decode::<String>(&input, usize::MAX).expect_err("a false length");
+        let error = decode::<String>(&input, usize::MAX).expect_err("a false length");
         error.to_string().contains("LimitExceeded")
     };
     for (input_bytes, limit_bytes) in [
