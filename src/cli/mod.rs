@@ -91,20 +91,22 @@ use tokio::runtime::{Builder, Runtime};
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let parsed = match args::parse(arguments.clone()).map(packaged::select) {
-        Ok(cli) => match packaged::assume_service_user(&cli)
-            .and_then(|()| member::arguments::with_names(&cli.common, &arguments))
-        {
-            Ok(None) => Ok(cli),
-            Ok(Some(arguments)) => args::parse(arguments).map(packaged::select),
-            Err(failure) => return failure.report(&cli.common),
-        },
-        Err(error) => Err(error),
-    };
-    let cli = match parsed {
-        Ok(cli) => cli,
+    let cli = match args::parse(arguments.clone()) {
+        Ok(cli) => packaged::select(cli),
         Err(error) => return explain(&error),
     };
+
+    let with_names = packaged::assume_service_user(&cli)
+        .and_then(|()| member::arguments::with_names(&cli.common, &arguments));
+    let cli = match with_names {
+        Ok(None) => cli,
+        Ok(Some(arguments)) => match args::parse(arguments) {
+            Ok(cli) => packaged::select(cli),
+            Err(error) => return explain(&error),
+        },
+        Err(failure) => return failure.report(&cli.common),
+    };
+
     cli.notes.iter().for_each(output::say);
     match run(&cli) {
         Ok(code) => code,
@@ -127,6 +129,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     reads::check_format(common, &cli.command)?;
+
     match &cli.command {
         Command::Status(args) => return on_runtime(status::run(common, args)),
         Command::Faults => on_runtime(faults::run(common)),
@@ -177,6 +180,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Completions(args) => tools::completions(common, args),
         Command::Man(args) => tools::man(common, args),
     }?;
+
     Ok(ExitCode::SUCCESS)
 }
 

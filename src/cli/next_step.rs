@@ -87,12 +87,13 @@ impl NextStep {
     /// Completes the commands with the global options that the user gave.
     pub(crate) fn with_options(mut self, common: &Common) -> Self {
         self.ledger_options = ledger_options(common);
-        let key = common
-            .caller
-            .key
-            .as_ref()
-            .filter(|_| may_use_key(common) && common.caller.member.is_none());
-        self.key = key.map(|name| word(name.as_ref()).into());
+        self.key = match &common.caller.key {
+            Some(name) if may_use_key(common) && common.caller.member.is_none() => {
+                Some(word(name.as_ref()).into())
+            }
+            _ => None,
+        };
+
         match &common.dir {
             Some(dir) => self.about(dir),
             None => self,
@@ -109,10 +110,14 @@ impl NextStep {
     /// Adds `--key` to a command's `arguments`. It is not a global option, so it cannot come first.
     fn with_key(&self, arguments: &str) -> String {
         let has_signer = arguments.contains(" --key ") || arguments.contains(" --as ");
-        let Some(key) = self.key.as_deref().filter(|_| !has_signer) else {
-            return arguments.into();
+        let key = match self.key.as_deref() {
+            Some(key) if !has_signer => key,
+            _ => return arguments.into(),
         };
-        let is_for_others = FOR_OTHERS.iter().any(|it| arguments.starts_with(it));
+
+        let is_for_others = FOR_OTHERS
+            .iter()
+            .any(|command| arguments.starts_with(command));
         format!(
             "{arguments} --key {}",
             if is_for_others { "NAME" } else { key }
@@ -122,6 +127,7 @@ impl NextStep {
     fn write(&self, piece: &Piece, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let member = self.member_dir();
         let dir = member.map_or_else(|| "MEMBER_DIR".into(), word);
+
         match piece {
             Piece::Text(text) => f.write_str(text),
             Piece::Path => f.write_str(&self.path.as_deref().map_or_else(|| "DIR".into(), word)),
@@ -168,7 +174,8 @@ impl<T: Into<String>> From<T> for NextStep {
 /// Returns whether the options give no other credential than one of the ledger's keys.
 fn may_use_key(common: &Common) -> bool {
     let others = [&common.credentials, &common.token_file, &common.client_cert];
-    common.api.iter().any(|url| url.starts_with("https://")) && others.iter().all(|it| it.is_none())
+    common.api.iter().any(|url| url.starts_with("https://"))
+        && others.iter().all(|file| file.is_none())
 }
 
 /// Returns the command-line options that select the user's ledger, or `None` if none were given.
@@ -179,16 +186,23 @@ fn ledger_options(common: &Common) -> Option<String> {
         let may_have_password = urls.contains('@');
         let urls = if may_have_password { "URL" } else { &urls };
         options.push(format!("--api {}", word(Path::new(urls))));
+
         // The directory supplies the key or the genesis file.
-        let dir = common.dir.as_ref().filter(|_| may_use_key(common));
-        options.extend(dir.map(|dir| format!("--dir {}", word(dir))));
-        options.extend(common.no_discovery.then(|| "--no-discovery".into()));
+        if let Some(dir) = &common.dir
+            && may_use_key(common)
+        {
+            options.push(format!("--dir {}", word(dir)));
+        }
+        if common.no_discovery {
+            options.push("--no-discovery".into());
+        }
     } else if let Some(dir) = &common.dir {
         // If the directory belongs to one member of a test ledger, suggest the whole ledger's
         // directory. That member may be down, and could then not report on the others.
         let dir = test_ledger(dir).unwrap_or(dir);
         options.push(format!("--dir {}", word(dir)));
     }
+
     let files = [
         ("--credentials", &common.credentials),
         ("--token-file", &common.token_file),
@@ -197,9 +211,14 @@ fn ledger_options(common: &Common) -> Option<String> {
         ("--ca", &common.ca),
         ("--genesis", &common.genesis),
     ];
-    for (option, file) in files.iter().filter(|_| common.lists_members()) {
-        options.extend(file.as_ref().map(|it| format!("{option} {}", word(it))));
+    if common.lists_members() {
+        for (option, file) in files {
+            if let Some(file) = file {
+                options.push(format!("{option} {}", word(file)));
+            }
+        }
     }
+
     (!options.is_empty()).then(|| options.join(" "))
 }
 
@@ -218,6 +237,7 @@ fn test_ledger(dir: &Path) -> Option<&Path> {
         here if here.as_os_str().is_empty() => Path::new("."),
         parent => parent,
     };
+
     let is_member = !dir.join(CLUSTER_FILE).exists();
     (is_member && parent.join(CLUSTER_FILE).exists()).then_some(parent)
 }
@@ -230,6 +250,7 @@ pub(super) fn fill_member_note(dir: Option<&Path>, note: &str) -> String {
     let Some(dir) = dir else {
         return note.to_owned();
     };
+
     let option = format!("--dir {}", word(dir));
     let rejoin = format!("rejoin {option}{}", peers_option(Some(dir)));
     note.replace("rejoin --dir MEMBER_DIR --api URL", &rejoin)

@@ -33,13 +33,14 @@ pub(crate) struct KeyUse {
 impl Explainer {
     /// Creates the explainer for the application called `name`.
     pub(crate) fn new(name: &str, genesis: Option<&Genesis>) -> Self {
-        let plugin = Registry::standard().and_then(|it| it.get(name));
-        let founders = genesis.iter().flat_map(|it| &it.founders);
+        let plugin = Registry::standard().and_then(|registry| registry.get(name));
+        let founders = genesis.iter().flat_map(|genesis| &genesis.founders);
+
         Self {
             name: name.to_owned(),
-            application: plugin.ok().map(|it| (it.make)()),
+            application: plugin.ok().map(|plugin| (plugin.make)()),
             founders: founders
-                .map(|it| (MemberId::of(&it.identity), it.name.clone()))
+                .map(|founder| (MemberId::of(&founder.identity), founder.name.clone()))
                 .collect(),
         }
     }
@@ -59,9 +60,13 @@ impl Explainer {
 
     /// Decodes the operation of an event if the event shows it in hex.
     pub(crate) fn decoded(&self, json: Value) -> Value {
-        let bytes = json.as_str().filter(|_| words::is_built_in(&self.name));
-        let bytes = bytes.and_then(|text| hex::decode(text).ok());
-        bytes.map_or(json, |bytes| self.json(&bytes))
+        if words::is_built_in(&self.name)
+            && let Some(text) = json.as_str()
+            && let Ok(bytes) = hex::decode(text)
+        {
+            return self.json(&bytes);
+        }
+        json
     }
 
     /// Describes an operation in the imperative, and abbreviates values over `chars_max`.
@@ -70,16 +75,19 @@ impl Explainer {
         let Some(bytes) = own_bytes(json) else {
             return describe(json);
         };
+
         match Payload::from_operation(&bytes) {
             Some(Payload::Consent(upgrade, _)) => return format!("consent to {}", upgrade.to),
             Some(Payload::Switch(upgrade, _)) => return format!("switch to {}", upgrade.to),
             None => {}
         }
+
         let name_of = |id: &MemberId| {
             let (_, name) = self.founders.iter().find(|(founder, _)| founder == id)?;
             Some(format!("{name} ({})", short(id)))
         };
-        let described = register::words::operation(&bytes, &name_of, |it| describe(&self.json(it)));
+        let described =
+            register::words::operation(&bytes, &name_of, |inner| describe(&self.json(inner)));
         described.unwrap_or_else(|| "execute a malformed operation of the ledger".into())
     }
 
@@ -88,6 +96,7 @@ impl Explainer {
         if let Some(act) = unlabelled_act(json) {
             return act.name();
         }
+
         let first = || Some(json.as_object()?.keys().next()?.as_str());
         let own = json.get("ledger").and_then(Value::as_str);
         own.or_else(first).unwrap_or("unknown")
@@ -98,18 +107,20 @@ impl Explainer {
         if !words::is_built_in(&self.name) {
             return Vec::new();
         }
+
         let name = Self::name(json);
         // `propose` and `accept` contain a transaction, which may or may not execute.
         let (fields, stage) = match json[name].get("transact") {
             Some(inner) => (inner, format!("{name} ")),
             None => (&json[name], String::new()),
         };
+
         let bytes = |text: &Value| match text.as_str()? {
             text if fields["encoding"] == "hex" => hex::decode(text).ok(),
             text => Some(text.as_bytes().to_vec()),
         };
         let key_use = |json: &Value| {
-            let action = Some(Self::name(json)).filter(|it| KEY_OPERATIONS.contains(it))?;
+            let action = Some(Self::name(json)).filter(|name| KEY_OPERATIONS.contains(name))?;
             let fields = &json[action];
             Some(KeyUse {
                 action: format!("{stage}{action}"),
@@ -117,6 +128,7 @@ impl Explainer {
                 value: bytes(&fields["value"]).or_else(|| bytes(&fields["new"])),
             })
         };
+
         match fields["do"].as_array() {
             Some(changes) => changes.iter().filter_map(key_use).collect(),
             None => key_use(json).into_iter().collect(),

@@ -118,6 +118,7 @@ pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> 
             (labelled.to_string(), None)
         }
     };
+
     let result = outcome.map(|outcome| match unchanged {
         Some(text) if outcome.code == Refusal::BadEvidence.code() => text.to_owned(),
         Some(_) | None => describe(Kind::of_json(operation), outcome),
@@ -139,6 +140,7 @@ fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
     if let Some(refusal) = LimitRefusal::of(outcome.code) {
         return refusal.to_string();
     }
+
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
 
     let remark = match (kv::Code::try_from(outcome.code), known) {
@@ -148,6 +150,7 @@ fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
         (Ok(kv::Code::Mismatch), _) => Some("the key has a different value".into()),
         _ => Some(reason(&bytes)),
     };
+
     let name = known.map_or_else(|| format!("code {}", outcome.code), str::to_owned);
     match remark {
         Some(remark) if !remark.is_empty() => format!("{name} ({remark})"),
@@ -183,7 +186,9 @@ fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
 /// result of the write. It has one word per row, and the word's first letter gives the kind of
 /// change. For example, `c1 c1 u2` means two created rows and one updated row.
 fn count_effects(effects: &str) -> Option<String> {
-    let (mut created, mut updated, mut deleted) = (0, 0, 0);
+    let mut created = 0;
+    let mut updated = 0;
+    let mut deleted = 0;
     for effect in effects.split_whitespace() {
         match effect.parse().ok()? {
             Effect::Created(_) => created += 1,
@@ -192,6 +197,7 @@ fn count_effects(effects: &str) -> Option<String> {
             Effect::Nothing => {}
         }
     }
+
     let counts = [
         (created, "created"),
         (updated, "updated"),

@@ -92,6 +92,7 @@ fn printed_value(value: &[u8], is_terminal: bool) -> Vec<u8> {
         ((text, Encoding::Utf8), false) => text,
         ((text, Encoding::Utf8), true) => terminal::prose(&text),
     };
+
     if !text.ends_with('\n') {
         text.push('\n');
     }
@@ -117,6 +118,7 @@ pub(crate) fn say(text: impl std::fmt::Display) {
 pub(crate) fn warn(warning: &str) {
     const RECENT_MAX: usize = 256;
     static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+
     let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
     if recent.iter().all(|printed| printed != warning) {
         recent.push_front(warning.to_owned());
@@ -147,16 +149,24 @@ pub(crate) struct Columns(Vec<usize>);
 impl Columns {
     /// Formats the next `rows`. Only the first part starts with the headings.
     pub(crate) fn format(&mut self, heads: &[&str], rows: &[Vec<String>]) -> String {
-        let heads = heads.iter().map(|head| head.to_uppercase()).collect();
-        let heads: Option<Vec<String>> = self.0.is_empty().then_some(heads);
-        self.0.extend(heads.iter().flatten().map(|_| 0));
+        let mut headings: Option<Vec<String>> = None;
+        if self.0.is_empty() {
+            self.0.resize(heads.len(), 0);
+            headings = Some(heads.iter().map(|head| head.to_uppercase()).collect());
+        }
+
         let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::line(cell)).collect();
-        let rows: Vec<Vec<String>> = heads.into_iter().chain(rows.iter().map(escape)).collect();
+        let rows: Vec<Vec<String>> = headings
+            .into_iter()
+            .chain(rows.iter().map(escape))
+            .collect();
+
         for row in &rows {
             for (width, cell) in self.0.iter_mut().zip(row) {
                 *width = (*width).max(cell.chars().count()).min(WIDTH_MAX);
             }
         }
+
         let line = |cells: &Vec<String>| {
             let padded: Vec<String> = cells
                 .iter()
@@ -208,14 +218,17 @@ impl Meter {
     /// Starts reporting on a task of `total` units.
     pub(crate) fn new(common: &Common, what: &'static str, total: u64) -> Self {
         let is_terminal = io::stderr().is_terminal();
-        let bar = (common.progress == Progress::Auto && is_terminal).then(|| {
+        let bar = if common.progress == Progress::Auto && is_terminal {
             let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
             let style = ProgressStyle::with_template(BAR);
             bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
             bar.enable_steady_tick(Duration::from_millis(200));
             bar.set_message(what);
-            bar
-        });
+            Some(bar)
+        } else {
+            None
+        };
+
         let is_json = bar.is_none() && common.progress != Progress::None;
         Self {
             bar,
@@ -249,10 +262,13 @@ impl Meter {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
         }
+
         let tenth = done.saturating_mul(10) / self.total.max(1);
         if self.is_json && tenth > self.shown {
             self.shown = tenth;
-            let (what, total) = (self.what, self.total);
+
+            let what = self.what;
+            let total = self.total;
             let seconds = self.start.elapsed().as_secs_f64().max(1e-6);
             let per_second = done.saturating_sub(self.before) as f64 / seconds;
             say(serde_json::json!({

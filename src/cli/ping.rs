@@ -59,7 +59,9 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
     let dir = common.need_dir("'ping' needs a member's directory", "add --dir MEMBER_DIR")?;
     let limit = seconds(common.timeout, "--timeout")?;
     member_dir::check_dir(dir)?;
-    let (member, secret) = (member_dir::identify(dir)?, signing::identity(dir)?);
+
+    let member = member_dir::identify(dir)?;
+    let secret = signing::identity(dir)?;
     let mut discovery = Discovery::new(&member.genesis, secret.clone());
     if common.ca.is_some() {
         discovery = discovery.with_roots(Connections::of(common)?.roots()?.clone());
@@ -69,13 +71,15 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
         secret,
         discovery,
     };
+
     let start = Instant::now();
     loop {
         // A member creates its certificate and its token when it first starts, so read them again.
         let directory = directory(common).await;
         let report = prober.all(dir, directory.as_ref().ok()).await;
+
         let is_complete =
-            directory.is_ok() && report.ports.iter().all(|it| it.reachable == Some(true));
+            directory.is_ok() && report.ports.iter().all(|port| port.reachable == Some(true));
         let patience = if directory.is_ok() {
             PATIENCE.min(limit)
         } else {
@@ -85,6 +89,7 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
             Output::new(common).document(&report, Report::table)?;
             return report.verdict().and(directory.map(drop));
         }
+
         sleep(PAUSE).await;
     }
 }
@@ -106,16 +111,21 @@ struct Prober {
 impl Prober {
     async fn all(&self, dir: &Path, directory: Option<&Directory>) -> Report {
         let mut partners = Contacts::last_known(dir, &self.member.genesis);
-        partners.retain(|it| it.identity != self.secret.public() && !it.address.is_empty());
+        partners.retain(|partner| {
+            partner.identity != self.secret.public() && !partner.address.is_empty()
+        });
         partners.sort_by(|a, b| a.name.cmp(&b.name));
+
         let tests = stream::iter(partners).map(async |partner| {
-            let (name, key) = (&partner.name, partner.identity);
+            let name = &partner.name;
+            let key = partner.identity;
             let overrides = &self.member.config.neighbours;
             let address = overrides.address_of(&MemberId::of(&key), name, &partner.address);
             let (p2p, api) =
                 tokio::join!(self.p2p(address, key), self.api_port(name, key, directory));
             [Port::tested(name, "p2p", address, p2p), api]
         });
+
         let ports = tests.buffered(PARTNERS_AT_ONCE).flat_map(stream::iter);
         Report {
             ports: ports.collect().await,
@@ -132,13 +142,16 @@ impl Prober {
     }
 
     async fn api_port(&self, name: &str, key: PublicKey, directory: Option<&Directory>) -> Port {
-        let mut listed = directory.into_iter().flat_map(|it| &it.members);
+        let mut listed = directory
+            .into_iter()
+            .flat_map(|directory| &directory.members);
         if let Some(url) = listed
-            .find(|it| it.identity == key)
-            .and_then(|it| it.url.as_ref())
+            .find(|member| member.identity == key)
+            .and_then(|member| member.url.as_ref())
         {
             return Port::tested(name, "api", &host_and_port(url), self.api(url, key).await);
         }
+
         let why = match directory {
             Some(_) => "it has not connected yet, or has not set api_ledger_keys",
             None => "our own member is not ready",
@@ -182,11 +195,12 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
     let attempts = found
         .into_iter()
         .flatten()
-        .map(|it| Box::pin(TcpStream::connect(it)));
+        .map(|resolved| Box::pin(TcpStream::connect(resolved)));
     let attempts: Vec<_> = attempts.collect();
     if attempts.is_empty() {
         return Err("the name does not resolve: check its spelling and its DNS record".into());
     }
+
     match timeout(STEP_LIMIT, select_ok(attempts)).await {
         Ok(Ok((socket, _))) => Ok(socket),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -226,15 +240,16 @@ impl Port {
 
 impl Report {
     fn table(&self) -> String {
-        let rows = self.ports.iter().map(|it| {
-            let address = or_dash(it.address.as_ref());
+        let rows = self.ports.iter().map(|port| {
+            let address = or_dash(port.address.as_ref());
             vec![
-                it.member.clone(),
-                it.port.into(),
+                port.member.clone(),
+                port.port.into(),
                 address,
-                it.result.clone(),
+                port.result.clone(),
             ]
         });
+
         table(
             &["member", "port", "address", "result"],
             &Vec::from_iter(rows),
@@ -242,7 +257,10 @@ impl Report {
     }
 
     fn verdict(&self) -> Result<(), Failure> {
-        let failed = self.ports.iter().filter(|it| it.reachable == Some(false));
+        let failed = self
+            .ports
+            .iter()
+            .filter(|port| port.reachable == Some(false));
         match failed.count() {
             0 => Ok(()),
             count => Err(Failure::refused(

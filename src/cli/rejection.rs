@@ -24,16 +24,17 @@ pub(super) async fn judge(
     operation: &[u8],
     submitted: &Submitted,
 ) -> Result<(), Failure> {
-    match submitted.result.as_ref().filter(|it| it.code != 0) {
-        Some(outcome) => {
-            let failure = rejection(client, operation, outcome).await;
-            Err(at_key(
-                failure,
-                client.failed_key(operation, submitted).await,
-            ))
-        }
-        None => Ok(()),
-    }
+    let Some(outcome) = submitted
+        .result
+        .as_ref()
+        .filter(|outcome| outcome.code != 0)
+    else {
+        return Ok(());
+    };
+
+    let failure = rejection(client, operation, outcome).await;
+    let key = client.failed_key(operation, submitted).await;
+    Err(at_key(failure, key))
 }
 
 /// Adds the key at which a transaction was rejected to `failure`, if that key is known.
@@ -49,6 +50,7 @@ pub(super) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
 pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outcome) -> Failure {
     let result = describe(Kind::of(operation), outcome);
     let what = format!("the transaction was recorded but changed nothing: {result}");
+
     if code_name(outcome.code) == Some(kv::Code::Full.name()) {
         return Failure::refused(
             what,
@@ -66,6 +68,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         ];
         return Failure::refused(what, next);
     }
+
     // In a program with its own application, the same codes mean something else.
     let code = code_name(outcome.code).and(Code::try_from(outcome.code).ok());
     let Some(code) = code else {
@@ -77,6 +80,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             "sign with the key that replaced it, or ask your member's operator for a new one",
         );
     }
+
     let spaces = || on_ledger("space show");
     let next = match code {
         // These reasons contain their own advice.
@@ -125,9 +129,11 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
             " lists the owner of each space",
         ];
     }
+
     let Some(space) = denying_space(client, keys, outcome).await else {
         return next!["see who may write with ", on_ledger("space show")];
     };
+
     let writers: Vec<String> = space
         .rules
         .writers
@@ -140,6 +146,7 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
         None => format!("--hex {}", hex::encode(&space.prefix)),
     };
     let signer = client.public();
+
     next![
         format!(
             "only {} may write to this space. Sign as a writer {SIGN}, or ask its owner {} to run ",
@@ -152,9 +159,10 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
 
 fn written_keys(operation: &[u8]) -> Vec<Bytes> {
     let decoded = Operation::from_bytes(operation).ok();
-    if let Some(decoded) = decoded.filter(|it| it.transaction().is_some()) {
+    if let Some(decoded) = decoded.filter(|decoded| decoded.transaction().is_some()) {
         return decoded.keys();
     }
+
     let key = kv::Operation::from_bytes(operation).ok();
     let key = key.and_then(|operation| operation.key());
     key.map(Bytes::copy_from_slice).into_iter().collect()
@@ -166,10 +174,12 @@ async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> 
     // `space PREFIX of OWNER: WHY`.
     let reason = outcome.encoding.read(&outcome.value)?;
     let named = reason.strip_prefix(b"space ")?;
+
     let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();
     let key = keys.into_iter().max_by_key(shared)?;
     // The rest of the key may be a hidden name, which must not be sent.
     let key = key.slice(..shared(&key));
+
     let page = client.query(Query::Spaces(Range::of(key))).await.ok()?;
     let mut spaces = page.answer.spaces.into_iter();
     spaces.find(|space| named.starts_with(&space.prefix))

@@ -47,6 +47,7 @@ impl Signing {
             }
             return identity(&folder_of(common, name)?);
         }
+
         match &self.key {
             Some(name) => client_key(name),
             None => default_signer(common),
@@ -64,6 +65,7 @@ impl Signing {
         if self.key.is_some() || self.member.is_some() {
             return self.secret(common);
         }
+
         let members = members(common)?;
         let found = members
             .iter()
@@ -71,6 +73,7 @@ impl Signing {
         let Some((name, folder)) = found.or(members.first()) else {
             return self.secret(common);
         };
+
         if members.len() > 1 {
             say(format!(
                 "note: signing as {name}; use --as MEMBER to choose another member"
@@ -111,9 +114,9 @@ impl NearMiss {
 /// Returns the client key called `default`, or the identity of the package's member if the command
 /// selected that member by itself.
 fn default_signer(common: &Common) -> Result<SecretKey, Failure> {
-    match common.dir.as_deref().filter(|_| common.is_packaged) {
-        Some(dir) => identity(dir),
-        None => Ok(Keystore::from_environment()?.key("default")?),
+    match &common.dir {
+        Some(dir) if common.is_packaged => identity(dir),
+        _ => Ok(Keystore::from_environment()?.key("default")?),
     }
 }
 
@@ -123,6 +126,7 @@ pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
     let keystore = Keystore::from_environment()?;
     let existing = keystore.names();
     let secret = keystore.key(name)?;
+
     if !existing.iter().any(|known| known == name) {
         let others = if existing.is_empty() {
             String::new()
@@ -144,6 +148,7 @@ pub(super) fn local_keys() -> Vec<(String, SecretKey)> {
     let Ok(keystore) = Keystore::from_environment() else {
         return Vec::new();
     };
+
     let read = |name: String| {
         let key = keystore
             .key(&name)
@@ -160,6 +165,7 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     if names.is_empty() {
         return;
     }
+
     let answers = targets.every(async |api, _| api.signers(QUICK).await).await;
     // A member that lags may not know a new name yet, so a name counts as known if any member lists
     // it.
@@ -168,6 +174,7 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     if known.is_empty() {
         return;
     }
+
     for name in names.iter().filter(|name| !known.contains(name.as_str())) {
         say(format!(
             "note: no member or client is currently named '{name}'; check the spelling with \
@@ -189,8 +196,11 @@ pub(super) fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure
         // The paths in `cluster.json` are stale if the directory was moved.
         let here = |dir: &Path| folder.join(dir.file_name().unwrap_or_default());
         let members = cluster.members.into_iter();
-        return Ok(members.map(|it| (it.name, here(&it.dir))).collect());
+        return Ok(members
+            .map(|member| (member.name, here(&member.dir)))
+            .collect());
     }
+
     if !member_dir::has_keys(folder) {
         return Ok(Vec::new());
     }
@@ -203,6 +213,7 @@ fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
     if let Some((_, folder)) = members.iter().find(|(known, _)| known == name) {
         return Ok(folder.clone());
     }
+
     let has_id = |folder: &Path| {
         identity(folder).is_ok_and(|secret| starts_id(name, MemberId::of(&secret.public())))
     };
@@ -213,6 +224,7 @@ fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
     if let [(_, folder)] = by_id[..] {
         return Ok(folder.clone());
     }
+
     let names: Vec<&str> = members.iter().map(|(name, _)| &name[..]).collect();
     let next = if names.is_empty() {
         "name that member's directory with --dir".to_owned()

@@ -117,6 +117,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     if args.twins {
         return twins(common, args);
     }
+
     let options = Options {
         seed: args.seed.unwrap_or(args.first),
         members: usize::from(args.members),
@@ -137,6 +138,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         upgrade: args.upgrade,
         plant: parse::<Mutant>(args.mutant())?,
     };
+
     for overlay in &options.overlays {
         tools::known_overlay(overlay)?;
     }
@@ -165,20 +167,22 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
             "use for example --members 7",
         ));
     }
+
     #[cfg(feature = "plants")]
     {
-        let is_every = args.plant.as_deref() == Some(EVERY_PLANT);
-        let one = options.plant.filter(|_| args.seeds.is_some());
-        let plants = if is_every {
+        let plants = if args.plant.as_deref() == Some(EVERY_PLANT) {
             Mutant::ALL
+        } else if args.seeds.is_some() {
+            options.plant.as_slice()
         } else {
-            one.as_slice()
+            &[]
         };
         if !plants.is_empty() {
             let count = args.seeds.unwrap_or(HUNT_SEEDS);
             return hunt(common, &options, plants, count);
         }
     }
+
     let violations = match args.seeds {
         Some(count) => many(common, &options, count)?,
         None => one(common, &options)?,
@@ -192,7 +196,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
 
 /// Parses the value of an option that names faults, a Byzantine behaviour or a bug.
 fn parse<T: FromStr<Err: Display>>(text: Option<&str>) -> Result<Option<T>, Failure> {
-    let parsed = text.map(|it| it.replace(", ", ",").parse()).transpose();
+    let parsed = text.map(|text| text.replace(", ", ",").parse()).transpose();
     parsed.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))
 }
 
@@ -222,6 +226,7 @@ fn hunt(
         sim::hunt(options, plants, count, threads(), &|_| finished())
     });
     Output::new(common).document(&hunt, hunt_table)?;
+
     let is_whole = hunt.plants.iter().all(|prey| prey.found);
     Ok(ExitCode::from(u8::from(!is_whole)))
 }
@@ -239,6 +244,7 @@ fn hunt_table(hunt: &sim::Hunt) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = hunt.plants.iter().map(row).collect();
+
     let heads = [
         "plant",
         "villain",
@@ -288,6 +294,7 @@ fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
         seed: found.seed,
         ..options.clone()
     };
+
     let mut meter = Meter::new(common, "worlds tried", SHRINK_RUNS);
     let mut tried = 0;
     let least = sim::shrink(&options, &found.oracle, &mut |_| {
@@ -295,6 +302,7 @@ fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
         meter.set(tried);
     });
     meter.finish();
+
     let shown = sim::run(&least).violations.into_iter().next();
     shown.unwrap_or(found)
 }
@@ -303,6 +311,7 @@ fn twins(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Failure> {
     let rounds = args.rounds;
     let report = sim::run_twins(rounds, threads(), parse::<Mutant>(args.mutant())?);
     Output::new(common).document(&report, twins_table)?;
+
     match report.violations.first() {
         None => Ok(ExitCode::SUCCESS),
         Some(first) => {
@@ -348,7 +357,8 @@ fn summary_table(summary: &Summary) -> String {
 
 fn speed(speed: &Speed) -> String {
     let Speed { seeds, times } = speed;
-    let (blocks, faults) = (Speed::BLOCKS_MIN, Speed::FAULTS_MIN);
+    let blocks = Speed::BLOCKS_MIN;
+    let faults = Speed::FAULTS_MIN;
     format!(
         "{times:.0} times real time per core ({seeds} seeds with {blocks} blocks, {faults} faults)"
     )

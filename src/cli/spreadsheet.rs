@@ -72,25 +72,31 @@ impl Sheet {
         rows: impl IntoIterator<Item = Vec<Vec<u8>>>,
     ) -> Result<(), Failure> {
         let had_truncated = self.writer.has_truncated();
+
         if let Some(headings) = self.headings.take() {
             if !self.is_terminal {
                 self.output.bytes("\u{feff}".as_bytes())?;
             }
-            headings
-                .iter()
-                .for_each(|it| self.writer.cell(it.as_bytes()));
+            for heading in headings {
+                self.writer.cell(heading.as_bytes());
+            }
             self.fields.write_headings(&mut self.writer);
             self.end_row();
         }
+
         for row in rows {
             let (last, others) = row.split_last().expect("a row has cells");
-            others.iter().for_each(|it| self.writer.cell(it));
+            for cell in others {
+                self.writer.cell(cell);
+            }
             self.fields.write(last, &mut self.writer);
             self.end_row();
         }
+
         if self.writer.has_truncated() && !had_truncated {
             say("note: cells over 32,000 characters are truncated; -o json has them in full");
         }
+
         let mut text = self.writer.take();
         if self.is_terminal {
             text = terminal::block(&text.replace("\r\n", "\n"));

@@ -56,15 +56,18 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let next = "add --dir, as in `consortium start --dir ledger/member-0`";
     let dir = common.need_dir("'start' needs the member's directory", next)?;
     prepare(common, dir)?;
+
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
     // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
-    let (is_alone, me) = (parent.is_none(), std::process::id());
+    let is_alone = parent.is_none();
+    let me = std::process::id();
     let signals = runtime.block_on(async {
         node::outlive_hangups();
         consortium_admin::reap_orphans();
         Signals::listen()
     })?;
+
     let mut runner = Runner {
         runtime: &runtime,
         common,
@@ -73,6 +76,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
         parent: parent.map(FutureExt::shared),
         api: None,
     };
+
     if is_alone {
         record_pid(dir, |_| Some(me));
     }
@@ -83,6 +87,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     if is_alone {
         record_pid(dir, |pid| pid.filter(|pid| *pid != me));
     }
+
     ended?;
     Ok(())
 }
@@ -92,8 +97,9 @@ pub(super) fn prepare(common: &Common, dir: &Path) -> Result<Options, Failure> {
     member_dir::check_dir(dir)?;
     let options = load(common, dir)?;
     super::logging::init(&options.config.log_level)?;
+
     let engine = &options.config.tables;
-    if std::env::var("CONSORTIUM_TABLES").is_ok_and(|it| !it.is_empty() && it != *engine) {
+    if std::env::var("CONSORTIUM_TABLES").is_ok_and(|value| !value.is_empty() && value != *engine) {
         say(
             "note: CONSORTIUM_TABLES is ignored, because it names no storage engine. The variable \
              for `share --tables` is CONSORTIUM_SHARE_TABLES",
@@ -153,23 +159,30 @@ impl Runner<'_> {
             Some((exposure, gate)) => (exposure, Some(gate)),
             None => (Exposure::at_start(dir, &settings)?, None),
         };
+
         options.config.listen_api = exposure.address;
         let listener = self.runtime.block_on(open(&mut options))?;
         exposure.address = options.config.listen_api;
         print_addresses(dir, &options.config, &exposure)?;
+
         let idle = settings.api_idle();
         exposure.warnings.clear();
-        let gate = gate.map_or_else(|| access::start(dir, &settings), Ok)?;
+        let gate = match gate {
+            Some(gate) => gate,
+            None => access::start(dir, &settings)?,
+        };
         let launch = Launch::with_gate(&options, Arc::clone(&gate))?;
         self.runtime
             .block_on(super::member::takeover::claim(self.common, &options))?;
         self.api = Some((exposure, gate));
+
         let node = self.runtime.block_on(async {
             let server = HttpServer::spawn(listener, launch.entrance(), idle);
             let node = self.run(&launch, options).await;
             server.stop().await;
             node
         })?;
+
         let Some((node, is_stop_requested)) = node else {
             return Ok(Next::Stop);
         };
@@ -191,10 +204,12 @@ impl Runner<'_> {
             started = launch.start(options, is_over) => started?,
             never = show(self.common, launch.progress()) => match never {},
         };
+
         let Some(node) = started else {
             tracing::info!("stopped while starting up; the next start will resume from here");
             return Ok(None);
         };
+
         let is_stop_requested = tokio::select! {
             // The node handles signals too, and stops when it gets one. Check for a signal first,
             // so that this stop is not mistaken for a request to restart.
@@ -213,6 +228,7 @@ async fn show(common: &Common, progress: &node::Progress) -> Infallible {
     if !is_bar && common.progress != Progress::Json {
         return std::future::pending().await;
     }
+
     progress.show();
     let mut shown: Option<(&'static str, u64, Meter)> = None;
     loop {
@@ -229,6 +245,7 @@ async fn show(common: &Common, progress: &node::Progress) -> Infallible {
                 shown = measured.map(begun);
             }
         }
+
         sleep(SHOW_EVERY).await;
     }
 }
@@ -252,16 +269,20 @@ async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let deadline = Instant::now() + RELEASE_WAIT_MAX;
     let http = bind(config.listen_api, "listen_api", deadline).await?;
     let p2p = bind(config.listen_p2p, P2P, deadline).await?;
+
     // Record the actual ports, in case the settings asked for port 0.
     config.listen_api = http.local_addr().unwrap_or(config.listen_api);
     config.listen_p2p = p2p.local_addr().unwrap_or(config.listen_p2p);
+
     let data = options.dir.join(&config.data);
     while Store::is_owned(&data) && Instant::now() < deadline {
         sleep(PAUSE).await;
     }
+
     if let Err(error) = LocalAccess::renew_token(&options.dir) {
         say(format!("warning: cannot renew operator.token: {error}"));
     }
+
     let p2p = p2p.into_std();
     options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start the member again"))?);
     Ok(http)
@@ -272,10 +293,14 @@ pub(super) async fn check_ports(options: &Options) -> Result<(), Failure> {
     let config = &options.config;
     let data = options.dir.join(&config.data);
     let may_be_ours = || config.listen_api != config.listen_p2p && Store::is_owned(&data);
+
     // Keep the first address bound, because the second may conflict with it.
     let mut listeners = Vec::new();
     for (address, setting) in [(config.listen_api, "listen_api"), (config.listen_p2p, P2P)] {
-        match TcpListener::bind(address).await.map_err(|it| it.kind()) {
+        match TcpListener::bind(address)
+            .await
+            .map_err(|error| error.kind())
+        {
             Ok(listener) => listeners.push(listener),
             Err(io::ErrorKind::AddrInUse) if may_be_ours() => {}
             // A service can have this capability although its operator's shell does not.
@@ -302,11 +327,13 @@ async fn bind(
             Ok(listener) => return Ok(listener),
             Err(error) => error,
         };
+
         let is_taken = error.kind() == std::io::ErrorKind::AddrInUse;
         if is_taken && Instant::now() < deadline {
             sleep(PAUSE).await;
             continue;
         }
+
         let next = advice_for_address(setting, &error);
         return Err(Failure::refused(
             format!("cannot listen on {address} ({setting}): {error}"),
@@ -330,6 +357,7 @@ fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
         )
         .into();
     }
+
     let change = format!("set {setting} in member.toml to an address of this machine");
     if setting != P2P {
         return change.into();
@@ -344,13 +372,15 @@ fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
 /// Prints the chain id, which operators compare by hand, and the addresses.
 fn print_addresses(dir: &Path, config: &Config, exposure: &Exposure) -> Result<(), Failure> {
     let genesis = crate::node::read_genesis(dir, config).map_err(NodeError::from)?;
-    let (name, chain) = (&genesis.name, genesis.chain());
+    let name = &genesis.name;
+    let chain = genesis.chain();
     say(format!("ledger '{name}', chain {chain}"));
     say(format!(
         "{}  members at {}",
         exposure.url(),
         config.listen_p2p
     ));
+
     for warning in &exposure.warnings {
         // Printed directly, so that no log filter can hide it.
         say(format!("warning: {warning}"));

@@ -51,6 +51,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         let what = "--dry-run needs a single operation, so nothing was sent";
         return Err(Failure::usage(what, "try each operation on its own"));
     }
+
     let as_json = match args.words.as_slice() {
         [word] if word.starts_with(['{', '[', '"']) => Some(word),
         _ => None,
@@ -69,13 +70,17 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             next,
         ));
     }
+
     let value = value_in_file(args)?;
-    let operation = is_plain.then(|| operation_with(&args.words, value, args.absent, args.hex));
-    let mut operation = operation.transpose()?;
+    let mut operation = None;
+    if is_plain {
+        operation = Some(operation_with(&args.words, value, args.absent, args.hex)?);
+    }
     let targets = Targets::find(common)?;
     if let Some(text) = as_json {
         operation = Some(operation_of_json(text, targets.application())?);
     }
+
     let options = Options {
         limit: targets.limit,
         expiry_blocks: args.expiry,
@@ -86,8 +91,11 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         .await?;
     let client = args.near_miss.apply(client);
     let chance = error_probability::current(&targets).await;
-    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
-    let keystore = keystore.transpose()?;
+    let keystore = match args.id {
+        Some(_) => Some(Keystore::from_environment()?),
+        None => None,
+    };
+
     let Some(operation) = operation else {
         let sender = Sender {
             // Each line is inspected when it is read.
@@ -100,20 +108,23 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         };
         return submit_lines::submit(common, &sender).await;
     };
+
     let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
     if args.dry_run {
         let sealed = sealing.sealed(operation.clone()).await?;
         super::rules::dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
         return Ok(ExitCode::SUCCESS);
     }
+
     // The next command must find a new forgettable space, or it would send a plain value there.
     let creation = records::Operation::from_bytes(&operation).ok();
-    let creation = creation.filter(|it| new_forgettable_space(it).is_some());
+    let creation = creation.filter(|operation| new_forgettable_space(operation).is_some());
     let wait = if args.proof.is_some() || creation.is_some() {
         Wait::Durable
     } else {
         args.wait.into()
     };
+
     let spaces = client.inspect(&operation).await?;
     super::rules::revision::warn_of_fractions(&targets, &operation).await;
     let named = keystore.as_ref().zip(args.id.as_deref());
@@ -127,6 +138,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         }
         result => result?,
     };
+
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;
@@ -135,10 +147,12 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         }
         error_probability::write_proof(path, &proof, &targets).await?;
     }
+
     error_probability::print(common, &submitted, chance, || {
         table(Kind::of(&operation), &submitted)
     })?;
     judge(&client, &operation, &submitted).await?;
+
     if let Some(records::Operation::ClaimSpace(..)) = creation {
         super::records::quota::finish(&targets, &client).await?;
     }
@@ -177,17 +191,21 @@ fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
             ));
         }
     };
-    let (mut value, most) = (Vec::new(), VALUE_BYTES_MAX as u64 + 1);
+
+    let mut value = Vec::new();
+    let most = VALUE_BYTES_MAX as u64 + 1;
     let read = if path == Path::new("-") {
         io::stdin().take(most).read_to_end(&mut value)
     } else {
         File::open(path).and_then(|file| file.take(most).read_to_end(&mut value))
     };
+
     if read.map_err(|error| Failure::file(path, &error))? > VALUE_BYTES_MAX {
         let what = format!("{} is too long for a value", path.display());
         let next = format!("record it with `consortium file put KEY FILE`; {SIZE_LIMIT}");
         return Err(Failure::usage(what, next));
     }
+
     Ok(Some(value.into()))
 }
 
@@ -201,6 +219,7 @@ fn operation_with(
     let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
     let parts = parts.chain(value.map(Ok)).collect::<Result<Vec<_>, _>>()?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
+
     let raw;
     let operation = match (words.as_slice(), parts.as_slice()) {
         (["put", ..], [key, value]) => Operation::Put { key, value },
@@ -232,6 +251,7 @@ fn operation_with(
             ));
         }
     };
+
     let bytes = operation.to_bytes();
     let next = format!("a key must have 1 to {KEY_BYTES_MAX} bytes, and {SIZE_LIMIT}");
     bytes
@@ -252,7 +272,10 @@ pub(super) fn row(kind: Kind, submitted: &Submitted, chance: Option<Chance>) -> 
 }
 
 pub(super) fn table(kind: Kind, submitted: &Submitted) -> String {
-    let result = submitted.result.as_ref().map(|it| describe(kind, it));
+    let result = submitted
+        .result
+        .as_ref()
+        .map(|outcome| describe(kind, outcome));
     pairs(&[
         ("client", submitted.client.to_string()),
         ("sequence", submitted.sequence.to_string()),

@@ -54,6 +54,7 @@ impl LineCheck {
             self.expired_at = Some(Instant::now());
             client.expire_spaces();
         }
+
         let start = Instant::now();
         let spaces = loop {
             match client.inspect(operation).await {
@@ -63,6 +64,7 @@ impl LineCheck {
                 inspected => break inspected?,
             }
         };
+
         self.follows_space_change = matches!(
             Operation::from_bytes(operation),
             Ok(Operation::CreateSpace(..)

@@ -20,6 +20,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
+
     // A line that is exactly one quoted string is parsed as a JSON operation. A line that only
     // starts with a quoted word is parsed as words.
     let is_text = line.starts_with('"') && serde_json::from_str::<Value>(line).is_ok();
@@ -32,6 +33,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
              \\u0000";
         return Err(Failure::usage("the line contains a zero byte", next));
     }
+
     let count = match line.split(SEPARATORS).next() {
         Some("cas") => 4,
         Some("put") => 3,
@@ -44,6 +46,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
         }
         operation_of(&words, is_absent)
     });
+
     let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
     operation.map(Some).map_err(|refused| Failure {
         what: refused.what + &hint,
@@ -60,11 +63,13 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
              submit them with the same program that this ledger's members run";
         Failure::usage(error, next)
     })?;
+
     let application = (plugin.make)();
     let next = || match application.first_operation() {
         Some(operation) => format!("a valid operation looks like this: {operation}"),
         None => "check the JSON format of this ledger's application".to_owned(),
     };
+
     let value = json::parse(text.as_bytes()).map_err(|error| Failure::usage(error, next()))?;
     let bytes = application.operation_from_json(&value);
     let bytes = bytes.map_err(|error| Failure::usage(error, next()))?;
@@ -73,7 +78,8 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
 
 /// Splits `line` into at most `count` words. An unquoted last word takes the rest of the line.
 fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
-    let (mut words, mut rest) = (Vec::new(), line);
+    let mut words = Vec::new();
+    let mut rest = line;
     while !rest.is_empty() {
         let is_last = words.len() + 1 == count;
         let quoted = quoted(rest);
@@ -92,6 +98,7 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
                 (word.to_owned(), remainder)
             }
         };
+
         words.push(word);
         rest = remainder.trim_start_matches(SEPARATORS);
     }
@@ -102,7 +109,10 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
 /// word.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut letters = text.char_indices();
-    let (_, quote) = letters.next().filter(|(_, c)| matches!(c, '"' | '\''))?;
+    let (_, quote) = letters
+        .next()
+        .filter(|(_, letter)| matches!(letter, '"' | '\''))?;
+
     let mut word = String::new();
     while let Some((at, letter)) = letters.next() {
         if letter == quote {
@@ -110,18 +120,14 @@ fn quoted(text: &str) -> Option<(String, &str)> {
             let ends = remainder.is_empty() || remainder.starts_with(SEPARATORS);
             return ends.then_some((word, remainder));
         }
+
         // As in a shell, a backslash between double quotes escapes a quote or another backslash.
-        let frees = quote == '"' && letter == '\\';
-        let freed = text[at + 1..]
-            .chars()
-            .next()
-            .filter(|c| matches!(c, '"' | '\\'));
-        match freed.filter(|_| frees) {
-            Some(freed) => {
-                letters.next();
-                word.push(freed);
-            }
-            None => word.push(letter),
+        let may_escape = quote == '"' && letter == '\\';
+        if may_escape && let Some(escaped @ ('"' | '\\')) = text[at + 1..].chars().next() {
+            letters.next();
+            word.push(escaped);
+        } else {
+            word.push(letter);
         }
     }
     None

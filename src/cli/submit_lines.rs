@@ -57,8 +57,11 @@ pub(crate) struct Sender {
 
 impl Sender {
     async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, Failure>) {
-        let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
-        let id = id.map(|id| format!("{id}:{}", line.number));
+        let id = self
+            .named
+            .as_ref()
+            .map(|(_, prefix)| format!("{prefix}:{}", line.number));
+        let keystore = self.named.as_ref().map(|(keystore, _)| keystore);
         let named = keystore.zip(id.as_deref());
         let result = self
             .sealing
@@ -93,7 +96,7 @@ pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
         Err(_) => {
             let key = kv::Operation::from_bytes(operation)
                 .ok()
-                .and_then(|it| it.key());
+                .and_then(|operation| operation.key());
             key.map(Bytes::copy_from_slice).into_iter().collect()
         }
     }
@@ -103,31 +106,44 @@ pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
 pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode, Failure> {
     let output = Output::new(common);
     let is_busy = &Cell::new(false);
-    let input = (Source::open(&sender.application)?, LineCheck::default());
+    let input = (Input::open(&sender.application)?, LineCheck::default());
     let lines = unfold(input, async |(mut source, mut check)| {
         let line = next_line(sender, &mut source, &mut check, is_busy).await;
         Some((line.transpose()?, (source, check)))
     });
     let mut lines = pin!(lines.fuse());
+
     let mut in_flight = FuturesOrdered::new();
-    let (mut code, mut failure) = (ExitCode::SUCCESS, None);
+    let mut code = ExitCode::SUCCESS;
+    let mut failure = None;
     let mut rejections = Rejections::default();
     // Some lines must be sent alone, for example one that creates a key prefix with erasable
     // values. Such a line waits for all earlier lines, and later lines wait for its result.
-    let (mut waiting, mut is_alone) = (None, false);
+    let mut waiting = None;
+    let mut is_alone = false;
     // The next line is held back while a line in flight names one of its keys.
-    let (mut next, mut busy_keys) = (None, HashSet::new());
+    let mut next = None;
+    let mut busy_keys = HashSet::new();
+
     loop {
         if in_flight.is_empty() {
-            let line = waiting.take().filter(|_| failure.is_none());
-            is_alone = line.is_some();
-            in_flight.extend(line.map(|line| sender.send(line, Wait::Durable)));
+            is_alone = false;
+            if let Some(line) = waiting.take()
+                && failure.is_none()
+            {
+                is_alone = true;
+                in_flight.push_back(sender.send(line, Wait::Durable));
+            }
         }
+
         let is_free = |line: &mut Line| !line.keys.iter().any(|key| busy_keys.contains(key));
-        if let Some(line) = next.take_if(is_free).filter(|_| failure.is_none()) {
+        if let Some(line) = next.take_if(is_free)
+            && failure.is_none()
+        {
             busy_keys.extend(line.keys.iter().cloned());
             in_flight.push_back(sender.send(line, sender.wait));
         }
+
         let is_held = is_alone || waiting.is_some() || next.is_some();
         let has_room = !is_held && in_flight.len() < IN_FLIGHT_MAX;
         is_busy.set(!in_flight.is_empty());
@@ -143,7 +159,9 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                         let answer = WithChance::new(&submitted, sender.chance);
                         let kind = Kind::of(&line.operation);
                         output.line(&answer, |_| row(kind, &submitted, sender.chance))?;
-                        if let Some(outcome) = submitted.result.clone().filter(|it| it.code != 0) {
+                        if let Some(outcome) = submitted.result.clone()
+                            && outcome.code != 0
+                        {
                             let rejected = rejections.explain(sender, &line, outcome).await;
                             let key = sender.client.failed_key(&line.operation, &submitted).await;
                             code = at_line(line.number, at_key(rejected, key)).report(common);
@@ -181,17 +199,22 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
 /// Reads and checks the next line, and also returns whether it must be sent alone.
 async fn next_line(
     sender: &Sender,
-    source: &mut Source,
+    source: &mut Input,
     check: &mut LineCheck,
     is_busy: &Cell<bool>,
 ) -> Result<Option<(Line, bool)>, Failure> {
     let Some((number, operation)) = source.next(&sender.application).await? else {
         return Ok(None);
     };
+
     let checked = check.line(&sender.client, &operation, source.read_at(), is_busy.get());
     let Checked { spaces, is_alone } = checked.await.map_err(|error| at_line(number, error))?;
-    let keys = sender.named.as_ref().map(|_| keys_of(&operation));
-    let keys = keys.unwrap_or_else(|| private_keys(&operation));
+
+    let keys = if sender.named.is_some() {
+        keys_of(&operation)
+    } else {
+        private_keys(&operation)
+    };
     let line = Line {
         number,
         operation,
@@ -215,6 +238,7 @@ impl Rejections {
         if let Some((_, failure)) = self.recent.iter().find(|(known, _)| *known == outcome) {
             return failure.clone();
         }
+
         let failure = rejection(&sender.client, &line.operation, &outcome).await;
         self.recent.push_front((outcome, failure.clone()));
         self.recent.truncate(Self::REMEMBERED_MAX);
@@ -235,7 +259,7 @@ fn at_line(number: u64, failure: Failure) -> Failure {
 }
 
 /// The input, with line numbers that start at 1.
-enum Source {
+enum Input {
     /// A file, which has been parsed completely.
     Whole(VecDeque<(u64, Bytes)>),
     /// A pipe, with the number of lines read so far.
@@ -280,6 +304,7 @@ impl Pipe {
 fn whole_lines(input: &mut BufReader<impl Read>) -> std::io::Result<Option<Vec<u8>>> {
     let mut chunk = Vec::new();
     input.read_until(b'\n', &mut chunk)?;
+
     if let Some(last) = input.buffer().iter().rposition(|byte| *byte == b'\n') {
         chunk.extend_from_slice(&input.buffer()[..=last]);
         input.consume(last + 1);
@@ -287,7 +312,7 @@ fn whole_lines(input: &mut BufReader<impl Read>) -> std::io::Result<Option<Vec<u
     Ok((!chunk.is_empty()).then_some(chunk))
 }
 
-impl Source {
+impl Input {
     fn open(application: &str) -> Result<Self, Failure> {
         let given = std::io::stdin()
             .as_fd()
@@ -297,6 +322,7 @@ impl Source {
         if !is_file.is_ok_and(|about| about.is_file()) {
             return Ok(Self::Pipe(Pipe::open(), 0));
         }
+
         let mut bytes = Vec::new();
         std::io::stdin()
             .read_to_end(&mut bytes)
@@ -311,6 +337,7 @@ impl Source {
                 "nothing was sent; save the file as UTF-8 and try again",
             )
         })?;
+
         let mut lines = VecDeque::new();
         for (number, line) in (1..).zip(text.lines()) {
             let operation = operation_of_line(line, application);
@@ -334,6 +361,7 @@ impl Source {
             Self::Whole(lines) => return Ok(lines.pop_front()),
             Self::Pipe(pipe, number) => (pipe, number),
         };
+
         while let Some(piece) = pipe.next().await.map_err(unreadable_input)? {
             *number += 1;
             let text = match *number {
@@ -341,6 +369,7 @@ impl Source {
                 _ => String::from_utf8(piece).map_err(|_| "the line is not valid UTF-8".to_owned()),
             };
             let text = text.map_err(|error| Failure::usage(error, "convert the input to UTF-8"));
+
             let operation = text.and_then(|text| operation_of_line(one_line(&text)?, application));
             let operation = operation.map_err(|error| at_line(*number, error))?;
             if let Some(operation) = operation {
@@ -369,10 +398,10 @@ fn one_line(text: &str) -> Result<&str, Failure> {
 mod tests {
     use super::*;
 
-    fn numbers(source: Source) -> Vec<u64> {
+    fn numbers(source: Input) -> Vec<u64> {
         match source {
-            Source::Whole(lines) => lines.into_iter().map(|(number, _)| number).collect(),
-            Source::Pipe(..) => panic!("a file"),
+            Input::Whole(lines) => lines.into_iter().map(|(number, _)| number).collect(),
+            Input::Pipe(..) => panic!("a file"),
         }
     }
 
@@ -383,16 +412,16 @@ mod tests {
         let units = text.encode_utf16().flat_map(|unit| unit.to_le_bytes());
         let wide: Vec<u8> = [0xff, 0xfe].into_iter().chain(units).collect();
         for bytes in [text.as_bytes(), &wide, old.as_bytes()] {
-            let source = Source::whole(bytes, "kv").map(numbers);
+            let source = Input::whole(bytes, "kv").map(numbers);
             assert_eq!(source.expect("a list"), [2, 4]);
         }
         let piped = saved_text(old.as_bytes()).expect("text");
         assert!(one_line(&piped).is_err(), "a comment hides no operation");
         assert_eq!(one_line("put a 1\n").expect("one"), "put a 1\n");
-        let refused = Source::whole(b"put a 1\npaid b 2\nput c 3", "kv").err();
+        let refused = Input::whole(b"put a 1\npaid b 2\nput c 3", "kv").err();
         let refused = refused.expect("no operation").what;
         assert!(refused.starts_with("line 2: "), "{refused}");
-        let latin = Source::whole(b"put a 1\nput caf\xe9 2", "kv").err();
+        let latin = Input::whole(b"put a 1\nput caf\xe9 2", "kv").err();
         let latin = latin.expect("no UTF-8").what;
         assert!(
             latin.contains("line 2") && latin.contains("Latin-1"),

@@ -17,6 +17,7 @@ pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<NextStep> {
     if error.kind() == io::ErrorKind::InvalidData {
         return Some("save the file as UTF-8 text".into());
     }
+
     Some(match Errno::from_io_error(error)? {
         Errno::ACCESS | Errno::PERM => next![
             "run the command as the user who owns the files (see `ls -ld ",

@@ -41,11 +41,11 @@ pub(crate) struct Target {
 impl Target {
     /// Returns the member's directory, if it is known to be on this machine.
     pub(crate) fn dir<'a>(&'a self, common: &'a Common) -> Option<&'a Path> {
-        let given = common.dir.as_deref().filter(|_| !common.lists_members());
-        self.known
-            .as_ref()
-            .map(|known| known.dir.as_path())
-            .or(given)
+        match &self.known {
+            Some(known) => Some(&known.dir),
+            None if common.lists_members() => None,
+            None => common.dir.as_deref(),
+        }
     }
 }
 
@@ -77,6 +77,7 @@ impl Targets {
         let mut seen = BTreeSet::new();
         members.retain(|member| seen.insert(member.api.base().to_owned()));
         connections.check_count(members.len())?;
+
         let apis = members.iter().map(|member| member.api.clone());
         Ok(Self {
             asks: Members::new(apis, limit),
@@ -93,11 +94,16 @@ impl Targets {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = super::packaged::given_genesis(common)?;
         let connections = Connections::of(common)?;
+
         if common.lists_members() {
-            let (urls, dir) = (connections.listed(), common.dir.as_deref());
+            let urls = connections.listed();
+            let dir = common.dir.as_deref();
             let locals = dir.map(local_members).unwrap_or_default();
-            let is_local =
-                |url: &String| locals.iter().any(|it| it.url == url.trim_end_matches('/'));
+            let is_local = |url: &String| {
+                locals
+                    .iter()
+                    .any(|local| local.url == url.trim_end_matches('/'))
+            };
             if connections.may_use_key(&urls)
                 && !urls.iter().all(is_local)
                 && let Some(genesis) = given.clone().or_else(|| local_genesis(dir?))
@@ -110,13 +116,19 @@ impl Targets {
                 let if_down = "check that the members run, and that no firewall blocks them".into();
                 return Self::new(members, Some(genesis), limit, if_down, &connections);
             }
+
             let target = |url: &String| {
-                let local = locals.iter().find(|it| it.url == url.trim_end_matches('/'));
+                let local = locals
+                    .iter()
+                    .find(|local| local.url == url.trim_end_matches('/'));
                 let api = connections.api(url, local);
                 api.map(|api| Target { known: None, api })
             };
             let members = urls.iter().map(target).collect::<Result<_, _>>()?;
-            let given = given.or_else(|| local_genesis(dir.filter(|_| common.api.is_empty())?));
+            let given = match given {
+                None if common.api.is_empty() => dir.and_then(local_genesis),
+                given => given,
+            };
             let if_down = if urls.iter().any(|url| url.starts_with("https://")) {
                 "check the address, and that the member or its proxy is running"
             } else {
@@ -125,10 +137,12 @@ impl Targets {
             };
             return Self::new(members, given, limit, if_down.into(), &connections);
         }
+
         let folder = common.dir.as_deref().unwrap_or(Path::new("."));
         if let Some(cluster) = Cluster::read(folder)? {
             return Self::of_cluster(&cluster, folder, given, common, &connections);
         }
+
         if has_settings(folder) {
             let config = Config::load(folder)?;
             let genesis = node::read_genesis(folder, &config).ok();
@@ -138,6 +152,7 @@ impl Targets {
             let if_down = next!["start the member with ", on_member("start")].about(folder);
             return Self::new(members, given.or(genesis), limit, if_down, &connections);
         }
+
         let place = folder.join(CLUSTER_FILE);
         Err(Failure::usage(
             format!(
@@ -160,6 +175,7 @@ impl Targets {
                 "list some running members with --api URL,URL",
             ));
         };
+
         let given = super::packaged::given_genesis(common)?;
         cluster
             .members
@@ -177,12 +193,11 @@ impl Targets {
         let limit = seconds(common.timeout, "--timeout")?;
         let members = cluster.all().map(|member| {
             let local = LocalAccess::new(&member.dir, &member.api);
-            let (known, api) = (
-                Some(member.clone()),
-                connections.api(&local.url, Some(&local)),
-            );
+            let known = Some(member.clone());
+            let api = connections.api(&local.url, Some(&local));
             api.map(|api| Target { known, api })
         });
+
         let genesis = match given {
             Some(genesis) => genesis,
             // The path in `cluster.json` is stale if the directory was moved.
@@ -190,6 +205,7 @@ impl Targets {
             None => read_genesis(&folder.join("genesis.json"))?,
         };
         let members = members.collect::<Result<_, _>>()?;
+
         let if_down = format!(
             "start the ledger with `consortium dev --dir {}`",
             word(folder)
@@ -209,7 +225,10 @@ impl Targets {
     /// Returns an HTTP client for every member. Observers are included, because they forward
     /// submissions to the members.
     pub(crate) fn apis(&self) -> Vec<Api> {
-        self.members.iter().map(|m| m.api.clone()).collect()
+        self.members
+            .iter()
+            .map(|member| member.api.clone())
+            .collect()
     }
 
     /// Returns the genesis file and the committees that this run and earlier runs have verified, or
@@ -218,6 +237,7 @@ impl Targets {
         if let Some(trust) = self.trust.get() {
             return Ok(trust);
         }
+
         let trust = remembered(self.need_genesis()?)?;
         Ok(self.trust.get_or_init(|| trust))
     }
@@ -237,6 +257,7 @@ impl Targets {
         if self.genesis.is_some() {
             return self.trust().cloned();
         }
+
         let answers = self.every(async |api, _| api.status(QUICK).await).await;
         let mut chain = None;
         let mut errors = Vec::new();
@@ -254,6 +275,7 @@ impl Targets {
                 (Err(error), _) => errors.push(error),
             }
         }
+
         match chain {
             Some(chain) => Ok(Rules::unchecked(chain, self.members.len()).with_short_proofs()),
             None => Err(self.request_failed(&AskError::of_all(errors))),
@@ -271,6 +293,7 @@ impl Targets {
             Some(genesis) => genesis.parameters.clone(),
             None => Parameters::default(),
         };
+
         let transport = Arc::new(Doors(self.apis()));
         let client = Client::new(transport, rules, &parameters, secret, options);
         client.on_warning(super::output::warn);
@@ -286,10 +309,12 @@ impl Targets {
     ) -> Result<Standing, AskError> {
         let standing = target.api.standing(limit).await?;
         self.check_ledger(&standing)?;
+
         // The member may have replaced its identity key since `cluster.json` was written.
         let id = name_of(&standing).id;
-        let is_other =
-            |it: &ClusterMember| it.id != id && node::keys::member(&it.dir).ok() != Some(id);
+        let is_other = |known: &ClusterMember| {
+            known.id != id && node::keys::member(&known.dir).ok() != Some(id)
+        };
         if target.known.as_ref().is_some_and(is_other) {
             Err(AskError::Broken(
                 "a different member is running at this address than the one that was expected"
@@ -319,6 +344,7 @@ impl Targets {
         if self.genesis.is_none() {
             return ask(api, limit).await;
         }
+
         let standing = api.standing(limit.min(QUICK));
         let (answer, standing) = tokio::join!(ask(api.clone(), limit), standing);
         // If the status request failed, the main request most likely failed too and has the more
@@ -331,7 +357,11 @@ impl Targets {
 
     /// Converts the error of a request that no member could serve into a failure with advice.
     pub(crate) fn request_failed(&self, error: &AskError) -> Failure {
-        let places: Vec<&str> = self.members.iter().map(|it| it.api.base()).collect();
+        let places: Vec<&str> = self
+            .members
+            .iter()
+            .map(|member| member.api.base())
+            .collect();
         let places = places.join(", ");
         match error {
             AskError::Problem(problem) if problem.code == OTHER_LEDGER_CODE => Failure::refused(
@@ -434,8 +464,8 @@ pub(super) fn remembered(genesis: &Genesis) -> Result<Rules, Failure> {
 /// neither trust the files there, nor leave files that their user cannot replace.
 fn is_foreign_to_root(keystore: &Keystore) -> bool {
     let mut folders = keystore.folder().ancestors();
-    let nearest = folders.find_map(|it| it.metadata().ok());
-    rustix::process::geteuid().is_root() && nearest.is_some_and(|it| it.uid() != 0)
+    let nearest = folders.find_map(|folder| folder.metadata().ok());
+    rustix::process::geteuid().is_root() && nearest.is_some_and(|metadata| metadata.uid() != 0)
 }
 
 /// Returns the median of values that members reported, which a lying minority cannot shift. Of two
@@ -456,12 +486,16 @@ fn local_members(dir: &Path) -> Vec<LocalAccess> {
     if let Ok(Some(cluster)) = Cluster::read(dir) {
         let members = cluster.all();
         return members
-            .map(|it| LocalAccess::new(&it.dir, &it.api))
+            .map(|member| LocalAccess::new(&member.dir, &member.api))
             .collect();
     }
-    let config = Config::load(dir).ok().filter(|_| has_settings(dir));
-    let own = config.map(|config| LocalAccess::new(dir, &config.listen_api.to_string()));
-    own.into_iter().collect()
+
+    match Config::load(dir) {
+        Ok(config) if has_settings(dir) => {
+            vec![LocalAccess::new(dir, &config.listen_api.to_string())]
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
@@ -484,6 +518,7 @@ pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
             "give a positive number of seconds",
         )
     };
+
     if value <= 0.0 || value > 1e9 {
         return Err(bad());
     }

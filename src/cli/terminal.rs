@@ -79,6 +79,7 @@ pub(crate) fn bytes(bytes: &[u8]) -> String {
     let Ok(text) = str::from_utf8(bytes) else {
         return format!("hex:{}", hex::encode(bytes));
     };
+
     let is_ambiguous =
         text.is_empty() || text.starts_with('"') || text.starts_with("hex:") || text.trim() != text;
     if is_ambiguous || !is_plain(text) {

@@ -44,7 +44,8 @@ struct Parameter {
 impl Overlays {
     /// Formats one table of overlays and one of their parameters.
     fn table(&self) -> String {
-        let (mut overlays, mut parameters) = (Vec::new(), Vec::new());
+        let mut overlays = Vec::new();
+        let mut parameters = Vec::new();
         for overlay in &self.overlays {
             let listed = &overlay.listed;
             overlays.push(vec![
@@ -60,6 +61,7 @@ impl Overlays {
                 ]
             }));
         }
+
         let overlays = table(&["name", "offers", "about"], &overlays);
         let parameters = table(&["parameter and default", "range", "about"], &parameters);
         format!("{overlays}\n\n{parameters}")
@@ -92,6 +94,7 @@ pub(crate) fn overlays(common: &Common) -> Result<(), Failure> {
             parameters: overlay.parameters().into_iter().map(parameter).collect(),
         });
     }
+
     Output::new(common).document(&Overlays { overlays }, Overlays::table)
 }
 
@@ -105,7 +108,14 @@ pub(crate) fn applications(common: &Common) -> Result<(), Failure> {
     let report = Applications {
         applications: applications.collect(),
     };
-    let row = |it: &Listed| vec![it.name.into(), it.roles.join(" "), it.about.into()];
+
+    let row = |listed: &Listed| {
+        vec![
+            listed.name.into(),
+            listed.roles.join(" "),
+            listed.about.into(),
+        ]
+    };
     let rows: Vec<Vec<String>> = report.applications.iter().map(row).collect();
     Output::new(common).document(&report, |_| table(&["name", "roles", "about"], &rows))
 }
@@ -154,6 +164,7 @@ pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<(),
 pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
     let mut whole = command();
     whole.build();
+
     let page = match &args.command {
         None => whole,
         Some(name) => {
@@ -167,6 +178,7 @@ pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
             found.name(format!("consortium-{name}"))
         }
     };
+
     let mut text = Vec::new();
     clap_mangen::Man::new(page).render(&mut text)?;
     Output::new(common).bytes(&text)
@@ -179,6 +191,7 @@ pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
         everyone_below: args.everyone_below,
         ..ViewRules::default()
     };
+
     let next = "correct --rotation-blocks or --everyone-below";
     rules.check().map_err(|error| Failure::usage(error, next))?;
     Ok(rules)

@@ -75,8 +75,10 @@ fn choose(command: &str, option: &str, value: impl Fn(&str) -> Option<OsString>)
     if !is_ambiguous(command, option) {
         return short;
     }
+
     let own = variable(&format!("{command} {option}"));
-    let fallback = value(&short).filter(|it| can_be_meant(command, option, &it.to_string_lossy()));
+    let fallback =
+        value(&short).filter(|text| can_be_meant(command, option, &text.to_string_lossy()));
     if fallback.is_some() && value(&own).is_none() {
         short
     } else {
@@ -98,6 +100,7 @@ pub(super) fn attach(command: Command, name: &str) -> Command {
             arg.env(chosen).hide_env_values(true)
         }
     });
+
     command.mut_subcommands(|inner| {
         let name = full_name(name, inner.get_name());
         attach(inner, &name)
@@ -110,20 +113,32 @@ pub(super) fn notes(mut command: &Command, mut matches: &ArgMatches) -> Vec<Stri
     while let Some((inner, values)) = matches.subcommand()
         && let Some(found) = command.find_subcommand(inner)
     {
-        (name, command, matches) = (full_name(&name, inner), found, values);
+        name = full_name(&name, inner);
+        command = found;
+        matches = values;
     }
+
     let note = |arg: &Arg| {
-        let option = arg.get_long().filter(|it| is_ambiguous(&name, it))?;
-        let (short, own) = (variable(option), variable(&format!("{name} {option}")));
+        let option = arg
+            .get_long()
+            .filter(|option| is_ambiguous(&name, option))?;
+        let short = variable(option);
+        let own = variable(&format!("{name} {option}"));
         let source = matches.value_source(arg.get_id().as_str());
         let is_overridden = source == Some(ValueSource::CommandLine) || value(&own).is_some();
+
+        if value(&short).is_none() || is_overridden {
+            return None;
+        }
+
         let effect = if source == Some(ValueSource::EnvVariable) {
             "is used, but other commands give it another meaning"
         } else {
             "is ignored, because its value is meant for another command"
         };
-        (value(&short).is_some() && !is_overridden)
-            .then(|| format!("note: {short} {effect}. The variable for --{option} is {own}"))
+        Some(format!(
+            "note: {short} {effect}. The variable for --{option} is {own}"
+        ))
     };
     command.get_arguments().filter_map(note).collect()
 }
@@ -144,7 +159,7 @@ mod tests {
 
     /// Adds the help text of every option in `command` to the meanings of its variable.
     fn collect(command: &Command, meanings: &mut BTreeMap<String, BTreeSet<String>>) {
-        for arg in command.get_arguments().filter(|it| !it.is_positional()) {
+        for arg in command.get_arguments().filter(|arg| !arg.is_positional()) {
             let name = arg.get_env().expect("every option has a variable");
             let texts = meanings.entry(name.to_string_lossy().into()).or_default();
             texts.insert(arg.get_help().unwrap_or_default().to_string());

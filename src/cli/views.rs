@@ -37,8 +37,11 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
         finality: "certificate".into(),
         ..Report::default()
     };
-    let (mut errors, mut shown_count) = (Vec::new(), 0);
+
+    let mut errors = Vec::new();
+    let mut shown_count = 0;
     let apis = Doors(targets.apis());
+
     // Probe all members in parallel first, so that unreachable ones do not each cost a timeout.
     let first = chain.newest().view.id().next();
     let begun = targets.every(async |api, limit| api.views(first, limit).await);
@@ -60,9 +63,11 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
             }
         }
     }
+
     if shown_count == 0 && report.faults.is_empty() {
         return Err(targets.request_failed(&AskError::of_all(errors)));
     }
+
     report.ok = report.faults.is_empty();
     report.seconds = start.elapsed().as_secs_f64();
     report.fill_views(&chain, genesis);
@@ -73,7 +78,8 @@ impl Report {
     /// Fills in the report's fields for the newest view (epoch) in the verified committee history.
     fn fill_views(&mut self, chain: &ViewChain, genesis: &Genesis) {
         let newest = chain.newest();
-        let (view, opening) = (&newest.view, newest.view.opening());
+        let view = &newest.view;
+        let opening = newest.view.opening();
         self.height = opening.height;
         self.digest = match opening.height {
             Height(0) => genesis.header().digest(), // No block opens the first view.
@@ -83,6 +89,7 @@ impl Report {
         self.blocks = view.id().0;
         self.members = Some(chain.members_count());
         self.signatures = chain.signatures();
+
         let seats = newest.members.iter().zip(view.seats());
         let seats = seats.map(|((identity, name), seat)| SeatReport {
             id: MemberId::of(identity),

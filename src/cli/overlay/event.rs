@@ -53,6 +53,7 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
     let event = event.map_err(|error| {
         Failure::usage(error, "see `consortium event send --help` for the limits")
     })?;
+
     let identity = keys::identity(&folders(common)?[0])?;
     let targets = Targets::find(common)?;
     let order = UserEventOrder {
@@ -61,14 +62,18 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
         name: name.into(),
         text: text.into(),
     };
+
     let first = &targets.members[0].api;
     let sent = first.send_user_event(&order, targets.limit).await;
     sent.map_err(|error| targets.request_failed(&error))?;
+
     Output::new(common).document(&order, |order| format!("sent {}", order.name))
 }
 
 async fn list(common: &Common, follows: bool) -> Result<(), Failure> {
-    let (targets, output) = (Targets::find(common)?, Output::new(common));
+    let targets = Targets::find(common)?;
+    let output = Output::new(common);
+
     // Each member numbers events differently, so all later requests go to the same member.
     let ask = async |api: Api, limit| Ok((api.user_events(0, limit).await?, api));
     let (mut page, api) = targets.first(ask).await?;
@@ -76,10 +81,12 @@ async fn list(common: &Common, follows: bool) -> Result<(), Failure> {
         let rows = |events: &[UserEventEntry]| events.iter().map(row).collect::<Vec<_>>();
         return output.document(&page, |page| rows(&page.events).join("\n"));
     }
+
     loop {
         for event in &page.events {
             output.line(event, row)?;
         }
+
         tokio::time::sleep(FOLLOW_EVERY).await;
         let asked = api.user_events(page.next, targets.limit).await;
         page = asked.map_err(|error| targets.request_failed(&error))?;

@@ -98,6 +98,7 @@ pub(super) async fn run(common: &Common, command: &KeyringCommand) -> Result<(),
         KeyringCommand::Use(args) => {
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.using(id))?;
+
             let lacks = |keys: &[String]| !keys.contains(&id.to_string());
             let next = "install the key on those members first with `consortium keyring install`, \
                         or add --force";
@@ -108,6 +109,7 @@ pub(super) async fn run(common: &Common, command: &KeyringCommand) -> Result<(),
         KeyringCommand::Remove(args) => {
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.without(id))?;
+
             let uses = |keys: &[String]| keys.first() == Some(&id.to_string());
             let next = "switch those members to another key first with `consortium keyring use`, \
                         or add --force";
@@ -116,9 +118,11 @@ pub(super) async fn run(common: &Common, command: &KeyringCommand) -> Result<(),
             keyrings
         }
     };
+
     for (dir, keyring) in &keyrings {
         keyring_file::write(dir, keyring).map_err(NodeError::from)?;
     }
+
     list(common, None)
 }
 
@@ -136,10 +140,12 @@ fn given(text: &str) -> Result<Key, Failure> {
     if text != "-" {
         return text.parse().map_err(refusal);
     }
+
     let mut text = Zeroizing::new(String::with_capacity(INPUT_BYTES_MAX));
     let mut input = std::io::stdin().take(INPUT_BYTES_MAX as u64);
     let read = input.read_to_string(&mut text);
     read.map_err(|_| refusal(KeyringError::NoKey))?;
+
     text.trim().parse().map_err(refusal)
 }
 
@@ -149,11 +155,11 @@ fn changed(
     common: &Common,
     change: &dyn Fn(&Keyring) -> Result<Keyring, KeyringError>,
 ) -> Result<Vec<(PathBuf, Keyring)>, Failure> {
-    let of = |dir: PathBuf| {
+    let change_in = |dir: PathBuf| {
         let keyring = keyring_file::read(&dir).map_err(NodeError::from)?;
         Ok((dir, change(&keyring).map_err(refusal)?))
     };
-    folders(common)?.into_iter().map(of).collect()
+    folders(common)?.into_iter().map(change_in).collect()
 }
 
 /// Checks that every other member can still exchange encrypted datagrams after a keyring change.
@@ -170,6 +176,7 @@ async fn check_lockout(
     if args.force {
         return Ok(());
     }
+
     let start = Instant::now();
     loop {
         let Some(status) = status(common).await else {
@@ -179,18 +186,28 @@ async fn check_lockout(
             );
             break;
         };
-        let others = status.members.iter().filter(|one| one.id != status.member);
-        let is_hit = |one: &&OverlayMember| one.keys.as_deref().is_some_and(is_locked_out);
-        let names: Vec<&str> = others.filter(is_hit).map(|one| &one.name[..]).collect();
+
+        let others = status
+            .members
+            .iter()
+            .filter(|member| member.id != status.member);
+        let is_affected =
+            |member: &&OverlayMember| member.keys.as_deref().is_some_and(is_locked_out);
+        let names: Vec<&str> = others
+            .filter(is_affected)
+            .map(|member| &member.name[..])
+            .collect();
         if names.is_empty() {
             break;
         }
+
         if start.elapsed().as_secs_f64() >= common.timeout.min(REPORTED_WITHIN.as_secs_f64()) {
             let what = printable(&format!("{what} {}", names.join(", ")));
             return Err(Failure::refused(what, next));
         }
         tokio::time::sleep(ASK_EVERY).await;
     }
+
     Ok(())
 }
 
@@ -202,6 +219,7 @@ async fn status(common: &Common) -> Option<OverlayStatus> {
 
 fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
     let keyring = keyring_file::read(&folders(common)?[0]).map_err(NodeError::from)?;
+
     let row = |(place, id): (usize, KeyId)| {
         let id = id.to_string();
         let mut counted = status.iter().flat_map(|status| &status.keys);
@@ -209,6 +227,7 @@ fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
         let members = status.iter().flat_map(|status| &status.members);
         let reported: Vec<_> = members.filter_map(|member| member.keys.as_ref()).collect();
         let holders = reported.iter().filter(|keys| keys.contains(&id)).count();
+
         Row {
             encrypts: place == 0,
             members: (!reported.is_empty()).then_some((holders, reported.len())),
@@ -217,6 +236,7 @@ fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
             id,
         }
     };
+
     let keys = keyring.ids().into_iter().enumerate().map(row).collect();
     Output::new(common).document(&Listed { keys }, shown)
 }
@@ -227,6 +247,7 @@ fn shown(listed: &Listed) -> String {
                 secret"
             .into();
     }
+
     let cells = |row: &Row| {
         vec![
             row.id.clone(),
@@ -236,6 +257,7 @@ fn shown(listed: &Listed) -> String {
             or_dash(row.decrypted),
         ]
     };
+
     let heads = ["id", "encrypts", "members", "encrypted", "decrypted"];
     table(&heads, &listed.keys.iter().map(cells).collect::<Vec<_>>())
 }

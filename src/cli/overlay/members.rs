@@ -27,6 +27,7 @@ pub(crate) fn shown(status: &OverlayStatus) -> String {
         let round_trip = member
             .round_trip_us
             .map(|us| format!("{:.1} ms", us as f64 / 1e3));
+
         let cells = [
             member.name.clone(),
             member.state.clone(),
@@ -41,6 +42,7 @@ pub(crate) fn shown(status: &OverlayStatus) -> String {
         ];
         cells.iter().map(|cell| printable(cell)).collect()
     };
+
     let heads = [
         "name",
         "state",
@@ -52,6 +54,7 @@ pub(crate) fn shown(status: &OverlayStatus) -> String {
     ];
     let mut rows: Vec<Vec<String>> = status.members.iter().map(row).collect();
     rows.sort();
+
     let asked = status
         .members
         .iter()

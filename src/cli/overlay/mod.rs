@@ -60,6 +60,7 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
         Some(cluster) => cluster.all().map(|member| member.dir.clone()).collect(),
         None => vec![dir.to_owned()],
     };
+
     if folders.first().is_some_and(|dir| member_dir::has_keys(dir)) {
         Ok(folders)
     } else {

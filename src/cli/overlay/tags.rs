@@ -31,6 +31,7 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
             "name one member's directory with --dir",
         ));
     };
+
     let before = read_tags(dir).map_err(NodeError::from)?;
     let mut tags = before.as_map().clone();
     for name in &args.delete {
@@ -38,6 +39,7 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
             say(format!("note: there is no tag '{name}' to delete"));
         }
     }
+
     let mut given = BTreeSet::new();
     for tag in &args.set {
         let bare = || {
@@ -54,6 +56,7 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
         }
         tags.insert(name.into(), value.into());
     }
+
     let tags = Tags::try_from(tags);
     let tags = tags.map_err(|error| {
         Failure::usage(
@@ -64,6 +67,7 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
     if tags != before {
         write_tags(dir, &tags).map_err(NodeError::from)?;
     }
+
     Output::new(common).document(&tags, |tags| {
         let lines = tags
             .as_map()

@@ -44,11 +44,13 @@ pub(super) fn keystore() -> Result<Keystore, Failure> {
 
 /// Selects the package's member if the command needs a member and the user has selected none.
 pub(super) fn select(mut cli: Cli) -> Cli {
-    let (common, dir) = (&mut cli.common, Path::new(MEMBER_DIR));
+    let common = &mut cli.common;
+    let dir = Path::new(MEMBER_DIR);
     let is_in_ledger = Path::new(CLUSTER_FILE).exists() || has_settings(Path::new("."));
     if common.dir.is_some() || is_in_ledger || enter_service_home().is_err() {
         return cli;
     }
+
     let is_selected = match &cli.command {
         // For these commands, --dir changes what they do.
         Command::Dev(_) | Command::Init(_) | Command::Restore(_) => false,
@@ -73,6 +75,7 @@ pub(super) fn select(mut cli: Cli) -> Cli {
         }
         _ => has_keys(dir) && !common.lists_members(),
     };
+
     common.dir = is_selected.then(|| dir.into());
     common.is_packaged = is_selected;
     cli
@@ -80,7 +83,7 @@ pub(super) fn select(mut cli: Cli) -> Cli {
 
 /// Adds the advice to use `sudo` to `next`, if the package is installed but closed to this user.
 pub(super) fn or_sudo(next: &str) -> String {
-    if enter_service_home().is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied) {
+    if enter_service_home().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         format!("{next}. To use the member in {MEMBER_DIR}, run the command with sudo")
     } else {
         next.into()
@@ -135,24 +138,32 @@ fn owner_of_archive(cli: &Cli) -> Option<ServiceUser> {
         return None;
     };
     let path = args.url.strip_prefix("file://").unwrap_or(&args.url);
-    ServiceUser::controlling(Path::new(path)).filter(|_| !path.contains("://"))
+    if path.contains("://") {
+        return None;
+    }
+
+    ServiceUser::controlling(Path::new(path))
 }
 
 /// Becomes the service's user if root runs a command that writes the service's files. Call this
 /// before the command starts a thread.
 pub(super) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
-    let (role, dir) = (role(cli), cli.common.dir.as_deref());
-    if role != Role::Root
-        && let Some(service) = ServiceUser::controlling(dir.unwrap_or(Path::new(".")))
-            .or_else(|| owner_of_archive(cli))
-    {
-        service.assume().map_err(cannot_switch)?;
-        if role == Role::Service {
-            // Executing a program drops the remaining capability.
-            let mut again = process::Command::new(env::current_exe().map_err(cannot_switch)?);
-            again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
-            return Err(cannot_switch(again.exec()));
-        }
+    let role = role(cli);
+    if role == Role::Root {
+        return Ok(());
+    }
+    let dir = cli.common.dir.as_deref().unwrap_or(Path::new("."));
+    let Some(service) = ServiceUser::controlling(dir).or_else(|| owner_of_archive(cli)) else {
+        return Ok(());
+    };
+
+    service.assume().map_err(cannot_switch)?;
+
+    if role == Role::Service {
+        // Executing a program drops the remaining capability.
+        let mut again = process::Command::new(env::current_exe().map_err(cannot_switch)?);
+        again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
+        return Err(cannot_switch(again.exec()));
     }
     Ok(())
 }
@@ -179,6 +190,7 @@ pub(super) fn install_genesis(common: &Common, dir: &Path) -> Result<(), DirErro
             PredecessorState::clients_path(file),
         ]
     };
+
     reading(file.into_iter().flat_map(copied), || {
         member_dir::install_genesis(dir, file)
     })

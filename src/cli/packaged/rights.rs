@@ -42,9 +42,16 @@ pub(super) struct ServiceUser {
 impl ServiceUser {
     /// Returns the service's user if this thread is root's, and that user controls `path`.
     pub(super) fn controlling(path: &Path) -> Option<Self> {
-        let home = geteuid().is_root().then(|| fs::metadata(SERVICE_HOME))?;
-        let home = home.ok().filter(|it| it.uid() != 0)?;
-        let (user, group) = (Uid::from_raw(home.uid()), Gid::from_raw(home.gid()));
+        if !geteuid().is_root() {
+            return None;
+        }
+        let home = fs::metadata(SERVICE_HOME).ok()?;
+        if home.uid() == 0 {
+            return None;
+        }
+
+        let user = Uid::from_raw(home.uid());
+        let group = Gid::from_raw(home.gid());
         let is_controlled = leads_through(path, user, LINKS_MAX) && !is_in_roots_directory(path);
         is_controlled.then_some(Self { user, group })
     }
@@ -53,20 +60,28 @@ impl ServiceUser {
     pub(super) fn assume(self) -> io::Result<()> {
         thread::set_keep_capabilities(true)?;
         self.switch(self.user)?;
+
         let mut sets = thread::capabilities(None)?;
-        (sets.effective, sets.inheritable) = (CapabilitySet::empty(), CapabilitySet::empty());
+        sets.effective = CapabilitySet::empty();
+        sets.inheritable = CapabilitySet::empty();
         sets.permitted &= READ;
         thread::set_capabilities(None, sets)?;
+
         HAS_CHANGED_USER.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     /// Calls `act` as this user with the capabilities in `kept`, and then becomes root again.
     fn briefly<T>(self, kept: CapabilitySet, act: impl FnOnce() -> T) -> io::Result<T> {
-        let (user, group, effective_group, groups) = (getuid(), getgid(), getegid(), getgroups()?);
+        let user = getuid();
+        let group = getgid();
+        let effective_group = getegid();
+        let groups = getgroups()?;
+
         self.switch(Uid::ROOT)?;
         set_effective(kept);
         let result = act();
+
         thread::set_thread_res_uid(user, Uid::ROOT, Uid::ROOT)?;
         thread::set_thread_res_gid(group, effective_group, effective_group)?;
         thread::set_thread_groups(&groups)?;
@@ -118,11 +133,13 @@ pub(crate) fn reading<T>(
     if !has_changed_user() {
         return read();
     }
+
     set_effective(READ);
     let mut paths = paths.into_iter();
-    if paths.any(|it| leads_through(it.as_ref(), geteuid(), LINKS_MAX)) {
+    if paths.any(|path| leads_through(path.as_ref(), geteuid(), LINKS_MAX)) {
         set_effective(CapabilitySet::empty());
     }
+
     let result = read();
     set_effective(CapabilitySet::empty());
     result
@@ -133,10 +150,11 @@ pub(crate) fn reading<T>(
 fn leads_through(path: &Path, user: Uid, links_max: usize) -> bool {
     let mut step = PathBuf::new();
     let absolute = path::absolute(path).unwrap_or_default();
+
     absolute.components().any(|component| {
         step.push(component);
         step.symlink_metadata()
-            .is_ok_and(|it| it.uid() == user.as_raw())
+            .is_ok_and(|metadata| metadata.uid() == user.as_raw())
             || step.read_link().is_ok_and(|target| {
                 links_max == 0 || leads_through(&step.with_file_name(target), user, links_max - 1)
             })
@@ -150,12 +168,14 @@ fn is_in_roots_directory(path: &Path) -> bool {
     let absolute: PathBuf = absolute.components().collect();
     let nearest = absolute
         .ancestors()
-        .find(|it| it.is_dir() || it.is_symlink());
+        .find(|ancestor| ancestor.is_dir() || ancestor.is_symlink());
+
     nearest.is_some_and(|dir| {
-        dir.canonicalize().is_ok_and(|it| it == dir)
+        let is_canonical = dir.canonicalize().is_ok_and(|canonical| canonical == dir);
+        is_canonical
             && dir
                 .symlink_metadata()
-                .is_ok_and(|it| it.is_dir() && it.uid() == 0)
+                .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == 0)
     })
 }
 
@@ -164,9 +184,12 @@ fn is_in_roots_directory(path: &Path) -> bool {
 fn groups_of(user: Uid) -> Vec<Gid> {
     let mut id = process::Command::new("/usr/bin/id");
     let output = id.args(["-G", &user.as_raw().to_string()]).output();
-    let output = output.map(|it| it.stdout).unwrap_or_default();
+    let output = output.map(|output| output.stdout).unwrap_or_default();
+
     let text = String::from_utf8_lossy(&output);
-    let groups = text.split_whitespace().filter_map(|it| it.parse().ok());
+    let groups = text
+        .split_whitespace()
+        .filter_map(|group| group.parse().ok());
     groups.map(Gid::from_raw).collect()
 }
 

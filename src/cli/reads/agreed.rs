@@ -29,19 +29,28 @@ pub(crate) async fn agreed<T>(
     is_same: impl Fn(&T, &T) -> bool,
 ) -> Result<T, Failure> {
     let listed = targets.members.len().max(1);
-    let founders = targets.genesis.as_ref().map_or(0, |it| it.founders.len());
+    let founders = targets
+        .genesis
+        .as_ref()
+        .map_or(0, |genesis| genesis.founders.len());
     let faults = Sizes::of(listed.max(founders)).f.max(1).min(listed - 1);
-    let (deadline, mut first_newest) = (Instant::now() + AGREED_WITHIN, None);
+
+    let deadline = Instant::now() + AGREED_WITHIN;
+    let mut first_newest = None;
     loop {
         let mut answers = targets.responses(targets.every(ask).await)?;
         answers.sort_by_key(|answer| Reverse(height(answer)));
         let newest = *first_newest.get_or_insert(height(&answers[0]));
+
         // Accept a response only if f other members returned the same content at the same or a
         // greater height. A lying member therefore cannot make its response win by reporting a
         // greater height.
         let is_backed = |at: &usize| {
             let newer = answers[..*at].iter();
-            newer.filter(|it| is_same(it, &answers[*at])).count() >= faults
+            newer
+                .filter(|answer| is_same(answer, &answers[*at]))
+                .count()
+                >= faults
         };
         let is_late = Instant::now() >= deadline;
         if let Some(at) = (0..answers.len()).find(is_backed) {
@@ -53,6 +62,7 @@ pub(crate) async fn agreed<T>(
             let at = Sizes::of(listed).f.min(answers.len() - 1);
             return Ok(answers.swap_remove(at));
         }
+
         sleep(RETRY).await;
     }
 }

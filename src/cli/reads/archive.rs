@@ -77,10 +77,13 @@ impl Archive {
         let file = trusted_genesis(common)?;
         let genesis = read_genesis(file)?;
         let rules = Rules::of(&genesis)?;
+
         let reader = block_in_place(|| {
             let objects = Objects::open(url, Access::Read)?;
             let reader = ArchiveReader::open(objects, genesis.clone(), file);
-            let (mut reader, mut meter) = (reader.map_err(stored::archive_failure)?, None);
+            let mut reader = reader.map_err(stored::archive_failure)?;
+            let mut meter = None;
+
             let moved = reader.seek(sequence(&reader), &mut |done, total| {
                 let start = || Meter::on_terminal(common, "bytes of the state", total);
                 if let Some(meter) = meter.get_or_insert_with(start) {
@@ -89,6 +92,7 @@ impl Archive {
             });
             moved.map(|()| reader).map_err(failure)
         })?;
+
         Ok(Self {
             meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
             reader: Some(reader),
@@ -103,11 +107,14 @@ impl Archive {
         let mut archive = Self::before(common, url, |_| u64::MAX)?;
         while archive.advance()? {}
         archive.hide_progress();
+
         let header = &archive.state()?.header;
-        let (height, time) = (header.height, time::write(header.timestamp_us));
+        let height = header.height;
+        let time = time::write(header.timestamp_us);
         say(format!(
             "note: this is the archived state at block {height} ({time})"
         ));
+
         Ok(archive)
     }
 
@@ -131,6 +138,7 @@ impl Archive {
     pub(crate) fn advance(&mut self) -> Result<bool, Failure> {
         let is_more = block_in_place(|| self.reader_mut().advance()).map_err(failure)?;
         self.reader_mut().take_warnings().into_iter().for_each(say);
+
         let (done, _) = self.reader().progress();
         if let Some(meter) = &mut self.meter {
             meter.set(done);
@@ -142,13 +150,24 @@ impl Archive {
     pub(crate) fn audit_log(mut self) -> Result<(Membership, Ballots), Failure> {
         let mut log = consortium_node::AuditLog::default();
         while self.advance()? {
-            let it = self.reader();
-            log.add(&self.genesis, it.application(), it.header(), it.register());
+            let reader = self.reader();
+            log.add(
+                &self.genesis,
+                reader.application(),
+                reader.header(),
+                reader.register(),
+            );
         }
+
         self.hide_progress();
         self.note_end();
-        let it = self.reader();
-        Ok(log.finish(it.application(), it.header().height, it.register()))
+
+        let reader = self.reader();
+        Ok(log.finish(
+            reader.application(),
+            reader.header().height,
+            reader.register(),
+        ))
     }
 
     /// Returns the header of the last executed block.
@@ -158,7 +177,8 @@ impl Archive {
 
     /// Returns whether the last executed block has its own certificate.
     pub(crate) fn is_certified(&self) -> bool {
-        self.state().is_ok_and(|it| it.header == *self.header())
+        self.state()
+            .is_ok_and(|state| state.header == *self.header())
     }
 
     /// Runs a query of `records` after the last executed block, if its header has a state root.
@@ -166,24 +186,24 @@ impl Archive {
         let Some(root) = self.header().state else {
             return Ok(None);
         };
+
         let proof = self
             .reader()
             .application()
             .reader()
             .query(&super::source::encode(query)?);
         let answer = records::check_answer(&root, &proof.map_err(unanswered)?.into());
-        Ok(Some(
-            answer
-                .expect("our own proof must match the header that we computed")
-                .1,
-        ))
+        let (_, answer) = answer.expect("our own proof must match the header that we computed");
+        Ok(Some(answer))
     }
 
     /// Says where the archive ends, because nothing in it shows whether its end has been cut off.
     pub(crate) fn note_end(&self) {
         let header = self.reader().header();
-        let (height, time) = (header.height, time::write(header.timestamp_us));
+        let height = header.height;
+        let time = time::write(header.timestamp_us);
         say(format!("note: the archive ends at block {height} ({time})"));
+
         if let Some(earlier) = &self.genesis.successor_of {
             say(format!(
                 "note: this ledger continues the ledger {}, whose transactions are not shown",
@@ -215,30 +235,36 @@ impl Archive {
     /// Returns the event for a transaction of the last block, if it matches `filter`.
     pub(crate) fn event(
         &self,
-        it: &ArchivedTransaction,
+        transaction: &ArchivedTransaction,
         filter: &EventFilter,
     ) -> Option<DetailedEvent> {
-        let (application, header) = (self.reader().application(), self.reader().header());
-        let keys = operation_keys(&it.operation, |bytes| ordered_keys(application, bytes));
-        let name = it.signer.as_deref();
-        if !filter.takes(&keys, &it.receipt.client, name)
-            || !filter.takes_agreement(&it.operation, name)
+        let application = self.reader().application();
+        let header = self.reader().header();
+        let keys = operation_keys(&transaction.operation, |bytes| {
+            ordered_keys(application, bytes)
+        });
+        let name = transaction.signer.as_deref();
+        if !filter.takes(&keys, &transaction.receipt.client, name)
+            || !filter.takes_agreement(&transaction.operation, name)
         {
             return None;
         }
+
         let event = Event {
-            sequence: it.receipt.sequence,
+            sequence: transaction.receipt.sequence,
             height: header.height,
-            index: it.index,
-            client: it.receipt.client,
-            client_sequence: it.receipt.client_sequence,
-            operation: operation_json(&it.operation, |bytes| ordered_json(application, bytes)),
-            result: Outcome::new(it.outcome.code, &it.outcome.bytes),
+            index: transaction.index,
+            client: transaction.receipt.client,
+            client_sequence: transaction.receipt.client_sequence,
+            operation: operation_json(&transaction.operation, |bytes| {
+                ordered_json(application, bytes)
+            }),
+            result: Outcome::new(transaction.outcome.code, &transaction.outcome.bytes),
         };
         Some(DetailedEvent::new(
             event,
             header.timestamp_us,
-            it.signer.clone(),
+            transaction.signer.clone(),
             &keys,
         ))
     }
@@ -256,9 +282,10 @@ impl Archive {
     pub(crate) fn value(&self, key: &[u8]) -> Result<Option<(Proof, Option<Bytes>)>, Failure> {
         let state = self.state()?;
         let source = Source::of(&*state.reader);
-        if source.as_ref().is_some_and(|it| it.is_dropped(key)) {
+        if source.as_ref().is_some_and(|source| source.is_dropped(key)) {
             return Ok(None);
         }
+
         let root = state.header.state.ok_or(QueryError::Uncertified);
         let map = root.and_then(|root| state.reader.prove(key, &root));
         let proof = self
@@ -267,6 +294,7 @@ impl Archive {
         let Shown::State { value, .. } = self.rules.check_proof(&proof)? else {
             unreachable!("the proof of a value must show a state");
         };
+
         // Older verifiers expect the map's proof of an absence.
         let is_enough = value.is_some() || source.is_none() || self.genesis.version < 4;
         Ok(is_enough.then_some((proof, value)))
@@ -274,13 +302,15 @@ impl Archive {
 
     /// Runs a query of `records`, and returns one page.
     pub(crate) fn page(&self, query: &Query) -> Result<Page, Failure> {
-        let (state, name) = (self.state()?, self.genesis.parameters.application_name());
+        let state = self.state()?;
+        let name = self.genesis.parameters.application_name();
         if !offers(name, Service::Queries) {
             return Err(Failure::refused(
                 format!("this ledger runs the application {name}, which has no lists and history"),
                 "read its transactions with `consortium tail --genesis FILE --archive URL`",
             ));
         }
+
         let newest = state.header.height;
         if let Some(height) = query.height().filter(|height| *height > newest.0) {
             return Err(Failure::refused(
@@ -288,17 +318,20 @@ impl Archive {
                 "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`",
             ));
         }
+
         let request = super::source::encode(query)?;
         let closed = Source::of(&*state.reader).and_then(|source| {
             let content = source.closing_of(first_key(query)?)?.content?;
             Some((source, content))
         });
         let map = match closed {
-            Some((source, content)) => {
-                block_in_place(|| self.books.read(&content, |it| source.prove(query, it)))?
-            }
+            Some((source, content)) => block_in_place(|| {
+                self.books
+                    .read(&content, |batch| source.prove(query, batch))
+            })?,
             None => state.reader.query(&request).map_err(unanswered)?,
         };
+
         let proof = self.reader().state_proof(state, &[], map);
         Ok(Page::of(proof, &self.rules)?)
     }
@@ -318,54 +351,70 @@ impl Archive {
     /// Returns the closed prefix that contains `key`, if its values can be erased. They are read
     /// only from its book, which also records the later erasures.
     fn forgettable_closing(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
-        let closing = Source::of(&*self.state()?.reader).and_then(|it| it.closing_of(key));
-        let closing = closing.filter(|it| it.is_forgettable && it.phase >= Phase::Dropping);
-        Ok(closing.map(|it| it.prefix))
+        let closing = Source::of(&*self.state()?.reader).and_then(|source| source.closing_of(key));
+        let closing =
+            closing.filter(|closing| closing.is_forgettable && closing.phase >= Phase::Dropping);
+        Ok(closing.map(|closing| closing.prefix))
     }
 
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores. The two
     /// differ only in a forgettable space.
     pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {
         let name = self.genesis.parameters.application_name();
-        let is_possible = offers(name, Service::ForgettableValues);
-        let Some(digest) = digest_in(&held).filter(|_| is_possible) else {
+        if !offers(name, Service::ForgettableValues) {
+            return Ok(held);
+        }
+        let Some(digest) = digest_in(&held) else {
             return Ok(held);
         };
+
         if let Some(closing) = self.forgettable_closing(key)? {
             let what = format!("the values under {} are closed", show::text(&closing));
             let next = "use an archive that `consortium space close` has written for this ledger";
             return Err(Failure::refused(what, next));
         }
+
         let spaces = self
             .page(&Query::Spaces(Range::of(key.to_vec())))?
             .answer
             .spaces;
         if !spaces
             .iter()
-            .any(|it| it.rules.is_forgettable && key.starts_with(&it.prefix))
+            .any(|space| space.rules.is_forgettable && key.starts_with(&space.prefix))
         {
             return Ok(held);
         }
+
         // The archive may still hold a forgotten value, if it was copied before it was erased.
         let history = Query::History {
             key: Bytes::copy_from_slice(key),
             from: None,
             limit: records::LIMIT_MAX,
         };
-        let (mut next, mut is_forgotten) = (Some(history), None);
-        while let Some(query) = next.filter(|_| is_forgotten.is_none()) {
+        let mut next = Some(history);
+        let mut is_forgotten = false;
+        while let Some(query) = next {
             let answer = self.page(&query)?.answer;
-            let mut versions = answer.entries.iter().filter_map(|it| it.version.as_ref());
-            let version = versions.find(|it| it.value.as_ref() == Some(&held));
-            (next, is_forgotten) = (query.after(&answer), version.map(|it| it.is_forgotten));
+            let mut versions = answer
+                .entries
+                .iter()
+                .filter_map(|entry| entry.version.as_ref());
+            let version = versions.find(|version| version.value.as_ref() == Some(&held));
+            if let Some(version) = version {
+                is_forgotten = version.is_forgotten;
+                break;
+            }
+            next = query.after(&answer);
         }
+
         let shown = show::text(key);
-        if is_forgotten == Some(true) {
+        if is_forgotten {
             return Err(Failure::refused(
                 format!("the value of {shown} was forgotten"),
                 "the command 'history' still shows who wrote the key and when",
             ));
         }
+
         let found = block_in_place(|| self.reader().forgettable(key, digest));
         found.map_err(failure)?.ok_or_else(|| {
             Failure::refused(

@@ -25,12 +25,13 @@ pub(super) async fn print(
     output: Output,
     separator: Separator,
 ) -> Result<(), Failure> {
-    let mut sheet = output
-        .is_csv()
-        .then(|| Sheet::new(output, separator, &CSV_HEADINGS));
-    if let Some(sheet) = &mut sheet {
+    let mut sheet = None;
+    if output.is_csv() {
+        // Writing no rows prints the headings.
+        let sheet = sheet.insert(Sheet::new(output, separator, &CSV_HEADINGS));
         sheet.write([])?;
     }
+
     while end.is_none_or(|end| feed.position().sequence() < end) {
         let step = match end {
             None => feed.step().await,
@@ -42,12 +43,14 @@ pub(super) async fn print(
         let Some(change) = step.map_err(|error| proved::failure(targets, &error))? else {
             continue;
         };
+
         let json = change.to_json();
         match &mut sheet {
             Some(sheet) => sheet.write([csv_row(&change, &json)])?,
             None => output.line(&json, |json| line(&change, json))?,
         }
     }
+
     say(format!("note: continue with --from {}", feed.position()));
     Ok(())
 }
@@ -58,9 +61,11 @@ fn line(change: &Change, json: &Value) -> String {
     } else {
         text(change.signers.join(",").as_bytes())
     };
-    let (position, time) = (change.position, time::write(change.time_us));
+    let position = change.position;
+    let time = time::write(change.time_us);
     let kind = json["kind"].as_str().unwrap_or_default();
     let mut line = format!("{position}  {time}  {signers}  {kind}");
+
     let value = change.value.as_deref().unwrap_or_default();
     // The value comes last, so that it cannot be followed by something that it could imitate.
     let details = change.value.is_none().then(|| details(change, json));

@@ -62,9 +62,11 @@ impl EventPrinter {
     pub(super) fn print(&mut self, event: &DetailedEvent) -> Result<(), Failure> {
         match self {
             Self::Lines(output, explainer) => {
-                let is_records = explainer.is_records();
-                let agreement = is_records.then(|| agreements::show::step(&event.event));
-                let agreement = agreement.flatten();
+                let agreement = if explainer.is_records() {
+                    agreements::show::step(&event.event)
+                } else {
+                    None
+                };
                 output.line(&Line { event, agreement }, |_| line(event, explainer))
             }
             Self::Cloud(output, chain, chance) => {
@@ -77,9 +79,11 @@ impl EventPrinter {
 }
 
 fn line(detailed: &DetailedEvent, explainer: &Explainer) -> String {
-    let (event, signer) = (&detailed.event, detailed.signer.clone());
+    let event = &detailed.event;
+    let signer = detailed.signer.clone();
     let operation = explainer.decoded(event.operation.clone());
     let [operation, result] = describe_ordered(&operation, Some(&event.result));
+
     format!(
         "{}  {}/{}  {}  {}  {operation}  {result}",
         event.sequence,
@@ -95,9 +99,13 @@ fn csv_rows(detailed: &DetailedEvent, explainer: &Explainer) -> Vec<Vec<Vec<u8>>
     let event = &detailed.event;
     let [_, result] = describe_ordered(&event.operation, Some(&event.result));
     let operation = explainer.decoded(event.operation.clone());
-    let (name, keys) = (Explainer::name(&operation), explainer.keys(&operation));
+    let name = Explainer::name(&operation);
+    let keys = explainer.keys(&operation);
+
+    // Only the first row of an event has the details.
     let is_simple = !keys.is_empty() && matches!(name, "put" | "del" | "get");
     let mut details = (!is_simple).then(|| explainer.words(&operation, DETAILS_CHARS_MAX));
+
     let mut row = |action: &str, key: Vec<u8>, value: Vec<u8>| {
         vec![
             event.sequence.to_string().into(),
@@ -113,12 +121,17 @@ fn csv_rows(detailed: &DetailedEvent, explainer: &Explainer) -> Vec<Vec<Vec<u8>>
             details.take().unwrap_or_default().into(),
         ]
     };
+
     if keys.is_empty() {
         let subject = detailed.subject.clone().unwrap_or_default();
         return vec![row(name, subject.into(), Vec::new())];
     }
-    let rows = keys
-        .into_iter()
-        .map(|it| row(&it.action, it.key, it.value.unwrap_or_default()));
+    let rows = keys.into_iter().map(|key_use| {
+        row(
+            &key_use.action,
+            key_use.key,
+            key_use.value.unwrap_or_default(),
+        )
+    });
     rows.collect()
 }

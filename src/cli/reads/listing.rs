@@ -41,6 +41,7 @@ impl Listing {
         if let Some(age) = first.stale_for {
             fields.insert("stale_seconds".into(), age.as_secs().into());
         }
+
         let form = if output.is_json() {
             Form::Json(None)
         } else if output.is_csv() {
@@ -48,6 +49,7 @@ impl Listing {
         } else {
             Form::Table(Columns::default())
         };
+
         Self {
             output,
             form,
@@ -64,7 +66,9 @@ impl Listing {
 
     /// Prints the items of `page`.
     pub(crate) fn page(&mut self, page: &Page) -> Result<(), Failure> {
-        let (query, answer) = (&page.query, &page.answer);
+        let query = &page.query;
+        let answer = &page.answer;
+
         match &mut self.form {
             Form::Csv(sheet) => sheet.write(answer.entries.iter().map(csv_row)),
             Form::Table(columns) => {
@@ -81,11 +85,12 @@ impl Listing {
                 let mut fields = answer.to_json(query);
                 let name = fields
                     .iter()
-                    .find(|(_, it)| it.is_array())
-                    .map(|it| it.0.clone());
+                    .find(|(_, value)| value.is_array())
+                    .map(|(name, _)| name.clone());
+
                 let mut text = String::new();
                 if let Some((name, Value::Array(items))) =
-                    name.and_then(|it| fields.remove_entry(&it))
+                    name.and_then(|name| fields.remove_entry(&name))
                 {
                     if printed.is_none() {
                         text = format!("{{\n  {}: [", Value::from(name));
@@ -97,6 +102,7 @@ impl Listing {
                         *count += 1;
                     }
                 }
+
                 self.fields.remove("next_encoding");
                 self.fields.append(&mut fields);
                 self.output.bytes(terminal::block(&text).as_bytes())
@@ -138,8 +144,9 @@ fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
         entry.state()
     };
     let value = version
-        .filter(|it| !it.is_forgotten && !is_encrypted)
-        .and_then(|it| it.value.as_deref());
+        .filter(|version| !version.is_forgotten && !is_encrypted)
+        .and_then(|version| version.value.as_deref());
+
     vec![
         entry.key.to_vec(),
         cell(|version| version.number.to_string()),

@@ -114,18 +114,22 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     if let Some(at) = args.at {
         return records::get_at(common, args, at).await;
     }
-    let (output, key) = (Output::new(common), &records::key_of(&args.key, args.hex)?);
+    let output = Output::new(common);
+    let key = &records::key_of(&args.key, args.hex)?;
+
     let (printed, chance) = match (reading::get(common, key, args).await?, &args.source.archive) {
         (Some(decrypted), _) => decrypted,
         (None, Some(_)) => of_archive(common, key, args).await?,
         (None, None) => of_members(common, key, args).await?,
     };
+
     let value = &printed.value;
     if output.is_json() {
         output.document(&WithChance::new(&printed, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
         output.value(&value.encoding.read(text).unwrap_or_default())?;
     }
+
     if value.value.is_some() {
         return Ok(Lookup::Found);
     }
@@ -158,6 +162,7 @@ async fn of_members(
         plain(&targets, key, args).await?
     };
     printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
+
     if Output::new(common).is_json() {
         return Ok((printed, error_probability::current(&targets).await));
     }
@@ -179,19 +184,24 @@ async fn of_archive(
         Some(found) => found,
         None => {
             let mut page = source.first(Query::Get(key.to_vec().into(), None)).await?;
-            (
-                page.proof,
-                page.answer.entries.pop().and_then(|it| it.version?.value),
-            )
+            let value = page
+                .answer
+                .entries
+                .pop()
+                .and_then(|entry| entry.version?.value);
+            (page.proof, value)
         }
     };
-    let (height, state_root) = (proof.header().height, proof.header().state);
+
+    let height = proof.header().height;
+    let state_root = proof.header().state;
     if let Some(path) = &args.proof {
         source.write_proof(path, &proof).await?;
     }
     if let Some(held) = value {
         value = Some(source.reveal(key, height, held).await?);
     }
+
     let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
     let value = Value {
         key: Encoding::write(key).0,
@@ -212,19 +222,25 @@ async fn of_archive(
 /// Reads `key` with a proof if that is possible.
 async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed, Failure> {
     let ask = async |api: Api, limit| api.value(key, false, limit).await;
-    if let Some(genesis) = targets.genesis.as_ref().filter(|it| is_provable(it)) {
+    if let Some(genesis) = targets
+        .genesis
+        .as_ref()
+        .filter(|genesis| is_provable(genesis))
+    {
         if targets.members.len() == 1 {
             // We have only one member to ask. If it is still catching up, it would return a valid
             // proof of an old state. To detect that, first send a read that asks for no proof,
             // because a member rejects such reads while it catches up.
             targets.first(ask).await?;
         }
+
         let progress = Progress::ask(targets).await?;
         if !progress.is_at_genesis {
             let mut printed = certified(targets, &progress, genesis, key, args).await?;
             printed.value.key = Encoding::write(key).0;
             return Ok(printed);
         }
+
         // The ledger has no blocks yet, so every key is absent. Do not ask for a proof of that,
         // because the member would have to create a block for it.
         if let Ok(value @ Value { value: None, .. }) = targets.first(ask).await {
@@ -232,6 +248,7 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
         }
         return certified(targets, &progress, genesis, key, args).await;
     }
+
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
     let value = agreed(targets, ask, |value| value.height, is_same).await?;
     Ok(unproved(key, value))
@@ -253,8 +270,11 @@ fn unproved(key: &[u8], value: Value) -> Printed {
 /// Returns whether this program includes the ledger's application and that application supports
 /// proofs of its state.
 fn is_provable(genesis: &Genesis) -> bool {
-    let plugin = Registry::standard().and_then(|it| it.get(genesis.parameters.application_name()));
-    plugin.is_ok_and(|it| (it.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
+    let plugin = Registry::standard()
+        .and_then(|registry| registry.get(genesis.parameters.application_name()));
+    plugin.is_ok_and(|plugin| {
+        (plugin.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified)
+    })
 }
 
 async fn certified(
@@ -267,11 +287,15 @@ async fn certified(
     let trust = targets.trust()?;
     let read = async || targets.asks().certified_by(key, trust).await;
     let mut found = progress.try_read(read).await;
+
     // A token that may read only a prefix gets no proof that a key is absent.
     if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {
         let faults = Sizes::of(genesis.founders.len().max(1)).f;
         let absence = targets.asks().agreed_absence(key, faults, progress.height);
-        match absence.await.map_err(|it| proved::failure(targets, &it))? {
+        match absence
+            .await
+            .map_err(|error| proved::failure(targets, &error))?
+        {
             Some(absent) => {
                 say("note: the members agree that the key is absent, but this token gets no proof");
                 return Ok(unproved(key, absent));
@@ -280,10 +304,12 @@ async fn certified(
         }
     }
     let found = found.map_err(|error| proved::failure(targets, &error))?;
+
     proved::note_stale(targets, found.height, found.stale_for);
     if let Some(path) = &args.proof {
         error_probability::write_proof(path, &found.proof, targets).await?;
     }
+
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
     let value = Value {
@@ -330,6 +356,7 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failu
         let ask = async |api: Api, limit| api.whole_block(args.height, limit).await;
         targets.first(ask).await?
     };
+
     let chance = error_probability::current(&targets).await;
     error_probability::print(common, &block, chance, || block_table(&block))
 }
@@ -355,6 +382,7 @@ fn block_table(block: &DetailedBlock) -> String {
         ("signers", signers.join(" ")),
         ("transactions", block.transactions_count.to_string()),
     ]);
+
     let row = |detailed: &DetailedTransaction| {
         let transaction = &detailed.transaction;
         let [operation, result] =
@@ -368,6 +396,7 @@ fn block_table(block: &DetailedBlock) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = block.transactions.iter().map(row).collect();
+
     if rows.is_empty() {
         return head;
     }

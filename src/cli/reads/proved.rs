@@ -45,19 +45,27 @@ impl Progress {
             Ok(status)
         });
         let statuses = targets.responses(answers.await)?;
-        let executed = statuses.iter().map(|it| it.tip.sequence);
+
+        let executed = statuses.iter().map(|status| status.tip.sequence);
         let has_majority = 2 * statuses.len() > targets.members.len();
-        let is_successor = targets.genesis.iter().any(|it| it.successor_of.is_some());
-        let heights = statuses.iter().map(|it| it.tip.height);
+        let is_successor = targets
+            .genesis
+            .iter()
+            .any(|genesis| genesis.successor_of.is_some());
+        let heights = statuses.iter().map(|status| status.tip.height);
+
         Ok(Self {
-            height: targets.asks().newest(heights, |it| *it).unwrap_or_default(),
+            height: targets
+                .asks()
+                .newest(heights, |height| *height)
+                .unwrap_or_default(),
             executed: targets
                 .asks()
-                .newest(executed, |it| *it)
+                .newest(executed, |count| *count)
                 .unwrap_or_default(),
             is_at_genesis: has_majority
                 && !is_successor
-                && statuses.iter().all(|it| it.tip.height == Height(0)),
+                && statuses.iter().all(|status| status.tip.height == Height(0)),
         })
     }
 
@@ -107,6 +115,7 @@ pub(crate) fn note_stale(targets: &Targets, height: Height, stale_for: Option<Du
     let Some(age) = stale_for else {
         return;
     };
+
     let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
     let why = if targets.members.len() == 1 {
         "the member has lost contact with a quorum or is catching up"

@@ -16,7 +16,8 @@ pub(crate) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(crate) async fn start(targets: &'a Targets) -> Result<Self, Failure> {
-        let (progress, rules) = (Progress::ask(targets).await?, targets.rules().await?);
+        let progress = Progress::ask(targets).await?;
+        let rules = targets.rules().await?;
         Ok(Self {
             targets,
             progress,
@@ -30,6 +31,7 @@ impl<'a> Scan<'a> {
         if !offers(self.targets.application(), Service::Queries) || self.progress.is_at_genesis {
             return Ok(None);
         }
+
         let read = async || self.targets.asks().query(query.clone(), &self.rules).await;
         match self.progress.try_read(read).await {
             // This is an earlier release, or another application than we assumed.

@@ -58,11 +58,13 @@ impl Source {
         is_certified: bool,
         prefix: &[u8],
     ) -> Result<Self, Failure> {
-        if let Some(url) = from.archive.as_ref().filter(|_| !prefix.is_empty())
+        if let Some(url) = &from.archive
+            && !prefix.is_empty()
             && let Some(book) = Book::covering(common, url, prefix)?
         {
             return Ok(Self::Book(Box::new(book)));
         }
+
         Self::find(common, from, is_certified).await
     }
 
@@ -159,7 +161,8 @@ pub(crate) fn encode(query: &Query) -> Result<Vec<u8>, Failure> {
 /// Prints a note if the query of `page` asks about a time after the state that was read.
 pub(crate) fn note_future(page: &Page) {
     if page.query.looks_beyond(page.time_us) {
-        let (height, time) = (page.height, time::write(page.time_us));
+        let height = page.height;
+        let time = time::write(page.time_us);
         say(format!(
             "note: the requested point in history is after the newest block, so this shows the \
              state at block {height} ({time})"

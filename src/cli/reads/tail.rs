@@ -95,7 +95,7 @@ impl TailArgs {
     }
 
     /// Returns the printer for the format that the options select.
-    fn printer(&self, output: Output, ledger: Ledger<'_>) -> Result<EventPrinter, Failure> {
+    fn printer(&self, output: Output, ledger: LedgerFacts<'_>) -> Result<EventPrinter, Failure> {
         let explainer = Explainer::new(ledger.application, ledger.genesis);
         match self.format {
             Some(Form::Cloudevents) => Ok(EventPrinter::Cloud(output, ledger.chain, ledger.chance)),
@@ -107,7 +107,7 @@ impl TailArgs {
 
 /// What the output formats need to know about the ledger.
 #[derive(Clone, Copy)]
-struct Ledger<'a> {
+struct LedgerFacts<'a> {
     chain: Digest,
     chance: Option<Chance>,
     application: &'a str,
@@ -137,37 +137,45 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
         let what = "--from is the position of a change";
         return Err(Failure::usage(what, "add --changes"));
     }
+
     let prefix = if args.rows && prefix.is_empty() {
         TABLES.into()
     } else {
         prefix
     };
+
     let mut source = None;
     let mut decrypter = None;
     if args.reader.concerns(&prefix) {
         let source = source.insert(Source::find(common, &args.source, false).await?);
         decrypter = Some(args.reader.of(common, source, &prefix)?);
     }
+
     let mut filter = EventFilter::new(prefix, args.signer.clone());
     filter.party.clone_from(&args.party);
     if let Some(decrypter) = &mut decrypter {
         decrypter.hide(&mut filter.prefix).await?;
     }
     let decrypt = async |event| Decrypter::event(decrypter.as_ref(), event).await;
+
     if let Some(url) = &args.source.archive {
         // With a filter, the last matches can be anywhere in the archive.
         let takes_all = filter.prefix.is_empty() && args.signer.is_none() && args.party.is_none();
         let archive = Archive::before(common, url, |reader| {
-            let end = reader.claimed_transactions().filter(|_| takes_all);
-            let last = end.map_or(0, |end| end.saturating_sub(LAST as u64));
+            let last = match reader.claimed_transactions() {
+                Some(end) if takes_all => end.saturating_sub(LAST as u64),
+                _ => 0,
+            };
             args.sequence().unwrap_or(last)
         })?;
         return of_archive(common, args, archive, &filter, decrypt).await;
     }
+
     let targets = Targets::find(common)?;
     if let Some(Whose::Name(name)) = &args.signer {
         note_unknown_signers(&targets, std::slice::from_ref(name)).await;
     }
+
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.sequence(), args.format) {
         // No member responded. With `--from` and `--follow`, the command can still wait for a
@@ -178,6 +186,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
         },
         (reached, ..) => reached?,
     };
+
     let chance = match args.format {
         Some(Form::Cloudevents) => error_probability::current(&targets).await,
         None => None,
@@ -187,17 +196,19 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     } else {
         None
     };
-    let ledger = Ledger {
+    let ledger = LedgerFacts {
         chain,
         chance,
         application: targets.application(),
         genesis: targets.genesis.as_ref(),
     };
     let mut printer = args.printer(output, ledger)?;
+
     let mut print = async |event: DetailedEvent| match &rules {
-        None => decrypt(event)
-            .await?
-            .map_or(Ok(()), |it| printer.print(&it)),
+        None => match decrypt(event).await? {
+            Some(event) => printer.print(&event),
+            None => Ok(()),
+        },
         Some(rules) => {
             let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
                 say(format!(
@@ -206,15 +217,18 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
                 ));
                 Default::default()
             });
+
             let rows = row_events((&event, &parts), &filter.prefix, (targets.asks(), rules)).await;
             let rows = rows.map_err(|error| proved::failure(&targets, &error))?;
             rows.iter()
                 .try_for_each(|row| output.lines(&row.to_string()))
         }
     };
+
     if let (Some(path), Some(from)) = (&args.proof, args.sequence()) {
         return print(prove_first(&targets, &filter, from..kept.end, path).await?).await;
     }
+
     if let Some(from) = args.sequence().filter(|from| *from >= kept.end) {
         say(beyond(from, kept.end, args.follow));
     }
@@ -228,6 +242,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
             return Ok(());
         }
     };
+
     let events = open(&targets, &filter, sequences.start)?;
     read(&targets, events, sequences.end, print).await?;
     Ok(())
@@ -237,6 +252,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
 async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let genesis = targets.need_genesis()?;
+
     let (from, end) = match (args.from, args.follow) {
         (Some(from), true) => (from, None),
         (None, true) => (reach(&targets).await?.kept.end.into(), None),
@@ -251,11 +267,13 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
             (from.unwrap_or(kept.start.into()), Some(kept.end))
         }
     };
+
     let secret = args.reader.secret(common, Some(genesis), &prefix)?;
     let mut feed = targets.asks().changes(prefix, from, targets.trust()?)?;
     if let Some(secret) = secret {
         feed = feed.read_as(secret);
     }
+
     changes::print(&targets, feed, end, Output::new(common), args.separator).await
 }
 
@@ -267,15 +285,18 @@ async fn of_archive(
     filter: &EventFilter,
     decrypt: impl AsyncFn(DetailedEvent) -> Result<Option<DetailedEvent>, Failure>,
 ) -> Result<(), Failure> {
-    let ledger = Ledger {
+    let ledger = LedgerFacts {
         chain: archive.genesis.chain(),
         chance: archive.chance(),
         application: archive.genesis.parameters.application_name(),
         genesis: Some(&archive.genesis),
     };
     let mut printer = args.printer(Output::new(common), ledger)?;
-    let (from, mut last) = (args.sequence().unwrap_or(0), VecDeque::new());
-    let (is_terminal, mut has_matched) = (io::stdout().is_terminal(), false);
+
+    let from = args.sequence().unwrap_or(0);
+    let mut last = VecDeque::new();
+    let is_terminal = io::stdout().is_terminal();
+    let mut has_matched = false;
     while archive.advance()? {
         if archive.executed() <= from {
             continue;
@@ -283,8 +304,12 @@ async fn of_archive(
         if let EventPrinter::Cloud(.., chance) = &mut printer {
             *chance = archive.chance();
         }
+
         let transactions = archive.transactions()?;
-        for transaction in transactions.iter().filter(|it| it.receipt.sequence >= from) {
+        for transaction in transactions
+            .iter()
+            .filter(|transaction| transaction.receipt.sequence >= from)
+        {
             let Some(event) = archive.event(transaction, filter) else {
                 continue;
             };
@@ -292,6 +317,7 @@ async fn of_archive(
             let Some(event) = decrypt(event).await? else {
                 continue;
             };
+
             if args.sequence().is_none() {
                 last.push_back(event);
                 last.drain(..last.len().saturating_sub(LAST));
@@ -308,6 +334,7 @@ async fn of_archive(
             printer.print(&event)?;
         }
     }
+
     archive.hide_progress();
     archive.note_end();
     if let Some(Whose::Name(name)) = &args.signer
@@ -318,6 +345,7 @@ async fn of_archive(
             "note: nothing matches the signer {name}; with --archive, only founders are found by id"
         ));
     }
+
     if args.proof.is_some() {
         return Err(nothing_to_prove(from));
     }
@@ -327,6 +355,7 @@ async fn of_archive(
             archive.executed()
         ));
     }
+
     last.iter().try_for_each(|event| printer.print(event))
 }
 
@@ -341,9 +370,11 @@ async fn prove_first(
     let mut events = open(targets, filter, sequences.start)?;
     let detailed = next_event(targets, &mut events, sequences.end).await?;
     let detailed = detailed.ok_or_else(|| nothing_to_prove(sequences.start))?;
+
     let event = &detailed.event;
     let name = (event.client, event.client_sequence);
-    let is_asked = |shown| matches!(shown, Shown::Transaction(it) if it.sequence == event.sequence);
+    let is_asked =
+        |shown| matches!(shown, Shown::Transaction(receipt) if receipt.sequence == event.sequence);
     let proof = targets
         .asks()
         .transaction_proof(name, trust, is_asked)
@@ -354,6 +385,7 @@ async fn prove_first(
             "members prove a transaction only until it expires. After that, add --archive URL";
         Failure::new(failure.exit, failure.what, next)
     })?;
+
     error_probability::write_proof(path, &proof, targets).await?;
     Ok(detailed)
 }
@@ -383,13 +415,16 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
 async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     let answers = targets.every(async |api, _| api.status(QUICK).await);
     let statuses = targets.responses(answers.await)?;
+
     let members = targets.asks();
-    let end = members.newest(&statuses, |it| it.tip.sequence);
-    let first = members.newest(&statuses, |it| Reverse(it.retained.first_sequence));
-    let chain = members.newest(&statuses, |it| it.member.chain);
+    let end = members.newest(&statuses, |status| status.tip.sequence);
+    let first = members.newest(&statuses, |status| Reverse(status.retained.first_sequence));
+    let chain = members.newest(&statuses, |status| status.member.chain);
+
     Ok(Reach {
-        chain: chain.map_or(Digest::ZERO, |it| it.member.chain),
-        kept: first.map_or(0, |it| it.retained.first_sequence)..end.map_or(0, |it| it.tip.sequence),
+        chain: chain.map_or(Digest::ZERO, |status| status.member.chain),
+        kept: first.map_or(0, |status| status.retained.first_sequence)
+            ..end.map_or(0, |status| status.tip.sequence),
     })
 }
 
@@ -404,7 +439,9 @@ async fn last(
     filter: &EventFilter,
     kept: Range<u64>,
 ) -> Result<VecDeque<DetailedEvent>, Failure> {
-    let (mut found, mut end, mut count) = (VecDeque::new(), kept.end, LAST as u64);
+    let mut found = VecDeque::new();
+    let mut end = kept.end;
+    let mut count = LAST as u64;
     while found.len() < LAST && end > kept.start {
         let from = end.saturating_sub(count).max(kept.start);
         let mut earlier = VecDeque::new();
@@ -416,9 +453,13 @@ async fn last(
             Ok(())
         })
         .await?;
+
         earlier.append(&mut found);
-        (found, end, count) = (earlier, from, count.saturating_mul(FURTHER));
+        found = earlier;
+        end = from;
+        count = count.saturating_mul(FURTHER);
     }
+
     Ok(found)
 }
 
@@ -461,6 +502,7 @@ async fn next_event(
                 Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
             },
         };
+
         if let Chosen::Event(event) = step.map_err(|error| proved::failure(targets, &error))? {
             return Ok(Some(*event));
         }

@@ -89,21 +89,24 @@ fn share(text: &str) -> Result<Share, &'static str> {
     if text == "default" {
         return Ok(Share(None));
     }
+
     let with_unit = UNITS
         .iter()
         .find_map(|(unit, power)| Some((text.strip_suffix(unit)?, *power)));
     let (digits, power) = with_unit.unwrap_or((text, 0));
+
     let amount = digits
         .parse::<u64>()
         .ok()
-        .and_then(|it| it.checked_mul(1 << power));
+        .and_then(|count| count.checked_mul(1 << power));
     let wrong = "use a whole number, which may end in KiB, MiB, GiB or TiB, or 'default'";
-    amount.map(|it| Share(Some(it))).ok_or(wrong)
+    amount.map(|amount| Share(Some(amount))).ok_or(wrong)
 }
 
 pub(super) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let usage = read(&targets).await?;
+
     match command {
         None => {
             Output::new(common).document(&usage, shown)?;
@@ -127,6 +130,7 @@ pub(super) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Resu
                 let next = "give --key-bytes, --stored-bytes, --spaces or --transactions";
                 return Err(Failure::usage("no share was specified", next));
             }
+
             let change = ShareChange::new(account.known_in(&usage)?, shares);
             let common = signing.of_member(common)?;
             super::share_effects::note(&usage, &change);
@@ -147,6 +151,7 @@ pub(super) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Resu
             let client = targets
                 .client_of(signing.or_member(common, None)?, options)
                 .await?;
+
             let usage = finish(&targets, &client).await?;
             Output::new(common).document(&usage, shown)
         }
@@ -162,12 +167,17 @@ impl Account {
                 "see docs/operate/upgrade.md for how to upgrade the ledger",
             ));
         }
-        let mut accounts = usage.resources.iter().flat_map(|it| &it.accounts);
+
+        let mut accounts = usage.resources.iter().flat_map(|report| &report.accounts);
         match &self.name {
-            Some(name) if !accounts.any(|it| it.member == self.name) => Err(Failure::refused(
-                format!("no member is named {name:?}, and no former member of that name has data"),
-                next!["list the accounts with ", on_ledger("quota")],
-            )),
+            Some(name) if !accounts.any(|account| account.member == self.name) => {
+                Err(Failure::refused(
+                    format!(
+                        "no member is named {name:?}, and no former member of that name has data"
+                    ),
+                    next!["list the accounts with ", on_ledger("quota")],
+                ))
+            }
             Some(name) if !self.unnamed => Ok(name.clone()),
             Some(_) | None => Ok(UNNAMED.into()),
         }
@@ -184,6 +194,7 @@ async fn read(targets: &Targets) -> Result<Usage, Failure> {
 pub(in crate::cli) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
     let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
     let nothing = Bytes::from(nothing.expect("an empty operation must be within the size limits"));
+
     let since = client.submit(nothing.clone(), Wait::Durable).await?.height;
     loop {
         // A member that lags may not know of the removal yet.
@@ -208,20 +219,23 @@ fn shown(usage: &Usage) -> String {
     for report in &usage.resources {
         let is_bytes = Resource::ALL
             .iter()
-            .any(|it| it.name() == report.resource && it.is_bytes());
+            .any(|resource| resource.name() == report.resource && resource.is_bytes());
+
         let mut row = |account: &str, amounts: [u64; 3]| {
             let names = [report.resource.clone(), account.to_owned()];
-            rows.push([&names[..], &amounts.map(|it| amount(it, is_bytes))].concat());
+            rows.push([&names[..], &amounts.map(|value| amount(value, is_bytes))].concat());
         };
-        for it in &report.accounts {
+        for account in &report.accounts {
             row(
-                it.member.as_deref().unwrap_or("(unnamed keys)"),
-                [it.used, it.share, it.available],
+                account.member.as_deref().unwrap_or("(unnamed keys)"),
+                [account.used, account.share, account.available],
             );
         }
+
         let taken = report.common.saturating_sub(report.common_free);
         row("(common room)", [taken, report.common, report.common_free]);
     }
+
     table(
         &["resource", "account", "used", "share", "available"],
         &rows,
@@ -229,12 +243,12 @@ fn shown(usage: &Usage) -> String {
 }
 
 pub(in crate::cli) fn amount(amount: u64, is_bytes: bool) -> String {
-    match UNITS
-        .iter()
-        .find(|(_, power)| is_bytes && amount >> power > 0)
-    {
-        Some((unit, power)) => format!("{:.1} {unit}", amount as f64 / (1_u64 << power) as f64),
-        None => amount.to_string(),
+    let unit = UNITS.iter().find(|(_, power)| amount >> power > 0);
+    match unit {
+        Some((unit, power)) if is_bytes => {
+            format!("{:.1} {unit}", amount as f64 / (1_u64 << power) as f64)
+        }
+        _ => amount.to_string(),
     }
 }
 
@@ -249,14 +263,17 @@ fn notes(usage: &Usage) {
             usage.removals
         ));
     }
+
     for report in &usage.resources {
         if let Some(day) = &report.runs_out {
-            let (resource, day) = (terminal::line(&report.resource), terminal::line(day));
+            let resource = terminal::line(&report.resource);
+            let day = terminal::line(day);
             say(format!(
                 "note: at its recent growth, the room for {resource} lasts until about {day}"
             ));
         }
     }
+
     for warning in &usage.warnings {
         say(format!("warning: {warning}"));
     }

@@ -41,6 +41,7 @@ impl Reader {
         if is_certified {
             targets.need_genesis()?;
         }
+
         let rules = targets.rules().await?;
         Ok(Self { targets, rules })
     }
@@ -49,10 +50,12 @@ impl Reader {
     /// state.
     pub(crate) async fn first(&self, query: Query) -> Result<Page, Failure> {
         source::encode(&query)?;
+
         let targets = &self.targets;
         let progress = proved::Progress::ask(targets).await?;
         let read = async || targets.asks().query(query.clone(), &self.rules).await;
         let page = progress.read(targets, read).await?;
+
         proved::note_stale(targets, page.height, page.stale_for);
         source::note_future(&page);
         Ok(page)
@@ -71,16 +74,19 @@ async fn print_all(
     if let Some(path) = &how.proof {
         source.write_proof(path, &first.proof).await?;
     }
-    let (output, is_certified) = (Output::new(common), source.genesis().is_some());
+
+    let output = Output::new(common);
+    let is_certified = source.genesis().is_some();
     let mut listing = Listing::new(output, how.locale(), &first, is_certified);
+
     if how.fields && output.is_csv() {
         // The headings come first, so the same state is read twice instead of being kept in memory.
         let mut fields = Fields::default();
         let learn = |page: &Page| {
-            let versions = page.answer.entries.iter().flat_map(|it| &it.version);
-            versions
-                .flat_map(|it| &it.value)
-                .for_each(|it| fields.learn(it));
+            let versions = page.answer.entries.iter().flat_map(|entry| &entry.version);
+            for value in versions.flat_map(|version| &version.value) {
+                fields.learn(value);
+            }
             Ok(())
         };
         walk(common, source, pages, first.clone(), how, learn).await?;
@@ -88,12 +94,14 @@ async fn print_all(
     } else if how.fields {
         say("note: --fields has no effect without -o csv");
     }
+
     let print = |page: &Page| listing.page(page);
     let Walked {
         items,
         skipped,
         next,
     } = walk(common, source, pages, first, how, print).await?;
+
     if !skipped.is_empty() {
         listing.add_field("closed", skipped.into());
     }
@@ -102,6 +110,7 @@ async fn print_all(
         listing.add_field("unreadable", unreadable.into());
     }
     listing.finish(source.chance().await)?;
+
     match &next {
         Some(Next::Version(number)) => say(format!(
             "note: there are more versions; continue with --from {number}"
@@ -138,16 +147,20 @@ async fn walk(
     } else {
         ProgressBar::hidden()
     };
-    let (mut items, mut skipped) = (0, Vec::new());
+
+    let mut items = 0;
+    let mut skipped = Vec::new();
     loop {
         if how.fields && Output::new(common).is_csv() {
             reveal(source, &mut page).await?;
         }
         visit(&page)?;
         items += count(&page.answer);
+
         if how.proof.is_some() || how.page_limit(items) == 0 {
             break;
         }
+
         page.query = page.query.limited(how.page_limit(items));
         let mut next = pages.next(&page).await;
         if next.is_err()
@@ -160,10 +173,12 @@ async fn walk(
         let Some(next) = next? else {
             break;
         };
+
         page = next;
         bar.set_message(format!("{items} read"));
         bar.tick();
     }
+
     bar.finish_and_clear();
     Ok(Walked {
         items,
@@ -179,9 +194,9 @@ async fn reveal(source: &Source, page: &mut Page) -> Result<(), Failure> {
     let reveal = async |Entry { key, version, .. }: &mut Entry| {
         let version = version
             .as_mut()
-            .filter(|it| !it.is_forgotten && !is_private(key));
-        let held = version.and_then(|it| it.value.as_mut());
-        if let Some(held) = held.filter(|it| digest_in(it).is_some()) {
+            .filter(|version| !version.is_forgotten && !is_private(key));
+        let held = version.and_then(|version| version.value.as_mut());
+        if let Some(held) = held.filter(|held| digest_in(held).is_some()) {
             match source.reveal(key, height, held.clone()).await {
                 Ok(value) => *held = value,
                 Err(failure) if failure.exit == Exit::Refused => warn(&failure.what),
@@ -190,6 +205,7 @@ async fn reveal(source: &Source, page: &mut Page) -> Result<(), Failure> {
         }
         Ok(())
     };
+
     let revealed = stream::iter(&mut page.answer.entries).map(reveal);
     revealed.buffer_unordered(FETCHES_MAX).try_collect().await
 }
@@ -223,6 +239,7 @@ pub(super) async fn print(
         Query::List(range, _) | Query::Diff(range, ..) => &range.prefix[..],
         _ => &[],
     };
+
     let source = how.source(common, prefix).await?;
     let pages = reader.of(common, &source, prefix)?;
     print_all(common, &source, &pages, query, how).await?;
@@ -241,6 +258,7 @@ pub(super) async fn history(
 ) -> Result<(), Failure> {
     let source = how.source(common, &key).await?;
     let pages = reader.of(common, &source, &key)?;
+
     if at.is_some() {
         let then = pages.first(Query::Get(key.clone(), at), None).await?;
         pages.unreadable();
@@ -248,10 +266,12 @@ pub(super) async fn history(
             .answer
             .entries
             .first()
-            .and_then(|it| it.version.as_ref());
+            .and_then(|entry| entry.version.as_ref());
         from = Some(version.map_or(0, |version| version.number));
     }
-    let (shown, limit) = (show::text(&key), how.page_limit(0));
+
+    let shown = show::text(&key);
+    let limit = how.page_limit(0);
     let query = Query::History { key, from, limit };
     match print_all(common, &source, &pages, query, how).await? {
         0 => Err(Failure::refused(
@@ -269,17 +289,17 @@ pub(super) async fn history(
 
 /// Prints the value that a key had at an earlier block height or time, which `at` gives.
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
-    let (key, is_certified) = (
-        key_of(&args.key, args.hex)?,
-        args.certified || args.proof.is_some(),
-    );
+    let key = key_of(&args.key, args.hex)?;
+    let is_certified = args.certified || args.proof.is_some();
     let source = Source::of_keys(common, &args.source, is_certified, &key).await?;
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof).await?;
     }
-    let (output, entry) = (Output::new(common), page.answer.entries.first());
+
+    let output = Output::new(common);
+    let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
     if output.is_json() {
         let is_certified = source.genesis().is_some();
@@ -294,6 +314,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
             output.value(&source.reveal(&key, page.height, value.clone()).await?)?;
         }
     }
+
     let key = show::text(&key);
     let next = next!["list the retained versions with ", on_ledger("history KEY")];
     if entry.is_some_and(|entry| entry.version.is_none()) {

@@ -21,19 +21,21 @@ pub(in crate::cli) async fn note_ballot(targets: &Targets, id: Digest) {
     let Ok(usage) = usage.await else {
         return;
     };
-    if let Some(ballot) = usage.share_ballots.iter().find(|it| it.id == id) {
-        let share = |it: &Resource| Some((*it, *ballot.shares.get(it.name())?));
-        let shares = Resource::ALL.iter().filter_map(share).collect();
-        let account = ballot.member.clone().unwrap_or_else(|| UNNAMED.into());
-        note(&usage, &ShareChange::new(account, shares));
-    }
+    let Some(ballot) = usage.share_ballots.iter().find(|ballot| ballot.id == id) else {
+        return;
+    };
+
+    let share = |resource: &Resource| Some((*resource, *ballot.shares.get(resource.name())?));
+    let shares = Resource::ALL.iter().filter_map(share).collect();
+    let account = ballot.member.clone().unwrap_or_else(|| UNNAMED.into());
+    note(&usage, &ShareChange::new(account, shares));
 }
 
 /// Prints the effects of `change`.
 pub(super) fn note(usage: &Usage, change: &ShareChange) {
     for (resource, share) in &change.shares {
         let mut reports = usage.resources.iter();
-        if let Some(report) = reports.find(|it| it.resource == resource.name()) {
+        if let Some(report) = reports.find(|report| report.resource == resource.name()) {
             let lines = effects(*resource, report, &change.account, *share);
             lines.iter().for_each(|line| say(terminal::line(line)));
         }
@@ -52,15 +54,23 @@ fn effects(
     share: Option<u64>,
 ) -> Vec<String> {
     // Former members are listed without a share and without room.
-    let is_current = |it: &&AccountUsage| it.share > 0 || it.available > 0 || name(it) == account;
+    let is_current =
+        |usage: &&AccountUsage| usage.share > 0 || usage.available > 0 || name(usage) == account;
     let current = report.accounts.iter().filter(is_current);
     let members: BTreeSet<Arc<str>> = current
         .clone()
-        .flat_map(|it| &it.member)
-        .map(|it| it.as_str().into())
+        .flat_map(|usage| &usage.member)
+        .map(|member| member.as_str().into())
         .collect();
+
     let share = share.unwrap_or_else(|| Division::new(report.limit, &members).share(account));
-    let share_of = |it: &AccountUsage| if name(it) == account { share } else { it.share };
+    let share_of = |usage: &AccountUsage| {
+        if name(usage) == account {
+            share
+        } else {
+            usage.share
+        }
+    };
     let shares = report
         .accounts
         .iter()
@@ -69,18 +79,20 @@ fn effects(
     let beyond = report
         .accounts
         .iter()
-        .map(|it| it.used.saturating_sub(share_of(it)));
+        .map(|usage| usage.used.saturating_sub(share_of(usage)));
     let common = report.limit.saturating_sub(shares);
     let free = common.saturating_sub(beyond.fold(0, u64::saturating_add));
 
-    let (what, shown) = (resource.name(), |it| amount(it, resource.is_bytes()));
+    let what = resource.name();
+    let shown = |value| amount(value, resource.is_bytes());
     let mut lines = vec![format!(
         "note: this changes the free common room for {what} from {} to {}",
         shown(report.common_free),
         shown(free)
     )];
+
     let mut losses = Vec::new();
-    for other in current.filter(|it| name(it) != account) {
+    for other in current.filter(|usage| name(usage) != account) {
         let open = |free: u64, common| free.saturating_sub(resource.held_back(name(other), common));
         let lost = open(report.common_free, report.common).saturating_sub(open(free, common));
         if lost > 0 {
@@ -99,6 +111,7 @@ fn effects(
             losses.join(", ")
         ));
     }
+
     if shares > report.limit {
         lines.push(format!(
             "warning: the shares of {what} would add up to {}, which exceeds the limit of {}. \

@@ -30,6 +30,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
             .map(|at| format!(" {preposition} {at}"))
             .collect::<String>()
     };
+
     let (subject, range) = match query {
         Query::Get(key, then) => return format!("get {}{}", text(key), at("at", then)),
         Query::History { key, from, .. } => {
@@ -57,6 +58,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
         Query::Erasures(range) => ("erasures".to_owned(), range),
         _ => return format!("{query:?}"),
     };
+
     let from = (!range.from.is_empty()).then(|| format!(", from {}", text(&range.from)));
     let prefix = text(&range.prefix);
     format!("{subject}, prefix {prefix}{}", from.unwrap_or_default())
@@ -72,13 +74,14 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     }
     if let Query::Erasures(_) = query {
         let rows = answer.erasures.iter();
-        let rows = rows.map(|it| vec![text(&it.key), time::write(it.stamp.time_us)]);
+        let rows = rows.map(|erasure| vec![text(&erasure.key), time::write(erasure.stamp.time_us)]);
         return table(&["key", "forgotten"], &Vec::from_iter(rows));
     }
     if let Query::Provenance { .. } = query {
         let version = table(&ENTRY, &Vec::from_iter(answer.entries.iter().map(row)));
         return format!("{version}\n\n{}", space_rules::describe(query, answer));
     }
+
     match rows(query, answer) {
         Some((heads, rows)) => table(heads, &rows),
         None => spaces(&answer.spaces),
@@ -99,7 +102,7 @@ pub(crate) fn rows(query: &Query, answer: &Answer) -> Option<Rows> {
         Query::Get(..) | Query::List(..) => (&ENTRY, entries.map(row).collect()),
         Query::History { .. } => (
             &ENTRY[1..],
-            entries.map(|it| row(it)[1..].to_vec()).collect(),
+            entries.map(|entry| row(entry)[1..].to_vec()).collect(),
         ),
         Query::Diff(..) => (
             &["key", "time", "signer", "before", "after"],
@@ -142,7 +145,10 @@ fn signer(version: &Version) -> String {
 
 /// Returns whether `entry` has a confidential value that has not been decrypted.
 pub(crate) fn is_encrypted(entry: &Entry) -> bool {
-    let value = entry.version.as_ref().and_then(|it| it.value.as_ref());
+    let value = entry
+        .version
+        .as_ref()
+        .and_then(|version| version.value.as_ref());
     is_private(&entry.key) && value.is_some_and(|value| Header::read(value).is_ok())
 }
 
@@ -150,13 +156,17 @@ fn value(entry: Option<&Entry>) -> String {
     let Some(entry) = entry else {
         return "(absent)".into();
     };
-    let version = entry.version.as_ref().filter(|it| !it.is_forgotten);
+    let version = entry
+        .version
+        .as_ref()
+        .filter(|version| !version.is_forgotten);
     let Some(value) = version.and_then(|version| version.value.as_ref()) else {
         return format!("({})", entry.state().replace('_', " "));
     };
     if is_encrypted(entry) {
         return format!("(encrypted, {} bytes)", value.len());
     }
+
     let shown = terminal::value(value);
     match shown.char_indices().nth(VALUE_MAX) {
         Some((end, _)) => format!("{}… ({} bytes)", &shown[..end], value.len()),
@@ -177,6 +187,7 @@ pub(super) fn spaces(spaces: &[Space]) -> String {
             if rules.is_forgettable { "yes" } else { "no" }.into(),
         ]
     };
+
     let heads = [
         "prefix",
         "owner",
@@ -206,9 +217,11 @@ fn duration(seconds: u32) -> String {
     // they fit the duration exactly, so that 90 days do not become "2 months 29 days …".
     const CALENDAR: [(u32, &str); 2] = [(31_557_600, "year"), (2_630_016, "month")];
     const FIXED: [(u32, &str); 4] = [(DAY, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
+
     let exact = CALENDAR.into_iter();
     let exact = exact.filter(|(size, _)| seconds.is_multiple_of(*size));
-    let (mut left, mut parts) = (seconds, Vec::new());
+    let mut left = seconds;
+    let mut parts = Vec::new();
     for (size, unit) in exact.chain(FIXED) {
         match left / size {
             0 => {}

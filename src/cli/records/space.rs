@@ -185,6 +185,7 @@ fn owner(text: &str) -> Result<Who, String> {
              take at most {NAME_BYTES_MAX} bytes"
         ));
     }
+
     sorted.parse::<Who>().map_err(|why| why.to_string())
 }
 
@@ -207,7 +208,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             how,
         } => {
             let range = how.range(prefix, None)?;
-            let (key, version) = (range.prefix.clone(), *for_version);
+            let key = range.prefix.clone();
+            let version = *for_version;
             let query = match (at, version) {
                 (None, None) => return space_rules::list(common, range, how).await,
                 _ if key.is_empty() => {
@@ -239,6 +241,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             };
             let new = NewSpace::new(key_of(prefix, terms.hex)?, rules);
             create(common, new, *evict, readers, terms).await?;
+
             if readers.is_given() {
                 return Ok(());
             }
@@ -270,11 +273,13 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 keep_versions: terms.keep_versions,
                 keep_seconds: terms.keep_for,
             };
+
             if let Some(path) = &terms.rules {
                 if change != SpaceChange::default() || readers.is_given() {
                     let what = "--rules cannot be combined with other changes";
                     return Err(Failure::usage(what, "run one command for each"));
                 }
+
                 let prefix = key_of(prefix, terms.hex)?;
                 let Some(operation) = prepare_rules(common, &prefix, path, *dry_run).await? else {
                     return Ok(());
@@ -285,9 +290,10 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                     submit(common, prefix, &operation, &terms.signing, Some(path)).await
                 };
             }
+
             if readers.is_given() {
-                let (prefix, is_last) =
-                    (key_of(prefix, terms.hex)?, change == SpaceChange::default());
+                let prefix = key_of(prefix, terms.hex)?;
+                let is_last = change == SpaceChange::default();
                 readers
                     .apply(common, prefix, &terms.signing, is_last)
                     .await?;
@@ -295,10 +301,12 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                     return Ok(());
                 }
             }
+
             if change == SpaceChange::default() {
                 let next = "see `consortium space change --help` for the options";
                 return Err(Failure::usage("no change was specified", next));
             }
+
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::ChangeSpace(prefix.clone(), change);
             decide(common, prefix, operation, &terms.signing, *vote).await
@@ -333,7 +341,9 @@ async fn create(
     readers: &NewReaders,
     terms: &Terms,
 ) -> Result<(), Failure> {
-    let (prefix, signing) = (new.prefix.clone(), &terms.signing);
+    let prefix = new.prefix.clone();
+    let signing = &terms.signing;
+
     if let Some(path) = &terms.rules {
         let rules = file::some_rules(path, Revision::NEWEST)?;
         let (source, switch) = members(common).await?;
@@ -345,12 +355,14 @@ async fn create(
         space_rules::warn(&source, &rules, own, Some(readers.hide_keys)).await?;
         new.rule_set = Some(rules.to_bytes().into());
     }
+
     if evicts {
         return claim(common, new, signing).await;
     }
     if readers.is_given() {
         return readers.create(common, new, signing).await;
     }
+
     let operation = if new.rule_set.is_some() {
         Operation::CreateSpaceWith(Box::new(new))
     } else {
@@ -368,10 +380,12 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
         let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
         return submit(common, prefix, &claim, signing, None).await;
     };
+
     let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
     let reader = Reader::find(common, false).await?;
     note_unknown_names(&reader, &bytes_of(&claim)?).await;
     let client = client_of(&reader, signing.or_member(common, None)?).await?;
+
     let own = BTreeSet::from([Who::Key(client.public())]);
     let opening = SpaceChange {
         add_writers: std::mem::replace(&mut new.rules.writers, own.clone()),
@@ -380,6 +394,7 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
     };
     let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
     execute(&reader, &client, &prefix, &claim, None).await?;
+
     let finish = async {
         let earlier = reader.first(Query::Rules(prefix.clone(), None)).await?;
         let set_rules = Operation::SetRules {
@@ -397,6 +412,7 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
              change` to set its rules, and then to add its writers",
         );
     })?;
+
     print(common, &after)
 }
 
@@ -411,20 +427,27 @@ async fn prepare_rules(
     let rules = file::rules(path, Revision::NEWEST)?;
     let (source, switch) = members(common).await?;
     let rules = as_stored(switch, path, rules)?;
+
     let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
     let spaces = listed.await?.answer.spaces;
-    let space = spaces.iter().find(|it| it.prefix == prefix);
+    let space = spaces.iter().find(|space| space.prefix == prefix);
     let space = space.ok_or_else(no_space)?;
+
     space_rules::warn(&source, &rules, space_rules::access(space), None).await?;
     let report = frozen::warn(&source, &rules, space, is_dry_run).await;
+
     let current = source.first(Query::Rules(prefix.clone(), None)).await?;
     let current = current.answer.rules;
-    if (switch.zip(current.as_ref())).is_some_and(|(it, set)| it.has_left_behind(set)) {
+    if let Some(switch) = switch
+        && let Some(set) = &current
+        && switch.has_left_behind(set)
+    {
         say(
             "warning: this moves the rules to revision 2 of the language, which admits fractions. \
              For example, new.cents > 0 is then true for 0.5",
         );
     }
+
     if !is_dry_run {
         return Ok(Some(Operation::SetRules {
             prefix: prefix.clone(),
@@ -432,11 +455,14 @@ async fn prepare_rules(
             rule_set: rules.to_bytes().into(),
         }));
     }
-    let (tried, frozen) = (report.tried, report.frozen);
+
+    let tried = report.tried;
+    let frozen = report.frozen;
     let document = json!({"tried": tried, "frozen": frozen, "complete": report.gap.is_none()});
     Output::new(common).document(&document, |_| {
         format!("{frozen} of {tried} entries would be frozen")
     })?;
+
     if frozen > 0 {
         let next = "correct those entries first, or let the rules allow for them";
         return Err(Failure::refused("the rules would freeze entries", next));
@@ -468,16 +494,24 @@ async fn decide(
     if !is_voted {
         return submit(common, prefix, &operation, signing, None).await;
     }
+
     let operation = bytes_of(&operation)?;
+
     // Validate the prefix before opening the ballot. The operation executes only with the last
     // vote, so without this check only the last voter would see the error.
     let reader = Reader::find(common, false).await?;
     let found = reader
         .first(Query::Spaces(Range::of(prefix.clone())))
         .await?;
-    if found.answer.spaces.iter().all(|it| it.prefix != prefix) {
+    if found
+        .answer
+        .spaces
+        .iter()
+        .all(|space| space.prefix != prefix)
+    {
         return Err(no_space());
     }
+
     note_unknown_names(&reader, &operation).await;
     move_application(&signing.of_member(common)?, operation).await
 }
@@ -503,15 +537,18 @@ async fn submit(
 ) -> Result<(), Failure> {
     let encoded = bytes_of(operation)?;
     let reader = Reader::find(common, false).await?;
+
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
     // error if the ledger does not run the `records` application.
     let query = Query::Spaces(Range::of(prefix.clone()));
     let before = reader.first(query).await?.answer.spaces;
     note_unknown_names(&reader, &encoded).await;
+
     let owner = before
         .first()
         .and_then(|space| space.owner.accounts().next());
     let client = client_of(&reader, signing.or_member(common, owner)?).await?;
+
     let after = execute(&reader, &client, &prefix, operation, rule_file).await?;
     print(common, &after)
 }
@@ -540,9 +577,12 @@ async fn execute(
     let is_claim = matches!(operation, Operation::ClaimSpace(..));
     let operation = bytes_of(operation)?;
     let submitted = client.submit(operation.clone(), Wait::Durable).await?;
+
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
         let mut failure = rejection(client, &operation, refusal).await;
-        if let Some(path) = rule_file.filter(|_| refusal.code == Code::NeedsVote as u16) {
+        if let Some(path) = rule_file
+            && refusal.code == Code::NeedsVote as u16
+        {
             failure.next = next![
                 "keep every current rule unchanged in the file, or start the vote with ",
                 space_rules::vote_command(prefix, path),
@@ -550,9 +590,11 @@ async fn execute(
         }
         return Err(failure);
     }
+
     if is_claim {
         quota::finish(&reader.targets, client).await?;
     }
+
     let query = Query::Spaces(Range::of(prefix.clone()));
     let after = reader.first(query).await?.answer.spaces;
     if is_claim && after.iter().all(|space| space.prefix != prefix) {
@@ -561,7 +603,12 @@ async fn execute(
             next!["see who wrote the entries with ", on_ledger("list")],
         ));
     }
-    if let Some(waiting) = submitted.result.as_ref().filter(|it| !it.value.is_empty()) {
+
+    if let Some(waiting) = submitted
+        .result
+        .as_ref()
+        .filter(|result| !result.value.is_empty())
+    {
         let waiting = &waiting.value;
         say(format!(
             "note: the space is owned jointly and is unchanged so far. It is {waiting} to \
@@ -593,11 +640,12 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
         }
         Ok(_) | Err(_) => return,
     };
+
     let named = named.iter().filter(|who| who.member().is_some());
     let names: Vec<String> = named.map(ToString::to_string).collect();
     let names: Vec<String> = names
         .iter()
-        .flat_map(|it| it.split(','))
+        .flat_map(|name| name.split(','))
         .map(str::to_owned)
         .collect();
     signing::note_unknown_signers(&reader.targets, &names).await;

@@ -39,11 +39,13 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
         say("note: to see the rules and the closed prefixes of a space, name its prefix");
         return Ok(());
     }
+
     let mut sets = Vec::new();
     for space in spaces {
         sets.extend(current(&source, &space.prefix, &page).await?);
     }
     let closings = closings(&source, range).await?;
+
     let mut listing = start(common, &source, &page, how).await?;
     listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
     let output = Output::new(common);
@@ -53,11 +55,15 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
             output.lines(&format!("\n{}", closings_table(&closings)))?;
         }
     }
-    for set in sets.iter().filter(|_| !output.is_json()) {
-        output.lines(&format!("\n{}", as_file(set)))?;
+    if !output.is_json() {
+        for set in &sets {
+            output.lines(&format!("\n{}", as_file(set)))?;
+        }
     }
     listing.finish(source.chance().await)?;
-    if let (Source::Members(reader), false) = (&source, sets.is_empty())
+
+    if let Source::Members(reader) = &source
+        && !sets.is_empty()
         && let Some(switch) = Switch::ask(&reader.targets).await
     {
         for set in sets.iter().filter(|set| switch.has_left_behind(set)) {
@@ -68,7 +74,10 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
             ));
         }
     }
-    if let ([space], Some(rules)) = (&spaces[..], sets.first().and_then(RuleVersion::compile)) {
+
+    if let [space] = &spaces[..]
+        && let Some(rules) = sets.first().and_then(RuleVersion::compile)
+    {
         warn(&source, &rules, access(space), None).await?;
     }
     Ok(())
@@ -83,16 +92,23 @@ async fn current(
     let query = Query::Rules(prefix.clone(), None);
     let mut page = None;
     if let Source::Members(reader) = source {
-        match (reader.targets.asks().query(query.clone(), &reader.rules)).await {
+        match reader
+            .targets
+            .asks()
+            .query(query.clone(), &reader.rules)
+            .await
+        {
             // Members of earlier releases lack this route, and their ledger has no rules.
             Err(AskError::Problem(problem)) if problem.status == 404 => return Ok(None),
-            found => page = found.ok().filter(|it| it.height >= listed.height),
+            found => page = found.ok().filter(|page| page.height >= listed.height),
         }
     }
+
     let page = match page {
         Some(page) => page,
         None => source.first(query).await?,
     };
+
     let has_rules = |set: &RuleVersion| set.compile() != Some(RuleSet::default());
     Ok(page.answer.rules.filter(has_rules))
 }
@@ -106,8 +122,13 @@ pub(super) async fn print_past(
     let key = first_key(&query).cloned().unwrap_or_default();
     let source = how.source(common, &key).await?;
     let page = source.first(query).await?;
+
     if let Query::Provenance { key, .. } = &page.query
-        && page.answer.entries.iter().all(|it| it.version.is_none())
+        && page
+            .answer
+            .entries
+            .iter()
+            .all(|entry| entry.version.is_none())
     {
         return Err(Failure::refused(
             format!(
@@ -117,6 +138,7 @@ pub(super) async fn print_past(
             next!["list the retained versions with ", on_ledger("history KEY")],
         ));
     }
+
     start(common, &source, &page, how)
         .await?
         .finish(source.chance().await)?;
@@ -137,6 +159,7 @@ async fn start(
     if let Some(path) = &how.proof {
         source.write_proof(path, &page.proof).await?;
     }
+
     let is_certified = source.genesis().is_some();
     let mut listing = Listing::new(Output::new(common), how.locale(), page, is_certified);
     listing.page(page)?;
@@ -155,13 +178,17 @@ pub(super) fn describe(query: &Query, answer: &Answer) -> String {
 }
 
 fn as_file(set: &RuleVersion) -> String {
-    let (stamp, prefix) = (&set.stamp, show::text(&set.prefix));
+    let stamp = &set.stamp;
+    let prefix = show::text(&set.prefix);
     let signer = match &stamp.signer {
         Some(name) => show::text(name.as_bytes()),
         None if stamp.client.as_bytes() == &[0; 32] => "a vote".into(),
         None => format!("the key {}", stamp.client),
     };
-    let (number, height, time) = (set.number, stamp.height, time::write(stamp.time_us));
+    let number = set.number;
+    let height = stamp.height;
+    let time = time::write(stamp.time_us);
+
     let file = match set.compile() {
         Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
         Some(rules) if set.joint_owners.is_some() => {
@@ -171,6 +198,7 @@ fn as_file(set: &RuleVersion) -> String {
         Some(rules) => visible_file(&rules),
         None => "# They cannot be read by this program.".into(),
     };
+
     format!(
         "# Rules of {prefix} (number {number}), set by {signer} in block {height}, {time}\n{file}"
     )
@@ -183,6 +211,7 @@ fn visible_file(rules: &RuleSet) -> String {
     if terminal::block(&file) == file {
         return file;
     }
+
     let escape = |character: char| match character {
         '"' | '\\' | '\n' | '\t' => character.escape_default().to_string(),
         _ if is_invisible(character) => format!("\\U{:08x}", u32::from(character)),
@@ -194,8 +223,10 @@ fn visible_file(rules: &RuleSet) -> String {
 }
 
 pub(super) fn access(space: &Space) -> Access<'_> {
-    let (prefix, rules) = (&space.prefix[..], &space.rules);
-    Access { prefix, rules }
+    Access {
+        prefix: &space.prefix,
+        rules: &space.rules,
+    }
 }
 
 /// Prints the warnings about `rules` in the space `own`, which need not exist yet. If it
@@ -213,10 +244,12 @@ pub(super) async fn warn(
             output::warn(&warning);
         }
     }
+
     warnings::of_divisions(rules);
     if own.hides_values() {
         warnings::of_hidden_values(rules);
     }
+
     let mut overlapping: BTreeMap<Bytes, Vec<Space>> = BTreeMap::new();
     for read in rules.reads(own.prefix) {
         let prefix = Bytes::copy_from_slice(&read.prefix[..read.prefix.len().min(KEY_BYTES_MAX)]);
@@ -228,7 +261,9 @@ pub(super) async fn warn(
                 overlapping.insert(prefix.clone(), source.first(query).await?.answer.spaces);
             }
             let mut spaces = overlapping[&prefix].iter();
-            spaces.find(|it| prefix.starts_with(&it.prefix)).map(access)
+            spaces
+                .find(|space| prefix.starts_with(&space.prefix))
+                .map(access)
         };
         if let Some(warning) = warnings::of_read(rules, &read, space) {
             say(warning);

@@ -37,10 +37,9 @@ enum Kind {
 
 impl Kind {
     fn of(self, subject: impl Into<String>, what: String) -> Loss {
-        let (kind, subject) = (self, subject.into());
         Loss {
-            kind,
-            subject,
+            kind: self,
+            subject: subject.into(),
             what,
         }
     }
@@ -60,7 +59,7 @@ impl<'a> Succession<'a> {
         founders: BTreeMap<String, Option<PublicKey>>,
     ) -> Self {
         let named = register.named().into_iter();
-        let old = named.filter_map(|it| Some((it.signer.name()?, *it.signer.key()?)));
+        let old = named.filter_map(|named| Some((named.signer.name()?, *named.signer.key()?)));
         Self {
             register,
             old: old.collect(),
@@ -73,25 +72,30 @@ impl<'a> Succession<'a> {
         let founders = self.founders.iter();
         let mut all =
             Vec::from_iter(founders.filter_map(|(name, key)| self.of_founder(name, *key)));
+
         for (resource, account, share) in self.register.shares().iter() {
-            let (resource, who) = (
-                resource.name(),
-                if account.is_empty() {
-                    "unnamed keys"
-                } else {
-                    account
-                },
-            );
+            let resource = resource.name();
+            let who = if account.is_empty() {
+                "unnamed keys"
+            } else {
+                account
+            };
             let what = format!(
                 "the share of {resource} for {who} returns from {share} to its default, until the \
                  members vote for it again"
             );
             all.push(Kind::Share.of(account, what));
         }
+
         if let Some(state) = state {
-            all.extend(catalog::open_agreements(state).filter_map(|it| self.of_agreement(&it)));
-            all.extend(catalog::spaces(state).filter_map(|it| self.of_owner(&it)));
-            all.extend(catalog::confidential_spaces(state).filter_map(|it| self.of_readers(&it)));
+            all.extend(
+                catalog::open_agreements(state)
+                    .filter_map(|agreement| self.of_agreement(&agreement)),
+            );
+            all.extend(catalog::spaces(state).filter_map(|space| self.of_owner(&space)));
+            all.extend(
+                catalog::confidential_spaces(state).filter_map(|space| self.of_readers(&space)),
+            );
         }
         all
     }
@@ -124,11 +128,14 @@ impl<'a> Succession<'a> {
 
     fn of_owner(&self, space: &Space) -> Option<Loss> {
         space.owner.member()?;
+
         let absent = space
             .owner
             .accounts()
-            .filter(|it| !self.founders.contains_key(*it));
-        let (prefix, absent) = (show::text(&space.prefix), joined(absent)?);
+            .filter(|account| !self.founders.contains_key(*account));
+        let prefix = show::text(&space.prefix);
+        let absent = joined(absent)?;
+
         let what = format!(
             "the space {prefix} loses its owner {absent}, until a member of that name joins or the \
              members vote for another owner"
@@ -140,12 +147,11 @@ impl<'a> Succession<'a> {
         let readers = space
             .readers
             .iter()
-            .map(|(key, it)| (it.who.to_string(), key));
+            .map(|(key, reader)| (reader.who.to_string(), key));
         let (kept, lost): (Vec<_>, Vec<_>) = readers.partition(|(name, key)| self.keeps(name, key));
-        let (prefix, lost) = (
-            show::text(&space.prefix),
-            joined(lost.iter().map(|it| &*it.0))?,
-        );
+        let prefix = show::text(&space.prefix);
+        let lost = joined(lost.iter().map(|(name, _)| name.as_str()))?;
+
         if kept.is_empty() {
             let what = format!(
                 "the confidential space {prefix} loses its last reader: only the old keys of \
@@ -153,11 +159,16 @@ impl<'a> Succession<'a> {
             );
             return Some(Kind::Unreadable.of(prefix, what));
         }
+
+        if space.is_removed {
+            return None;
+        }
+
         let what = format!(
             "the confidential space {prefix} accepts no writes until {lost} is back with its old \
              key, or an owner that still has its own key runs `consortium space repair`"
         );
-        (!space.is_removed).then(|| Kind::Reader.of(prefix, what))
+        Some(Kind::Reader.of(prefix, what))
     }
 
     fn of_agreement(&self, agreement: &Agreement) -> Option<Loss> {
@@ -166,10 +177,12 @@ impl<'a> Succession<'a> {
         let parties = agreement
             .parties
             .iter()
-            .map(|it| &it.who)
+            .map(|party| &party.who)
             .filter_map(Who::member);
         let parties = parties.filter(|name| !self.founders.contains_key(*name));
-        let (id, absent) = (agreement.id, joined(proposer.into_iter().chain(parties))?);
+
+        let id = agreement.id;
+        let absent = joined(proposer.into_iter().chain(parties))?;
         let what = format!("the open agreement {id} cannot execute, because it loses {absent}");
         Some(Kind::Agreement.of(id.to_string(), what))
     }

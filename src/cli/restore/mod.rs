@@ -26,7 +26,7 @@ use super::member::FormerClients;
 use super::output::{Meter, Output, pairs, say};
 use super::packaged;
 use super::terminal;
-use super::verify::stored::Source;
+use super::verify::stored::StoredLedger;
 use crate::application::{Service, offers};
 use crate::blocks::{Founder, Genesis, Predecessor};
 use crate::committee::Height;
@@ -61,12 +61,12 @@ pub(crate) struct RestoreArgs {
 }
 
 /// Returns advice for a source that fails verification.
-fn advice_for_damage(source: Source<'_>) -> &'static str {
+fn advice_for_damage(source: StoredLedger<'_>) -> &'static str {
     match source {
-        Source::Member(_) => {
+        StoredLedger::Member(_) => {
             "nothing was created. Restore from another member's directory or from an archive"
         }
-        Source::Archive { .. } => {
+        StoredLedger::Archive { .. } => {
             "nothing was created. Restore from another archive or from a member's directory. If \
              you have neither, move the object that the error names and all later objects \
              (including tails and checkpoints) out of the archive. Then repeat this command to \
@@ -98,11 +98,12 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
         (None, _, _) => "genesis.json".into(),
     };
     let state = PredecessorState::path(&out);
+
     let document;
     let source = match (&args.archive, &common.dir, &common.genesis) {
         (Some(url), _, Some(given)) => {
             document = given.clone();
-            Source::Archive {
+            StoredLedger::Archive {
                 url,
                 genesis_file: given,
             }
@@ -120,7 +121,7 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
                 Some(given) => given.clone(),
                 None => member_dir::genesis_file(dir)?,
             };
-            Source::Member(dir)
+            StoredLedger::Member(dir)
         }
         (None, None, _) => {
             return Err(Failure::usage(
@@ -129,12 +130,15 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
             ));
         }
     };
+
     if common.dir.is_none() {
         require_founders(args)?;
     }
     check_unused(&out, &state)?;
+
     let old = read_genesis(&document)?;
     let restored = successor(common, args, source, &old, out, state)?;
+
     Output::new(common).document(&restored, Restored::table)?;
     print_next_steps(args, common.dir.as_deref(), source, &restored);
     Ok(())
@@ -176,16 +180,16 @@ fn check_unused(out: &Path, state: &Path) -> Result<(), Failure> {
 fn print_next_steps(
     args: &RestoreArgs,
     dir: Option<&Path>,
-    source: Source<'_>,
+    source: StoredLedger<'_>,
     restored: &Restored,
 ) {
     let height = restored.successor_of.height;
     let lost = match source {
-        Source::Member(_) => format!(
+        StoredLedger::Member(_) => format!(
             "{source} ended at height {height}. If another surviving member has more blocks, \
              restore from that one instead"
         ),
-        Source::Archive { .. } => format!(
+        StoredLedger::Archive { .. } => format!(
             "The archive ended at height {height}, and later transactions are lost unless you \
              restore from a member's directory that has them"
         ),
@@ -194,6 +198,7 @@ fn print_next_steps(
         "note: no vote confirms a restored ledger, so before starting it, each founder must check \
          that their genesis file has the chain id shown above. {lost}"
     ));
+
     if !restored.losses.is_empty() {
         say(
             "note: read the warnings above before you start the successor. A former member keeps \
@@ -201,6 +206,7 @@ fn print_next_steps(
              again, delete the files that this command wrote",
         );
     }
+
     match (dir, args.founder.is_empty()) {
         (Some(dir), true) => say(format!(
             "next: run `consortium start --dir {}`. The successor has only one member and \
@@ -215,6 +221,7 @@ fn print_next_steps(
             word(&PredecessorState::clients_path(&restored.genesis))
         )),
     }
+
     if !restored.clients.is_empty() {
         say(
             "next: once the successor runs, each member gives its clients their names back with \
@@ -228,13 +235,15 @@ fn print_next_steps(
 fn sole_founder(dir: &Path, old: &Register) -> Result<(String, Option<PublicKey>), Failure> {
     let identity = member_dir::has_keys(dir).then(|| crate::node::keys::identity(dir));
     let identity = identity.transpose()?.map(|secret| secret.public());
+
     let mut signers = old.named().into_iter().map(|named| named.signer);
     let former = signers
-        .find(|it| it.key() == identity.as_ref())
-        .and_then(|it| it.name());
-    match former.filter(|_| !member_dir::has_settings(dir)) {
-        Some(name) => Ok((name, identity)),
-        None => Ok((member_dir::member_name(dir)?, identity)),
+        .find(|signer| signer.key() == identity.as_ref())
+        .and_then(|signer| signer.name());
+
+    match former {
+        Some(name) if !member_dir::has_settings(dir) => Ok((name, identity)),
+        _ => Ok((member_dir::member_name(dir)?, identity)),
     }
 }
 
@@ -245,8 +254,13 @@ fn report_losses(
     founders: impl IntoIterator<Item = (String, Option<PublicKey>)>,
 ) -> Vec<Loss> {
     let has_spaces = offers(legacy.parameters.application_name(), Service::Queries);
-    let state = legacy.carried.reader().filter(|_| has_spaces);
+    let state = if has_spaces {
+        legacy.carried.reader()
+    } else {
+        None
+    };
     let losses = Succession::new(old, founders.into_iter().collect()).losses(state.as_deref());
+
     for loss in &losses {
         say(format!("warning: {}", terminal::line(&loss.what)));
     }
@@ -260,7 +274,11 @@ fn new_genesis(
     legacy: &Legacy,
     old: &Register,
 ) -> Result<Genesis, Failure> {
-    let is_reused = |it: &&Founder| it.consensus.is_some_and(|it| legacy.keys.contains(&it.key));
+    let is_reused = |founder: &&Founder| {
+        founder
+            .consensus
+            .is_some_and(|consensus| legacy.keys.contains(&consensus.key))
+    };
     if let Some(Founder { name, .. }) = founders.iter().find(is_reused) {
         return Err(Failure::refused(
             format!("founder '{name}' reuses a consensus key of the old ledger"),
@@ -268,11 +286,13 @@ fn new_genesis(
              `consortium key generate --name NAME --dir NEW`",
         ));
     }
+
     let genesis = Genesis {
         version: old.rules_in_effect().format(),
         successor_of: Some(legacy.predecessor),
         ..keys::new_genesis(founders, name, legacy.parameters.clone())?
     };
+
     let next = "ask that founder for a corrected public file, or omit that file from the command";
     genesis
         .check()
@@ -281,7 +301,7 @@ fn new_genesis(
 }
 
 /// Verifies `source`, and returns its last state.
-fn last_state(common: &Common, source: Source<'_>, old: &Genesis) -> Result<Legacy, Failure> {
+fn last_state(common: &Common, source: StoredLedger<'_>, old: &Genesis) -> Result<Legacy, Failure> {
     let (report, legacy) = source.newest_state(common, old)?;
     if legacy.is_running {
         return Err(Failure::refused(
@@ -295,13 +315,14 @@ fn last_state(common: &Common, source: Source<'_>, old: &Genesis) -> Result<Lega
             advice_for_damage(source),
         ));
     }
+
     Ok(legacy)
 }
 
 fn successor(
     common: &Common,
     args: &RestoreArgs,
-    source: Source<'_>,
+    source: StoredLedger<'_>,
     old: &Genesis,
     out: PathBuf,
     state: PathBuf,
@@ -311,8 +332,11 @@ fn successor(
     let legacy = last_state(common, source, old)?;
     let register = legacy.carried.register();
     let register = register.expect("a replayed ledger must have a membership list");
+
     let losses;
-    if let Some(dir) = common.dir.as_deref().filter(|_| founders.is_empty()) {
+    if let Some(dir) = &common.dir
+        && founders.is_empty()
+    {
         let (name, identity) = sole_founder(dir, register)?;
         losses = report_losses(&legacy, register, [(name.clone(), identity)]);
         founders.push(packaged::as_owner(dir, || {
@@ -327,12 +351,14 @@ fn successor(
         let named = founders
             .iter()
             .rev()
-            .map(|it| (it.name.clone(), Some(it.identity)));
+            .map(|founder| (founder.name.clone(), Some(founder.identity)));
         losses = report_losses(&legacy, register, named);
     }
+
     let name = args.name.as_ref().unwrap_or(&old.name);
     let genesis = new_genesis(founders, name, &legacy, register)?;
     let clients = FormerClients::of(register);
+
     packaged::writing(&out, || {
         if let Some(folder) = out.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
@@ -342,6 +368,7 @@ fn successor(
         clients.write(&PredecessorState::clients_path(&out))?;
         keys::write_new(&out, genesis.to_json().as_bytes())
     })??;
+
     Ok(Restored {
         genesis: out,
         state,
@@ -356,9 +383,11 @@ fn successor(
 }
 
 fn write_state(common: &Common, state: &PredecessorState, path: &Path) -> Result<(), Failure> {
-    let (mut done, total) = (0, state.bytes());
+    let mut done = 0;
+    let total = state.bytes();
     let mut meter = (total >= LONG_WRITE_BYTES)
         .then(|| Meter::new(common, "bytes of the new state file", total));
+
     let written = state.write_reporting(path, &mut |bytes| {
         done = total.min(done + bytes);
         meter.iter_mut().for_each(|meter| meter.set(done));
@@ -373,18 +402,20 @@ fn write_state(common: &Common, state: &PredecessorState, path: &Path) -> Result
 
 /// Copies the old ledger's erasable (forgettable) values to a directory next to `out`, the new
 /// genesis file. They need a separate copy because they are stored outside the state.
-fn carry_forgettable(source: Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
+fn carry_forgettable(source: StoredLedger<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
     let objects;
     let origin = match source {
-        Source::Member(dir) => Origin::Member(dir),
-        Source::Archive { url, .. } => {
+        StoredLedger::Member(dir) => Origin::Member(dir),
+        StoredLedger::Archive { url, .. } => {
             objects = Objects::open(url, Access::Read)?;
             Origin::Archive(&objects)
         }
     };
+
     let folder = forgettable_successor::folder(out);
     let carried = forgettable_successor::carry(&origin, legacy, out);
     let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
+
     if written > 0 {
         say(format!(
             "note: {written} forgettable values were written to {}. One founder needs that \
@@ -406,7 +437,11 @@ fn carry_forgettable(source: Source<'_>, legacy: &Legacy, out: &Path) -> Result<
 
 impl Restored {
     fn table(&self) -> String {
-        let members: Vec<&str> = self.members.iter().map(|m| m.name.as_str()).collect();
+        let members: Vec<&str> = self
+            .members
+            .iter()
+            .map(|member| member.name.as_str())
+            .collect();
         let old = &self.successor_of;
         pairs(&[
             ("genesis", self.genesis.display().to_string()),

@@ -23,6 +23,7 @@ pub(in crate::cli) async fn run(
             ("result", result.clone()),
         ])
     })?;
+
     if tried.result.code != 0 {
         let failure = Failure {
             what: format!("nothing was submitted, and the write would be rejected: {result}"),
@@ -30,6 +31,7 @@ pub(in crate::cli) async fn run(
         };
         return Err(at_key(failure, failed_key_of(plain, &tried)));
     }
+
     say("note: nothing was submitted. The write would pass now, unless another one comes first");
     Ok(())
 }

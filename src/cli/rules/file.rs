@@ -73,6 +73,7 @@ fn invalid(path: &Path, text: &str, error: &SourceError) -> Failure {
     let shown = line.chars().skip(skipped).take(2 * CONTEXT_CHARACTERS);
     let shown = shown.collect::<String>().replace('\t', " ");
     let indent = " ".repeat(error.column - 1 - skipped);
+
     let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
     Failure::usage(
         format!("{}, {error}{hint}\n{shown}\n{indent}^", path.display()),

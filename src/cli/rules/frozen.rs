@@ -59,16 +59,19 @@ impl Rewrite {
 
     /// Describes the first rule that rejects the write whether everybody or nobody signs it.
     fn obstacle(&mut self, rules: &RuleSet) -> Option<String> {
-        let [by_nobody, by_all] = [false, true].map(|is_signed_by_all| {
-            self.is_signed_by_all = is_signed_by_all;
-            self.results(rules)
-        });
+        self.is_signed_by_all = false;
+        let by_nobody = self.results(rules);
+        self.is_signed_by_all = true;
+        let by_all = self.results(rules);
+
         let mut all = rules.rules().iter().zip(by_nobody).zip(by_all);
         all.find_map(|((rule, by_nobody), by_all)| {
             let message = rule.message();
             match (by_nobody.err()?, by_all.err()?) {
-                (Reason::False, _) | (_, Reason::False) => (!rule.depends_on_transaction())
-                    .then(|| format!("rule \"{message}\" is not met")),
+                (Reason::False, _) | (_, Reason::False) if rule.depends_on_transaction() => None,
+                (Reason::False, _) | (_, Reason::False) => {
+                    Some(format!("rule \"{message}\" is not met"))
+                }
                 (_, reason) => Some(format!("rule \"{message}\" fails: {reason}")),
             }
         })
@@ -152,12 +155,14 @@ pub(in crate::cli) async fn warn(
         is_thorough,
         ..Report::default()
     };
-    if space.rules.mode == Mode::Once || rules.rules().iter().all(|it| it.is_for_forget()) {
+    if space.rules.mode == Mode::Once || rules.rules().iter().all(|rule| rule.is_for_forget()) {
         return report;
     }
+
     if let Err(failure) = report.try_all(source, rules, &space.prefix).await {
         report.gap = Some(failure.what);
     }
+
     let Report { tried, frozen, .. } = report;
     if frozen > 0 {
         say(format!(
@@ -203,26 +208,31 @@ impl Report {
         entry: &Entry,
         write: &mut Rewrite,
     ) {
-        let Some((version, value)) = (entry.version.as_ref()).zip(value_of(entry)) else {
+        let Some((version, value)) = entry.version.as_ref().zip(value_of(entry)) else {
             return;
         };
-        (write.key, write.value) = (entry.key.clone(), value);
+
+        write.key = entry.key.clone();
+        write.value = value;
         write.signers = version.signers().map(str::to_owned).collect();
         if write.known.len() > LOOKUPS_MAX {
             write.known.clear();
         }
+
         let key = terminal::bytes(&entry.key);
         for _ in 0..=ENTRY_LOOKUPS_MAX {
             let obstacle = write.obstacle(rules);
             let Some(missing) = write.missing.take() else {
                 self.tried += 1;
                 self.frozen += usize::from(obstacle.is_some());
-                if let Some(why) = obstacle.filter(|_| self.is_thorough || self.frozen <= NAMED_MAX)
+                if let Some(why) = obstacle
+                    && (self.is_thorough || self.frozen <= NAMED_MAX)
                 {
                     say(format!("warning: {key} would be frozen, because {why}"));
                 }
                 return;
             };
+
             self.lookups += 1;
             match source.first(Query::Get(missing.clone(), None)).await {
                 Ok(page) => {
@@ -235,6 +245,7 @@ impl Report {
                 }
             }
         }
+
         self.gap = Some(format!("for {key}, the rules read too many other keys"));
     }
 }
@@ -270,7 +281,7 @@ mod tests {
                 value: Bytes::from_static(br#"{"cents": -5}"#),
                 ..Rewrite::default()
             };
-            let expected = expected.map(|it| format!("rule \"a\" {it}"));
+            let expected = expected.map(|why| format!("rule \"a\" {why}"));
             assert_eq!(write.obstacle(&rules), expected, "{source}");
         }
     }

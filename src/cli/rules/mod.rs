@@ -122,6 +122,7 @@ pub(crate) fn run(common: &Common, command: &RulesCommand) -> Result<(), Failure
 fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
     let rules = file::some_rules(&args.file, args.language.revision)?;
     warnings::offline(&rules, args.hidden);
+
     let mut example = example(args)?;
     if example.old.is_none() && example.new.is_none() && example.forgetting.is_none() {
         return Err(Failure::usage(
@@ -129,24 +130,31 @@ fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
             "give --new for a new key, --old and --new for a change, or --old for a deletion",
         ));
     }
+
     let trial = rules.try_example(&example);
-    let (steps, scratch) = (&mut example.steps(), &mut Scratch::default());
+    let steps = &mut example.steps();
+    let scratch = &mut Scratch::default();
     let verdict = rules.check(&mut example, steps, scratch);
 
-    let (mut rows, mut results) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut results = Vec::new();
     let all = rules.rules().iter().zip(&trial.results);
-    for (rule, result) in all.filter(|(it, _)| it.is_for_forget() == example.forgetting.is_some()) {
+    for (rule, result) in
+        all.filter(|(rule, _)| rule.is_for_forget() == example.forgetting.is_some())
+    {
         let (word, reason) = match result {
             Ok(()) => ("met", None),
             Err(Reason::False) => ("not met", None),
             Err(reason) => ("failed", Some(reason.to_string())),
         };
-        let shown = reason.as_ref().map(|it| format!("{word}: {it}"));
+        let shown = reason.as_ref().map(|reason| format!("{word}: {reason}"));
         rows.push(vec![rule.message().into(), shown.unwrap_or(word.into())]);
         let word = word.replace(' ', "_");
         results.push(json!({"message": rule.message(), "result": word, "reason": reason}));
     }
-    let (used, limit) = (trial.steps.used(), trial.steps.limit());
+
+    let used = trial.steps.used();
+    let limit = trial.steps.limit();
     let document = json!({
         "accepted": verdict.is_ok(),
         "rules": results,
@@ -157,6 +165,7 @@ fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
         let rows = table(&["rule", "result"], &rows);
         format!("{rows}\nthe rules took {used} of {limit} steps")
     })?;
+
     verdict.map_err(|why| Failure::refused(format!("the write would be rejected: {why}"), ""))
 }
 
@@ -173,8 +182,10 @@ fn example(args: &TryArgs) -> Result<Example, Failure> {
     example.new = args.new.as_deref().map(file::value).transpose()?;
     example.is_hidden = args.hidden;
     example.signers.clone_from(&args.signed);
-    (example.now, example.height) = (args.now.unwrap_or_else(clock), args.height);
+    example.now = args.now.unwrap_or_else(clock);
+    example.height = args.height;
     example.forgetting = args.forget_written;
+
     for (key, value) in &args.state {
         example.state.insert(key.clone(), file::value(value)?);
     }
@@ -190,20 +201,25 @@ fn test(
     let rules = file::some_rules(rule_file, revision)?;
     let cases = file::cases(case_file, clock(), HEIGHT)?;
     warnings::offline(&rules, false);
+
     let failures: Vec<_> = cases.iter().map(|case| case.run(&rules).err()).collect();
     let failed = failures.iter().flatten().count();
     let passed = cases.len() - failed;
-    let (mut rows, mut results) = (Vec::new(), Vec::<Value>::new());
+
+    let mut rows = Vec::new();
+    let mut results = Vec::<Value>::new();
     for (case, failure) in cases.iter().zip(&failures) {
         let shown = failure.as_ref().map(|why| format!("FAILED: {why}"));
         rows.push(vec![case.name.clone(), shown.unwrap_or("ok".into())]);
         results.push(json!({"name": case.name, "ok": failure.is_none(), "reason": failure}));
     }
+
     let document = json!({"passed": passed, "failed": failed, "cases": results});
     Output::new(common).document(&document, |_| {
         let rows = table(&["case", "result"], &rows);
         format!("{rows}\n{passed} passed, {failed} failed")
     })?;
+
     note_untested(&rules, &cases);
     if failed == 0 {
         return Ok(());
@@ -217,7 +233,10 @@ fn test(
 /// Points out the rules that could be deleted without making a case fail.
 fn note_untested(rules: &RuleSet, cases: &[Case]) {
     for message in rules.rules().iter().map(|rule| rule.message()) {
-        if (cases.iter()).all(|case| case.rejected.as_deref() != Some(message)) {
+        if cases
+            .iter()
+            .all(|case| case.rejected.as_deref() != Some(message))
+        {
             say(format!(
                 "note: no case expects a rejection by \"{message}\""
             ));

@@ -33,10 +33,12 @@ impl Switch {
         if is_founded_with_it(targets) {
             return Some(Self::At(0));
         }
+
         let members = targets.asks();
         let answers = members.ask_most(|api, limit| async move { api.upgrade(limit).await });
         let answers = answers.await.into_iter().flatten();
-        let status = answers.max_by_key(|it| it.rules.format())?;
+        let status = answers.max_by_key(|status| status.rules.format())?;
+
         Some(if status.rules.has(Feature::ExtendedRules) {
             Self::At(status.since.0)
         } else {
@@ -48,13 +50,13 @@ impl Switch {
     /// switched.
     pub(in crate::cli) fn has_left_behind(self, set: &RuleVersion) -> bool {
         matches!(self, Self::At(height) if set.stamp.height < height)
-            && RuleSet::from_bytes(&set.rule_set).is_some_and(|it| !it.rules().is_empty())
+            && RuleSet::from_bytes(&set.rule_set).is_some_and(|rules| !rules.rules().is_empty())
     }
 }
 
 fn is_founded_with_it(targets: &Targets) -> bool {
     let genesis = targets.genesis.as_ref();
-    genesis.is_some_and(|it| it.rules().has(Feature::ExtendedRules))
+    genesis.is_some_and(|genesis| genesis.rules().has(Feature::ExtendedRules))
 }
 
 /// Returns `rules`, which were read from `path`, in the revision that the ledger would give them.
@@ -66,6 +68,7 @@ pub(in crate::cli) fn as_stored(
     let Some(Switch::NotYet) = switch else {
         return Ok(rules);
     };
+
     file::rules(path, Revision::First).map_err(|failure| {
         let next = "this needs revision 2 of the language, and so a ledger of format 4. Rewrite \
                     the rule, or see `consortium upgrade --help`";
@@ -78,10 +81,12 @@ pub(in crate::cli) async fn warn_of_fractions(targets: &Targets, operation: &[u8
     if is_founded_with_it(targets) || targets.application() != "records" {
         return;
     }
+
     let mut values = written_values(operation).into_iter();
     let Some((key, value)) = values.find(|(_, value)| has_fraction(value)) else {
         return;
     };
+
     let shown = terminal::bytes(&key);
     if let Some(message) = rule_that_fails(targets, key, value).await {
         warn(&format!(
@@ -102,18 +107,23 @@ fn written_values(operation: &[u8]) -> Vec<(Bytes, Bytes)> {
     {
         return vec![(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))];
     }
+
     let operation = Operation::from_bytes(operation).ok();
     let transaction = operation.as_ref().and_then(Operation::transaction);
-    let changes = transaction.into_iter().flat_map(|it| it.changes.clone());
+    let changes = transaction
+        .into_iter()
+        .flat_map(|transaction| transaction.changes.clone());
     changes.filter_map(|(key, new)| Some((key, new?))).collect()
 }
 
 /// The first revision cannot compare a value with itself if it has such a number anywhere.
 fn has_fraction(value: &Bytes) -> bool {
-    let (mut probe, mut write) = (RuleSet::default(), Rewrite::default());
+    let mut probe = RuleSet::default();
     probe
         .add("a", "new == new")
         .expect("the probe must compile");
+
+    let mut write = Rewrite::default();
     write.value = value.clone();
     write.results(&probe) == [Err(Reason::NotInteger)]
 }
@@ -124,20 +134,26 @@ async fn rule_that_fails(targets: &Targets, key: Bytes, value: Bytes) -> Option<
     if key.starts_with(PRIVATE.as_bytes()) {
         return None;
     }
-    let (members, trust) = (targets.asks(), targets.rules().await.ok()?);
+
+    let members = targets.asks();
+    let trust = targets.rules().await.ok()?;
     let spaces = members.query(Query::Spaces(Range::of(key.clone())).limited(1), &trust);
     let space = spaces.await.ok()?.answer.spaces.pop()?;
     if !key.starts_with(&space.prefix) || space.rules.is_forgettable {
         return None;
     }
+
     let page = members.query(Query::Rules(space.prefix, None), &trust);
     let page = page.await.ok()?;
     let set = page.answer.rules.as_ref()?;
+
     let mut write = Rewrite::after_page(&page);
-    (write.key, write.value) = (key, value);
+    write.key = key;
+    write.value = value;
     let rules = RuleSet::from_bytes(&set.rule_set)?;
     let mut results = rules.rules().iter().zip(write.results(&rules));
     let (rule, _) = results.find(|(_, result)| *result == Err(Reason::NotInteger))?;
+
     let switch = Switch::ask(targets).await?;
     let is_first = matches!(switch, Switch::NotYet) || switch.has_left_behind(set);
     is_first.then(|| rule.message().to_owned())

@@ -29,8 +29,13 @@ pub(super) fn offline(rules: &RuleSet, is_hidden: bool) {
     if is_hidden {
         of_hidden_values(rules);
     }
+
     // With any prefix for the rules' own space, only reads that can reach any key have none.
-    for read in rules.reads(b"/").iter().filter(|it| it.prefix.is_empty()) {
+    for read in rules
+        .reads(b"/")
+        .iter()
+        .filter(|read| read.prefix.is_empty())
+    {
         of_read(rules, read, None).into_iter().for_each(say);
     }
 }
@@ -38,8 +43,11 @@ pub(super) fn offline(rules: &RuleSet, is_hidden: bool) {
 /// Prints a warning for each rule that would silently drop the cents of an amount such as `13.00`.
 /// The first revision fails on such a number instead.
 pub(in crate::cli) fn of_divisions(rules: &RuleSet) {
-    let has_decimals = rules.revision() >= Revision::Second;
-    for rule in (rules.rules().iter()).filter(|it| has_decimals && it.divides_amount()) {
+    if rules.revision() < Revision::Second {
+        return;
+    }
+
+    for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
         say(format!(
             "warning: rule \"{}\" divides a value, which drops the remainder even for 13.00 / 2, \
              and fails for 12.50. Multiply instead, or write int(x) / 2 if you mean that",
@@ -72,6 +80,7 @@ pub(in crate::cli) fn of_read(
     } else {
         format!("keys that begin with {prefix}")
     };
+
     let danger = "Anyone who writes there can change what the rule concludes";
     let why = match space {
         None if read.prefix.is_empty() => format!(
@@ -89,6 +98,7 @@ pub(in crate::cli) fn of_read(
         }
         Some(_) => return None,
     };
+
     let message = rules.rules()[read.rule].message();
     Some(format!("warning: rule \"{message}\" reads {why}"))
 }

@@ -33,12 +33,13 @@ struct NoReport {
 
 pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let answers = match Targets::find(common) {
-        Ok(targets) => join_all(targets.members.iter().map(|it| ask(&targets, it))).await,
+        Ok(targets) => join_all(targets.members.iter().map(|target| ask(&targets, target))).await,
         Err(failure) => vec![Err(NoReport {
             level: HealthLevel::Unknown,
             problem: format!("{}; {}", failure.what, failure.next),
         })],
     };
+
     let verdict = Verdict::of(answers);
     match Output::new(common).document(&verdict, Verdict::line) {
         // A closed output normally ends a command with 0, which would mean that all is well.
@@ -51,6 +52,7 @@ async fn ask(targets: &Targets, target: &Target) -> Result<Health, NoReport> {
     let limit = targets.limit.min(super::CHECK_LIMIT);
     let (standing, health) =
         tokio::join!(targets.standing(target, limit), target.api.health(limit));
+
     let (level, what) = match (standing, health) {
         (Ok(Standing::Serving(_)), Ok(health)) => return Ok(health),
         (Ok(Standing::Starting(_)), _) => (HealthLevel::Warning, "is still starting".into()),
@@ -60,6 +62,7 @@ async fn ask(targets: &Targets, target: &Target) -> Result<Health, NoReport> {
         }
         (Err(error), _) => (HealthLevel::Critical, format!("does not respond: {error}")),
     };
+
     let problem = format!("the member at {} {what}", target.api.base());
     Err(NoReport { level, problem })
 }
@@ -74,13 +77,15 @@ pub(super) fn why_no_report(error: &AskError) -> String {
 
 impl Verdict {
     fn of(answers: Vec<Result<Health, NoReport>>) -> Self {
-        let (mut reports, mut missing) = (Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut missing = Vec::new();
         for answer in answers {
             match answer {
                 Ok(health) => reports.push(health),
                 Err(no_report) => missing.push(no_report),
             }
         }
+
         let health = representative(reports);
         let mildest = missing.iter().map(|no_report| no_report.level).min();
         let level = match (&health, mildest) {
@@ -88,6 +93,7 @@ impl Verdict {
             (Some(health), Some(_)) => health.level.max(HealthLevel::Warning),
             (None, mildest) => mildest.unwrap_or(HealthLevel::Unknown),
         };
+
         let reported = health.iter().flat_map(|health| health.problems.clone());
         let problems = reported.chain(missing.into_iter().map(|no_report| no_report.problem));
         Self {

@@ -16,6 +16,7 @@ pub(super) fn margin(committee: &CommitteeHealth) -> String {
     if !committee.has_quorum {
         return "too many committee members have failed to form a quorum".into();
     }
+
     let more = match committee.failures_survivable {
         0 => return "the ledger is not certain to survive another failure".into(),
         1 => "1 more failure".into(),
@@ -38,6 +39,7 @@ pub(super) fn members_table(health: &Health) -> String {
     ];
     let rows: Vec<Vec<String>> = health.members.iter().map(cells).collect();
     let mut text = table(&heads, &rows);
+
     let is_marked = |member: &MemberHealth| member.height_is_claimed && member.height.is_some();
     if health.members.iter().any(is_marked) {
         text += &format!(
@@ -61,6 +63,7 @@ fn cells(member: &MemberHealth) -> Vec<String> {
         (true, _) => "yes",
         (false, _) => "no",
     };
+
     vec![
         member.name.clone(),
         member.state.name().replace('_', " "),

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join_all};
+use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -178,7 +178,7 @@ struct Participation {
     /// The `share` and `apply` processes that use the member's directory. They are known only if
     /// the directory is on this machine.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    databases: Vec<standing::Standing>,
+    databases: Vec<standing::ProcessStatus>,
 }
 
 pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, Failure> {
@@ -188,11 +188,13 @@ pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, 
     if args.check {
         return check::run(common).await;
     }
+
     show(common).await.map(|()| ExitCode::SUCCESS)
 }
 
 async fn show(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
+
     let health_step = targets.members.len().div_ceil(HEALTH_REPORTS_MAX);
     let numbered = targets.members.iter().enumerate();
     let asks = numbered.map(async |(number, member)| {
@@ -201,41 +203,53 @@ async fn show(common: &Common) -> Result<(), Failure> {
         } else {
             STATUS_LIMIT
         };
+
         let surroundings = member.api.status_details(limit);
         let is_asked = number.is_multiple_of(health_step);
         let deadline = Instant::now() + limit;
         let health = async {
-            let health = OptionFuture::from(is_asked.then(|| member.api.health(limit))).await;
-            let count = health.iter().flatten().next();
-            let count = count.map(|health| Count::of(&member.api, health, deadline));
-            let count = OptionFuture::from(count).await.flatten();
-            (health, count)
+            if !is_asked {
+                return (None, None);
+            }
+
+            let health = member.api.health(limit).await;
+            let count = match &health {
+                Ok(health) => Count::of(&member.api, health, deadline).await,
+                Err(_) => None,
+            };
+            (Some(health), count)
         };
         tokio::join!(targets.standing(member, limit), surroundings, health)
     });
     let (answers, surroundings, healths): (Vec<_>, Vec<_>, Vec<_>) =
         join_all(asks).await.into_iter().collect();
+
     let mut report = Report::of(&targets.members, &answers);
     let (healths, counts): (Vec<_>, Vec<_>) = healths.into_iter().unzip();
     report.add_health(healths);
     report.pending = counts.into_iter().flatten().collect();
+
     let chances = surroundings
         .iter()
         .flatten()
-        .filter_map(|it| it.surroundings.chance);
+        .filter_map(|details| details.surroundings.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
+
     let rows = report.members.iter_mut().zip(&targets.members);
     for ((row, member), surroundings) in rows.zip(surroundings) {
-        let surroundings = surroundings.ok().filter(|_| row.reachable);
-        row.part
-            .add_surroundings(member.dir(common), surroundings.unwrap_or_default());
+        let details = match surroundings {
+            Ok(details) if row.reachable => details,
+            _ => StatusDetails::default(),
+        };
+        row.part.add_surroundings(member.dir(common), details);
         row.part.databases = member.dir(common).map(standing::read).unwrap_or_default();
     }
+
     error_probability::print(common, &report, chance, || report.table())?;
     if answers.iter().any(Result::is_ok) {
         return Ok(());
     }
-    Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
+    Err(targets.all_unreachable(answers.iter().filter_map(|answer| answer.as_ref().err())))
 }
 
 /// Picks the member whose status represents the whole ledger. Finds the worst condition (live,
@@ -258,9 +272,11 @@ fn highest<'a, K: Ord>(
     if statuses.is_empty() {
         statuses = serving.collect();
     }
+
     // The fault threshold f also comes from the members' reports.
-    let tolerated = median(statuses.iter().map(|s| s.order.faults_tolerated))?;
+    let tolerated = median(statuses.iter().map(|status| status.order.faults_tolerated))?;
     let tolerated = usize::try_from(tolerated).unwrap_or(usize::MAX);
+
     statuses.sort_by_key(|status| Reverse(of(status)));
     statuses.get(tolerated.min(statuses.len() - 1)).copied()
 }
@@ -269,6 +285,7 @@ fn highest<'a, K: Ord>(
 /// represents the whole ledger. Adds a hint about `restore` if more than f members are down.
 fn reason(chosen: &Status, silent_count: usize) -> Option<String> {
     let reason = chosen.views.reason.as_ref()?;
+
     let tolerated = chosen.order.faults_tolerated;
     let is_stalled = chosen.views.condition == Condition::Stalled;
     if is_stalled && silent_count as u64 > tolerated {
@@ -293,6 +310,7 @@ fn row(target: &Target, answer: &Result<Standing, AskError>, top: Height) -> Row
         position: ChainPosition::default(),
         part: Participation::default(),
     };
+
     match answer {
         Err(error) => row.error = Some(error.to_string()),
         Ok(Standing::Starting(starting)) => row.starts(starting, top),
@@ -307,7 +325,8 @@ impl Row {
         let Starting {
             member, bootstrap, ..
         } = starting;
-        (self.id, self.name) = (Some(member.id), member.name.clone());
+        self.id = Some(member.id);
+        self.name = member.name.clone();
         self.bootstrap = Some(*bootstrap);
         self.position.height = bootstrap.height;
         self.position.lag = bootstrap
@@ -321,7 +340,9 @@ impl Row {
     /// Fills in the row of a running member.
     fn serves(&mut self, status: &Status, top: Height) {
         self.reachable = true;
-        (self.id, self.name) = (Some(status.member.id), status.member.name.clone());
+        self.id = Some(status.member.id);
+        self.name = status.member.name.clone();
+
         self.position = ChainPosition {
             height: Some(status.tip.height),
             group_height: Some(status.tip.group_height),
@@ -333,6 +354,7 @@ impl Row {
             retained_bytes: Some(status.retained.retained_bytes),
             first_block: Some(status.retained.first_block),
         };
+
         self.part = Participation {
             role: Some(status.order.role),
             state: Some(status.order.state.clone()),
@@ -371,16 +393,21 @@ impl Report {
         // A height that only f members report may be a lie that makes the others look behind.
         let top = highest(serving.clone(), |status| status.tip.height);
         let top = top.map(|status| status.tip.height).unwrap_or_default();
+
         let sizes = Sizes::of(members.len().max(1));
-        let newest = highest(serving.clone(), |s| (s.order.view, s.tip.height));
+        let newest = highest(serving.clone(), |status| {
+            (status.order.view, status.tip.height)
+        });
         let quorum = newest.map(|status| status.order.quorum);
         let tolerated = newest.map(|status| status.order.faults_tolerated);
         let chosen = representative(serving);
         // If possible, take the committee list and the ledger's condition (live, stalled or dead)
         // from the same member's status. Otherwise the output could contradict itself, because the
         // list shows which members have lost their keys, and the condition depends on that.
-        let seats = chosen.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
+        let seats = chosen
+            .filter(|chosen| newest.is_some_and(|newest| newest.order.view == chosen.order.view));
         let seats = seats.or(newest);
+
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();
         let rows = members.iter().zip(answers);
         let mut report = Self {
@@ -397,6 +424,7 @@ impl Report {
             no_health: None,
             pending: Vec::new(),
         };
+
         report.note_dissent();
         report
     }
@@ -410,8 +438,11 @@ impl Report {
                 None => {}
                 Some(Ok(health)) => {
                     // We see no certificate, so the reported height may affect only this row.
-                    let (position, certified) = (&mut row.position, health.certified_height);
-                    let lag = position.height.map(|it| certified.0.saturating_sub(it.0));
+                    let position = &mut row.position;
+                    let certified = health.certified_height;
+                    let lag = position
+                        .height
+                        .map(|height| certified.0.saturating_sub(height.0));
                     position.lag = position.lag.max(lag);
                     reports.push(health);
                 }
@@ -421,6 +452,7 @@ impl Report {
                 }
             }
         }
+
         self.health = ledger_health::representative(reports);
     }
 
@@ -431,22 +463,23 @@ impl Report {
             let line = |why: &String| format!("\n{}", terminal::line(why));
             return self.no_health.as_ref().map(line).unwrap_or_default();
         };
+
         let margin = ledger_health::margin(&health.committee);
         let has_row = |id| self.members.iter().any(|row| row.id == Some(id));
         if health.members.iter().all(|member| has_row(member.id)) {
             return format!("\n{margin}");
         }
-        let (name, table) = (
-            terminal::line(&health.name),
-            ledger_health::members_table(health),
-        );
+
+        let name = terminal::line(&health.name);
+        let table = ledger_health::members_table(health);
         format!("\n\nThe ledger as {name} sees it:\n{table}\n{margin}")
     }
 
     /// Adds a note to each member whose reported condition (live, stalled or dead) is worse than
     /// the overall result. Such a report indicates a problem with that member.
     fn note_dissent(&mut self) {
-        let (condition, quorum) = (self.condition, self.quorum);
+        let condition = self.condition;
+        let quorum = self.quorum;
         for part in self.members.iter_mut().map(|row| &mut row.part) {
             let Some(views) = part.views.as_ref() else {
                 continue;
@@ -454,6 +487,7 @@ impl Report {
             if part.note.is_some() || Some(views.condition) <= condition {
                 continue;
             }
+
             let reached = views.reachable;
             part.note = Some(match views.condition {
                 Condition::Live | Condition::Stalled => format!(
@@ -488,8 +522,10 @@ impl Report {
             "api",
             "id",
         ];
+
         let rows: Vec<Vec<String>> = self.members.iter().map(Row::cells).collect();
-        let (q, f) = (self.quorum, self.faults_tolerated);
+        let q = self.quorum;
+        let f = self.faults_tolerated;
         let mut lines = vec![format!("quorum {q}, tolerates {f} faulty")];
         lines.extend(self.view.map(|view| self.view_line(view)));
         if let Some(apart_ms) = self.clocks_apart_ms() {
@@ -502,18 +538,26 @@ impl Report {
                 self.condition.map_or("", condition_name)
             ));
         }
+
         for row in &self.members {
             let notes = row.part.note.iter().chain(&row.part.warnings).cloned();
             let databases = row.part.databases.iter().map(ToString::to_string);
+            let access_error = if row.is_access_denied {
+                row.error.clone()
+            } else {
+                None
+            };
             let remarks = notes
-                .chain(row.error.clone().filter(|_| row.is_access_denied))
+                .chain(access_error)
                 .chain(databases)
                 .chain(row.bootstrap.iter().map(progress));
             lines.extend(remarks.map(|remark| format!("{}: {remark}", row.name)));
         }
         lines.extend(self.pending.iter().map(Count::line));
+
         let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
-        let (table, health) = (table(&heads, &rows), self.health_text());
+        let table = table(&heads, &rows);
+        let health = self.health_text();
         format!("{table}\n{}{health}", lines.join("\n"))
     }
 
@@ -525,20 +569,23 @@ impl Report {
                 .part
                 .first_block_time
                 .as_ref()
-                .and_then(|it| it.rsplit_once(':'))
+                .and_then(|time| time.rsplit_once(':'))
             {
                 names.entry(minute).or_default().push(&row.name);
             }
         }
+
+        if names.is_empty() {
+            return None;
+        }
+
         let groups = names
             .iter()
             .map(|(minute, names)| format!("{minute}Z ({})", names.join(" ")));
-        (!names.is_empty()).then(|| {
-            format!(
-                "blocks and events since {}",
-                Vec::from_iter(groups).join(", ")
-            )
-        })
+        Some(format!(
+            "blocks and events since {}",
+            Vec::from_iter(groups).join(", ")
+        ))
     }
 
     /// Returns the median of the clock differences that the members report.
@@ -557,6 +604,7 @@ impl Report {
             }
         };
         let seats: Vec<String> = self.committee.iter().map(seat).collect();
+
         let of_view = |row: &&Row| row.part.view == Some(view);
         let rows = self.members.iter().filter(of_view);
         let mut known = rows.filter_map(|row| row.part.views.as_ref());
@@ -590,7 +638,8 @@ impl Views {
     fn next(&self) -> String {
         match (self.state.as_str(), self.rotation_in, self.due) {
             ("assembling" | "ready", ..) => {
-                let (keys, named) = (self.keys, self.keys_named);
+                let keys = self.keys;
+                let named = self.keys_named;
                 format!(
                     "the next view is {}, with {keys} of {named} keys announced by its members",
                     self.state
@@ -618,6 +667,7 @@ impl Row {
                 None => self.part.state.clone(),
             },
         };
+
         vec![
             self.name.clone(),
             or_dash(role),

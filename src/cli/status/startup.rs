@@ -10,6 +10,7 @@ pub(super) fn mebibytes(bytes: u64) -> String {
 pub(super) fn progress(bootstrap: &Bootstrap) -> String {
     let mut text = format!("bootstrapping, {}", bootstrap.brief());
     let mut add = |more: String| text += &format!(", {more}");
+
     match bootstrap.stage {
         BootstrapStage::Open | BootstrapStage::Walk => {}
         BootstrapStage::Anchor | BootstrapStage::Checkpoint => {}
@@ -22,11 +23,14 @@ pub(super) fn progress(bootstrap: &Bootstrap) -> String {
         }
         BootstrapStage::Restore => add(mebibytes_of(bootstrap)),
         BootstrapStage::Replay => {
-            if let (Some(height), Some(target)) = (bootstrap.height, bootstrap.target_height) {
+            if let Some(height) = bootstrap.height
+                && let Some(target) = bootstrap.target_height
+            {
                 add(format!("height {height} of {target}"));
             }
         }
     }
+
     if let Some(rate) = bootstrap.bytes_per_second {
         add(format!("{}/s", mebibytes(rate)));
     }
@@ -40,6 +44,9 @@ pub(super) fn progress(bootstrap: &Bootstrap) -> String {
 }
 
 fn mebibytes_of(bootstrap: &Bootstrap) -> String {
-    let (held, all) = (bootstrap.bytes_held, bootstrap.bytes);
-    format!("{} of {}", mebibytes(held), mebibytes(all))
+    format!(
+        "{} of {}",
+        mebibytes(bootstrap.bytes_held),
+        mebibytes(bootstrap.bytes)
+    )
 }

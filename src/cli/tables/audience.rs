@@ -41,12 +41,14 @@ impl AudienceArgs {
         if self.readers.is_empty() && self.audience.is_none() {
             return Ok(None);
         }
+
         let mut names: Vec<String> = self.readers.iter().map(ToString::to_string).collect();
         names.sort();
         names.dedup();
         let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
         let joined = names.join("_").replace(is_odd, "_");
         let name = self.audience.clone().unwrap_or(joined);
+
         if !is_audience_name(&name) {
             return Err(Failure::usage(
                 format!("{name:?} cannot be the name of an audience"),
@@ -75,6 +77,7 @@ impl AudienceArgs {
                 "name them with --for, for example --for bob",
             ));
         }
+
         // `share` waits for a ledger that is unavailable, and for a reader without a reading key.
         let Ok(usage) = targets
             .first(async |api, limit| api.usage(limit).await)
@@ -88,6 +91,7 @@ impl AudienceArgs {
                 "upgrade the ledger to format 3, as docs/operate/upgrade.md describes",
             ));
         }
+
         announce_local(common, targets, &self.readers).await
     }
 }

@@ -50,7 +50,12 @@ pub(super) async fn spaces(targets: &Targets, rules: &Rules, prefix: &str) -> Op
 /// Returns all audiences as `MEMBER/AUDIENCE`, or `None` if they cannot be read.
 pub(super) async fn audiences(targets: &Targets, rules: &Rules) -> Option<Vec<String>> {
     let spaces = spaces(targets, rules, PRIVATE).await?;
-    Some(spaces.iter().filter_map(|it| audience_of(it)).collect())
+    Some(
+        spaces
+            .iter()
+            .filter_map(|prefix| audience_of(prefix))
+            .collect(),
+    )
 }
 
 /// Returns the owner and the table's name for each of `audiences` that `name` can refer to.
@@ -75,6 +80,7 @@ async fn read(keyring: &Keyring, query: Query) -> Result<(Page, Option<Version>)
             "ask the member that shares the table to start share again",
         ));
     }
+
     let mut page = keyring.client().query(stored).await?;
     page.answer.entries.truncate(1);
     let mut answer = page.answer.clone();
@@ -84,6 +90,7 @@ async fn read(keyring: &Keyring, query: Query) -> Result<(Page, Option<Version>)
         failure.what += &format!(" (signed by {})", signer.escape_debug());
         return Err(failure);
     }
+
     Ok((page, answer.entries.pop().and_then(|entry| entry.version)))
 }
 
@@ -102,6 +109,7 @@ impl AudienceTable {
         if candidates.is_empty() {
             return Ok(None);
         }
+
         let signing = Signing {
             key: reader.reader_key.clone(),
             member: reader.reader.clone(),
@@ -112,12 +120,14 @@ impl AudienceTable {
         };
         let client = targets.client_of(signing.or_member(common, None)?, options);
         let keyring = Keyring::new(&client.await?, None);
-        let (mut found, mut failure) = (Vec::new(), None);
+
+        let mut found = Vec::new();
+        let mut failure = None;
         for (owner, table) in candidates {
             let key = Bytes::from(Place::Schema(&table).key(&owner));
             match read(&keyring, Query::Get(key, at)).await {
                 Ok((_, version)) => {
-                    let schema = version.and_then(|it| Schema::read(&it.value?).ok());
+                    let schema = version.and_then(|version| Schema::read(&version.value?).ok());
                     found.extend(schema.map(|schema| Self {
                         keyring: keyring.clone(),
                         owner,
@@ -128,19 +138,23 @@ impl AudienceTable {
                 Err(error) => failure = Some(error),
             }
         }
+
         if let [first, second, ..] = &found[..] {
-            let name = |it: &Self| format!("{}.{}", it.owner, it.table.escape_debug());
+            let name = |found: &Self| format!("{}.{}", found.owner, found.table.escape_debug());
             return Err(Failure::usage(
                 "this table is shared for several audiences that this key can read",
                 format!("name one, such as {} or {}", name(first), name(second)),
             ));
         }
-        if let Some(failure) = failure.filter(|_| found.is_empty()) {
+        if let Some(failure) = failure
+            && found.is_empty()
+        {
             say(format!(
                 "note: the table may be shared for an audience, but {}",
                 failure.what
             ));
         }
+
         Ok(found.pop())
     }
 
@@ -151,7 +165,7 @@ impl AudienceTable {
         at: Option<Moment>,
     ) -> Result<(Page, Option<Version>), Failure> {
         let (page, version) = read(&self.keyring, Query::Get(key.to_owned().into(), at)).await?;
-        Ok((page, version.filter(|it| it.value.is_some())))
+        Ok((page, version.filter(|version| version.value.is_some())))
     }
 
     /// Joins the pieces of a large row.

@@ -171,7 +171,8 @@ pub(super) fn on_one_thread<T>(
 
 pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode, Failure> {
     let common = &args.signing.of_member(common)?;
-    let (address, (targets, mut ledger)) = (args.at.address()?, ledger(common)?);
+    let address = args.at.address()?;
+    let (targets, mut ledger) = ledger(common)?;
     let audience = args.audience.name()?;
     let (dir, own) = own_member(common)?.unzip();
     if own.is_none() && args.signing.key.is_none() {
@@ -183,6 +184,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
             next,
         ));
     }
+
     let secret = args.signing.or_member(common, None)?;
     let mut owner = owner(&targets, secret.public(), own).await?;
     let mut title = address.database().to_owned();
@@ -190,6 +192,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         owner += &format!("/{audience}");
         title += &format!(" for {audience}");
     }
+
     let remote = remote(&targets, &ledger, args.signing.key.as_deref())?;
     let report = Reporter::new(common, dir.as_deref(), remote, "share", &title);
     if args.end {
@@ -203,6 +206,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         report.retire().await;
         return Ok(ExitCode::SUCCESS);
     }
+
     let client = client(&targets, secret).await?;
     if audience.is_some() {
         ledger.keyring = Some(confidential::keyring(&client)?);
@@ -216,6 +220,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
              Do not share columns with personal data",
         );
     }
+
     let bounds = targets.need_genesis()?.parameters.bounds();
     let own = || Choice::Own {
         tables: args.tables.clone(),
@@ -241,6 +246,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         is_again: Cell::new(args.again),
         report: &report,
     };
+
     if args.check {
         return print_share_check(common, &share::check(&plan).await?);
     }
@@ -251,20 +257,21 @@ fn print_share_check(common: &Common, checked: &[share::Checked]) -> Result<Exit
     Output::new(common).document(&checked, |checked| {
         let mut rows = Vec::new();
         let mut details = String::new();
-        for it in *checked {
-            let name = it.table.escape_debug().to_string();
-            for (key, how) in &it.differences {
+        for result in *checked {
+            let name = result.table.escape_debug().to_string();
+            for (key, how) in &result.differences {
                 details += &format!("\n{name} {}: {how}", key.escape_debug());
             }
             rows.push(vec![
                 name,
-                it.rows.to_string(),
-                it.differences_count.to_string(),
+                result.rows.to_string(),
+                result.differences_count.to_string(),
             ]);
         }
         table(&["table", "rows", "differences"], &rows) + &details
     })?;
-    if checked.iter().all(|it| it.differences_count == 0) {
+
+    if checked.iter().all(|result| result.differences_count == 0) {
         Ok(ExitCode::SUCCESS)
     } else {
         Err(Failure::violation(
@@ -276,9 +283,11 @@ fn print_share_check(common: &Common, checked: &[share::Checked]) -> Result<Exit
 }
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode, Failure> {
-    let (address, (targets, mut ledger)) = (args.at.address()?, ledger(common)?);
+    let address = args.at.address()?;
+    let (targets, mut ledger) = ledger(common)?;
     let members = args.except.iter().filter(|name| !name.contains('/'));
     note_unknown_signers(&targets, &Vec::from_iter(members.cloned())).await;
+
     let (dir, own) = own_member(common)?.unzip();
     if let Some(secret) = reader_key(args, dir.as_deref())? {
         let client = client(&targets, secret).await?;
@@ -294,15 +303,18 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
             "name a client key with --key NAME, or a member's directory with --dir",
         ));
     }
+
     let sql = sql_options(args, own.clone())?;
     if sql.has_outbox || !sql.spaces.is_empty() {
         targets.need_genesis()?;
     }
+
     let remote = remote(&targets, &ledger, args.key.as_deref())?;
     if dir.is_none() && remote.is_none() && !args.check {
         say("note: no member monitors this process, which needs --dir MEMBER_DIR or --key");
     }
     let report = Reporter::new(common, dir.as_deref(), remote, "apply", address.database());
+
     let plan = apply::Plan {
         address,
         ledger,
@@ -314,6 +326,7 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
         sql,
         report: &report,
     };
+
     if args.check {
         return print(common, &apply::check(plan).await?);
     }
@@ -332,6 +345,7 @@ fn sql_options(args: &ApplyArgs, member: Option<String>) -> Result<SqlOptions, F
             ));
         }
     }
+
     Ok(SqlOptions {
         spaces,
         has_forgettable: args.forgettable,
@@ -356,6 +370,7 @@ fn reader_key(args: &ApplyArgs, dir: Option<&Path>) -> Result<Option<SecretKey>,
     if let Some(name) = &args.key {
         return client_key(name).map(Some);
     }
+
     // The user that runs `apply` may have no access to the member's secret key.
     let unreadable = |failure: &Failure| {
         let why = &failure.what;
@@ -394,11 +409,13 @@ impl DatabaseArgs {
         if let Some(address) = self.metrics {
             report.serve(address).await?;
         }
+
         let failure = tokio::select! {
             halt = work => Some(Failure::from(halt)),
             () = signals.any() => None,
             never = report.keep_reporting() => match never {},
         };
+
         report
             .close(failure.as_ref().map(|failure| failure.what.clone()))
             .await;
@@ -419,6 +436,7 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
             "use a ledger that was created with --application records",
         ));
     }
+
     let ledger = Ledger {
         members: targets.asks().clone(),
         rules,
@@ -448,6 +466,7 @@ async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result
         Ok(named) => named,
         Err(failure) => return own.ok_or(failure),
     };
+
     let signer = named.signers.into_iter().find(|signer| signer.key == key);
     signer.map(|signer| signer.member).ok_or_else(|| {
         let next = "register it as a client with `consortium client add NAME KEY --dir MEMBER_DIR`";
@@ -461,16 +480,22 @@ async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result
 fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
     Output::new(common).document(&checked, |checked| {
         let heads = ["table", "height", "behind", "rows", "differences", "state"];
-        let cells = |it: &Checked| {
-            let numbers = [it.height, it.behind, it.rows, it.differences_count];
-            let name = it.table.escape_debug().to_string();
+        let cells = |result: &Checked| {
+            let numbers = [
+                result.height,
+                result.behind,
+                result.rows,
+                result.differences_count,
+            ];
+            let name = result.table.escape_debug().to_string();
             [name]
                 .into_iter()
-                .chain(numbers.map(|it| it.to_string()))
-                .chain([<&str>::from(it.state).into()])
+                .chain(numbers.map(|number| number.to_string()))
+                .chain([<&str>::from(result.state).into()])
                 .collect()
         };
         let mut text = table(&heads, &checked.iter().map(cells).collect::<Vec<_>>());
+
         for Checked {
             table, differences, ..
         } in *checked
@@ -481,14 +506,16 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
         }
         text
     })?;
-    if checked.iter().any(|it| it.differences_count > 0) {
+
+    if checked.iter().any(|result| result.differences_count > 0) {
         return Err(Failure::violation(
             "the tables in this database differ from the ledger's certified state",
             "find out what changed them, then reload them by repeating this command with --again \
              instead of --check",
         ));
     }
-    match checked.iter().find_map(|it| it.paused.as_ref()) {
+
+    match checked.iter().find_map(|result| result.paused.as_ref()) {
         Some(why) => Err(Failure::refused(
             format!("some copies are out of date, because their tables are paused: {why}"),
             "they resume by themselves once the cause is removed, while apply is running",

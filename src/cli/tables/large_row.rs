@@ -21,23 +21,28 @@ pub(super) async fn fetch(
     owner: &str,
     read: impl AsyncFn(Query) -> Result<Option<Version>, Failure>,
 ) -> Result<Joined, Failure> {
-    let (pieces, read) = (&RefCell::new(Vec::new()), &read);
+    let pieces = &RefCell::new(Vec::new());
+    let read = &read;
     // `fetch_with` asks for the pieces in order, and the only other versions are deletions.
     let version = |key: Bytes, from| async move {
         let limit = 1;
         let version = read(Query::History { key, from, limit }).await?;
-        let piece = version.as_ref().and_then(|it| it.value.as_deref());
+        let piece = version
+            .as_ref()
+            .and_then(|version| version.value.as_deref());
         pieces
             .borrow_mut()
             .extend_from_slice(piece.unwrap_or_default());
         Ok::<_, Failure>(version)
     };
+
     let json = head.fetch_with(owner, version).await?.ok_or_else(|| {
         Failure::refused(
             "the pieces of this large row are invalid or no longer retained",
             "read a newer version of the row",
         )
     })?;
+
     let pieces = pieces.take();
     Ok(Joined { json, pieces })
 }

@@ -22,7 +22,7 @@ use super::super::failure::Failure;
 use super::super::job::Job;
 use super::super::job::remote::Remote;
 use super::super::output::{Meter, say};
-use super::standing::Standing;
+use super::standing::ProcessStatus;
 use crate::postgres::{Applying, Lag, Report, Sharing};
 
 /// The number of paused members that a report names, which keeps it within the limit on its size.
@@ -41,7 +41,7 @@ pub(super) struct Reporter<'a> {
     remote: Option<Remote>,
     /// Whether the work has begun, and is not waiting.
     is_working: Cell<bool>,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<ProcessStatus>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
 }
@@ -55,16 +55,16 @@ impl<'a> Reporter<'a> {
         verb: &str,
         database: &str,
     ) -> Self {
-        let standing = Standing {
+        let standing = ProcessStatus {
             verb: verb.into(),
             database: database.into(),
             running: true,
-            ..Standing::default()
+            ..ProcessStatus::default()
         };
         Self {
             common,
             job: Job::new(dir, verb, database),
-            remote: remote.filter(|_| dir.is_none()),
+            remote: if dir.is_none() { remote } else { None },
             is_working: Cell::new(false),
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
@@ -81,7 +81,9 @@ impl<'a> Reporter<'a> {
             "metrics at http://{}/metrics",
             listener.local_addr()?
         ));
-        let (standing, report) = (self.standing.subscribe(), self.job.reader());
+
+        let standing = self.standing.subscribe();
+        let report = self.job.reader();
         let scrape = async move || {
             (
                 [(CONTENT_TYPE, OPENMETRICS)],
@@ -106,7 +108,10 @@ impl<'a> Reporter<'a> {
     /// Records that the process is stopping, with the error if there is one.
     pub(super) async fn close(&self, trouble: Option<String>) {
         self.end();
-        self.update(|it| (it.running, it.trouble) = (false, trouble));
+        self.update(|standing| {
+            standing.running = false;
+            standing.trouble = trouble;
+        });
         self.job.stop();
         if let Some(remote) = &self.remote {
             remote.report_end(&self.job).await;
@@ -119,9 +124,11 @@ impl<'a> Reporter<'a> {
         self.close(None).await;
     }
 
-    fn update(&self, change: impl FnOnce(&mut Standing)) {
+    fn update(&self, change: impl FnOnce(&mut ProcessStatus)) {
         self.standing.send_modify(change);
-        let (standing, job) = (self.standing.borrow(), &self.job);
+
+        let standing = self.standing.borrow();
+        let job = &self.job;
         job.gauge("lag_rows", standing.lag_rows);
         job.gauge("lag_bytes", standing.lag_bytes);
         job.gauge("waits", standing.trouble.is_some().into());
@@ -138,6 +145,7 @@ impl<'a> Reporter<'a> {
                 .cloned()
                 .collect(),
         );
+
         if let Ok(serde_json::Value::Object(details)) = serde_json::to_value(&*standing) {
             job.details(details);
         }
@@ -171,12 +179,14 @@ impl Report for Reporter<'_> {
             Some(why) => say(format!("waiting: {why}")),
             None => say("resumed"),
         }
+
         self.is_working.set(why.is_none());
         if why.is_none() {
             self.job.progressed();
         }
+
         let why = why.map(str::to_owned);
-        self.update(|it| it.trouble = why);
+        self.update(|standing| standing.trouble = why);
     }
 
     fn begin(&self, what: &'static str, rows: u64) {
@@ -210,32 +220,35 @@ impl Report for Reporter<'_> {
         } else {
             self.job.lags(lag.unread);
         }
-        self.update(|it| {
-            (it.lag_rows, it.lag_bytes, it.lag_seconds) = (lag.rows, lag.bytes, lag.seconds);
+        self.update(|standing| {
+            standing.lag_rows = lag.rows;
+            standing.lag_bytes = lag.bytes;
+            standing.lag_seconds = lag.seconds;
         });
     }
 
     fn sharing(&self, sharing: Sharing) {
-        self.update(|it| {
-            it.problems = sharing.problems;
-            it.comparing_tables = sharing.comparing_tables;
-            it.repaired_rows = sharing.repaired_rows;
+        self.update(|standing| {
+            standing.problems = sharing.problems;
+            standing.comparing_tables = sharing.comparing_tables;
+            standing.repaired_rows = sharing.repaired_rows;
         });
     }
 
     fn applying(&self, applying: Applying) {
-        self.update(|it| {
+        self.update(|standing| {
             for (owner, why) in &applying.paused {
-                if it.paused.remove(owner).as_ref() != Some(why) {
+                if standing.paused.remove(owner).as_ref() != Some(why) {
                     say(format!("the tables of {owner} are paused: {why}"));
                 }
             }
-            for owner in it.paused.keys() {
+            for owner in standing.paused.keys() {
                 say(format!("the tables of {owner} have resumed"));
             }
-            it.paused = applying.paused;
-            it.comparing_tables = applying.comparing_tables;
-            it.ended_tables = applying.ended_tables;
+
+            standing.paused = applying.paused;
+            standing.comparing_tables = applying.comparing_tables;
+            standing.ended_tables = applying.ended_tables;
         });
     }
 
@@ -243,17 +256,21 @@ impl Report for Reporter<'_> {
         let named = &problems[problems.len().saturating_sub(PROBLEMS_MAX)..];
         self.job
             .problem((!named.is_empty()).then(|| named.join("; ")));
-        self.update(|it| {
-            for problem in problems.iter().filter(|new| !it.problems.contains(new)) {
+        self.update(|standing| {
+            for problem in problems
+                .iter()
+                .filter(|new| !standing.problems.contains(new))
+            {
                 say(format!("warning: {problem}"));
             }
-            it.problems = problems;
+            standing.problems = problems;
         });
     }
 }
 
-fn metrics(standing: &Standing, report: &JobReport) -> String {
+fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
     let measured = |value: f64, otherwise: f64| if report.is_measured { value } else { otherwise };
+
     let mut registry = Registry::with_prefix(format!("consortium_{}", standing.verb));
     let waits = u8::from(standing.trouble.is_some());
     for (name, help, value) in [
@@ -282,11 +299,13 @@ fn metrics(standing: &Standing, report: &JobReport) -> String {
         gauge.set(value);
         registry.register(name, help, gauge);
     }
+
     if standing.verb == "share" {
         register_share_metrics(&mut registry, standing);
     } else {
         register_apply_metrics(&mut registry, standing);
     }
+
     let mut text = String::new();
     consortium_node::encode_with_process(&mut text, &registry)
         .expect("encoding the metrics as text should not fail");
@@ -299,7 +318,7 @@ fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     registry.register(name, help, gauge);
 }
 
-fn register_apply_metrics(registry: &mut Registry, standing: &Standing) {
+fn register_apply_metrics(registry: &mut Registry, standing: &ProcessStatus) {
     for (name, help, value) in [
         (
             "paused_members",
@@ -321,7 +340,7 @@ fn register_apply_metrics(registry: &mut Registry, standing: &Standing) {
     }
 }
 
-fn register_share_metrics(registry: &mut Registry, standing: &Standing) {
+fn register_share_metrics(registry: &mut Registry, standing: &ProcessStatus) {
     for (name, help, value) in [
         (
             "table_problems",
@@ -336,6 +355,7 @@ fn register_share_metrics(registry: &mut Registry, standing: &Standing) {
     ] {
         register_gauge(registry, name, help, value);
     }
+
     let repaired = Counter::<u64>::default();
     repaired.inc_by(standing.repaired_rows);
     let help = "Rows that background comparisons have repaired";

@@ -62,6 +62,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         )
     };
     let (mut owner, mut table) = args.table.rsplit_once('.').ok_or_else(unnamed)?;
+
     let targets = Targets::find(common)?;
     let reader = Reader {
         args,
@@ -69,26 +70,32 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         progress: proved::Progress::ask(&targets).await?,
         targets,
     };
+
     let audiences = audiences(&reader.targets, &reader.rules).await;
     let may_be_secret = audiences.as_ref().is_none_or(|all| !all.is_empty());
     let mut schema = None;
     // The names of both the member and the table can contain dots.
     for (dot, _) in args.table.rmatch_indices('.') {
-        let (member, name) = (&args.table[..dot], &args.table[dot + 1..]);
+        let member = &args.table[..dot];
+        let name = &args.table[dot + 1..];
         if split_owner(member).is_some() || may_be_secret && !reader.is_listed(member, name).await?
         {
             continue;
         }
+
         let page = reader.get(Place::Schema(name).key(member)).await?;
         schema = value(&page).and_then(|json| Schema::read(json).ok());
         if schema.is_some() {
-            (owner, table) = (member, name);
+            owner = member;
+            table = name;
             break;
         }
     }
+
     let row_key = join_key(args.key.iter().map(String::as_str));
     if schema.is_none() && (may_be_secret || split_owner(owner).is_some()) {
-        let (targets, audiences) = (&reader.targets, &audiences.unwrap_or_default());
+        let targets = &reader.targets;
+        let audiences = &audiences.unwrap_or_default();
         let found = AudienceTable::find(
             common,
             targets,
@@ -106,6 +113,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         reader.print_decrypted(common, &found, &row_key).await?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let key = Place::Row(table, &row_key).key(owner);
     if let Some(schema) = &schema {
         note_state(&args.table, schema);
@@ -113,6 +121,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
             return Ok(ExitCode::SUCCESS);
         }
     }
+
     let get = GetArgs {
         key,
         hex: false,
@@ -124,6 +133,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
     let Lookup::Absent(absent) = reads::look_up(common, &get).await? else {
         return Ok(ExitCode::SUCCESS);
     };
+
     let rows = Place::Row(table, "").key(owner);
     let rows = shlex::try_quote(&rows).unwrap_or_default();
     let next = next![
@@ -159,6 +169,7 @@ fn print(common: &Common, key: &str, row: &str, page: &Page) -> Result<(), Failu
     if !output.is_json() {
         return output.value(row.as_bytes());
     }
+
     let document = json!({
         "key": key, "value": row, "encoding": "utf8", "height": page.height.0, "certified": true,
     });
@@ -193,12 +204,17 @@ impl Reader<'_> {
         if !self.is_public(member).await? {
             return Ok(false);
         }
+
         let key = Place::Schema(table).key(member);
         let schemas = Range::of(Place::Schema("").key(member));
         let mut next = Some(Query::List(schemas, self.args.at).limited(LIMIT_MAX));
         while let Some(query) = next {
             let answer = self.read(&query).await?.answer;
-            if answer.entries.iter().any(|it| it.key == key.as_bytes()) {
+            if answer
+                .entries
+                .iter()
+                .any(|entry| entry.key == key.as_bytes())
+            {
                 return Ok(true);
             }
             next = query.after(&answer);
@@ -210,7 +226,7 @@ impl Reader<'_> {
     /// name, unless there really is such a member.
     async fn is_public(&self, member: &str) -> Result<bool, Failure> {
         let founders = &self.targets.need_genesis()?.founders;
-        if !member.contains('.') || founders.iter().any(|it| it.name == member) {
+        if !member.contains('.') || founders.iter().any(|founder| founder.name == member) {
             return Ok(true);
         }
         let spaces = spaces(&self.targets, &self.rules, TABLES).await;
@@ -230,19 +246,24 @@ impl Reader<'_> {
         let Some(stored) = value(&page) else {
             return Ok(false);
         };
-        let (mut whole, mut pieces) = (stored.clone(), None);
+
+        let mut whole = stored.clone();
+        let mut pieces = None;
         if let Some(head) = LargeRow::of(stored) {
             let version = async |query: Query| {
                 let entry = self.read(&query).await?.answer.entries.pop();
                 Ok(entry.and_then(|entry| entry.version))
             };
             let joined = large_row::fetch(&head, owner, version).await?;
-            (whole, pieces) = (joined.json.into(), Some(joined.pieces));
+            whole = joined.json.into();
+            pieces = Some(joined.pieces);
         }
+
         let named = Row::read(schema, &whole).map(|row| row.by_name());
         let Some(named) = named.filter(|named| named.as_bytes() != stored) else {
             return Ok(false);
         };
+
         proved::note_stale(targets, page.height, page.stale_for);
         if let Some(path) = &self.args.proof {
             write_proof(
@@ -263,10 +284,13 @@ impl Reader<'_> {
         row_key: &str,
     ) -> Result<(), Failure> {
         note_state(&self.args.table, &found.schema);
+
         let key = Place::Row(&found.table, row_key).key(&found.owner);
         let (page, version) = found.get(&key, self.args.at).await?;
         proved::note_stale(&self.targets, page.height, page.stale_for);
-        let Some((number, mut stored)) = version.and_then(|it| Some((it.number, it.value?))) else {
+        let Some((number, mut stored)) =
+            version.and_then(|version| Some((version.number, version.value?)))
+        else {
             let owner = found.owner.escape_debug();
             return Err(Failure::refused(
                 format!(
@@ -276,15 +300,18 @@ impl Reader<'_> {
                 "check the key, or use --at to read a row that has left the audience",
             ));
         };
+
         let mut pieces = None;
         if let Some(head) = LargeRow::of(&stored) {
             let joined = found.fetch(&head).await?;
-            (stored, pieces) = (joined.json.into(), Some(joined.pieces));
+            stored = joined.json.into();
+            pieces = Some(joined.pieces);
         }
         let row = Row::read(&found.schema, &stored).ok_or_else(|| {
             let next = "ask the member that shares the table to correct it";
             Failure::refused("the stored value is not a valid row", next)
         })?;
+
         if let Some(path) = &self.args.proof {
             let mut file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
             self.targets.complete(file.proof_mut()).await?;

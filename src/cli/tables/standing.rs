@@ -11,7 +11,7 @@ use crate::node::replication::{self, StatusFile};
 
 /// The status of one `share` or `apply` process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct ProcessStatus {
     /// `share` or `apply`.
     pub(super) verb: String,
     pub(super) database: String,
@@ -42,23 +42,27 @@ pub(crate) struct Standing {
 }
 
 /// Reads all status files of the member in `dir`.
-pub(crate) fn read(dir: &Path) -> Vec<Standing> {
-    let read = |file: StatusFile<Standing>| {
+pub(crate) fn read(dir: &Path) -> Vec<ProcessStatus> {
+    let read = |file: StatusFile<ProcessStatus>| {
         let mut standing = file.status;
         standing.running &= file.is_recent;
         standing.is_lag_unknown = !standing.running;
         if let Some(job) = standing.job.take().filter(|job| !job.is_measured) {
-            (standing.is_lag_unknown, standing.lag_seconds) = (true, job.lag_seconds as f64);
+            standing.is_lag_unknown = true;
+            standing.lag_seconds = job.lag_seconds as f64;
         }
         standing
     };
     replication::read(dir).into_iter().map(read).collect()
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for ProcessStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: ", self.verb, self.database.escape_debug())?;
-        let (rows, bytes, seconds) = (self.lag_rows, self.lag_bytes, self.lag_seconds);
+
+        let rows = self.lag_rows;
+        let bytes = self.lag_bytes;
+        let seconds = self.lag_seconds;
         match (self.running, &self.verb[..]) {
             (true, _) if self.is_lag_unknown => f.write_str("the lag cannot be measured")?,
             (true, _) => write!(f, "behind by {rows} rows, {bytes} bytes, {seconds:.1} s")?,
@@ -68,20 +72,26 @@ impl fmt::Display for Standing {
             )?,
             (false, _) => f.write_str("not running")?,
         }
-        if self.running && self.comparing_tables > 0 {
-            write!(f, "; comparing {} tables", self.comparing_tables)?;
+
+        if self.running {
+            if self.comparing_tables > 0 {
+                write!(f, "; comparing {} tables", self.comparing_tables)?;
+            }
+            if self.ended_tables > 0 {
+                let count = self.ended_tables;
+                write!(f, "; no longer shared: {count} (see consortium.tables)")?;
+            }
+            for (owner, why) in &self.paused {
+                write!(f, "; the tables of {owner} are paused: {why}")?;
+            }
+            for problem in &self.problems {
+                write!(f, "; {problem}")?;
+            }
         }
-        if self.running && self.ended_tables > 0 {
-            let count = self.ended_tables;
-            write!(f, "; no longer shared: {count} (see consortium.tables)")?;
+
+        if let Some(trouble) = self.trouble.as_deref().and_then(|text| text.lines().next()) {
+            write!(f, "; {trouble}")?;
         }
-        for (owner, why) in self.paused.iter().filter(|_| self.running) {
-            write!(f, "; the tables of {owner} are paused: {why}")?;
-        }
-        for problem in self.problems.iter().filter(|_| self.running) {
-            write!(f, "; {problem}")?;
-        }
-        let trouble = self.trouble.as_deref().and_then(|it| it.lines().next());
-        trouble.map_or(Ok(()), |trouble| write!(f, "; {trouble}"))
+        Ok(())
     }
 }

@@ -78,6 +78,7 @@ pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(),
         }
         UpgradeCommand::Now => switch(targets, &folders(common)?).await?,
     };
+
     Output::new(common).document(&report, Report::table)?;
     report.advice().into_iter().for_each(say);
     Ok(())
@@ -97,14 +98,18 @@ async fn statuses_including(
     let answers = loop {
         let answers = targets.every(async |api, limit| api.upgrade(limit).await);
         let answers = answers.await;
-        let has_responded = |id| answers.iter().flatten().any(|it| it.member == id);
-        let is_any_slow = answers.iter().any(|it| matches!(it, Err(AskError::Silent)));
+        let has_responded = |id| answers.iter().flatten().any(|status| status.member == id);
+        let is_any_slow = answers
+            .iter()
+            .any(|answer| matches!(answer, Err(AskError::Silent)));
         if own.iter().copied().all(has_responded) || !is_any_slow || Instant::now() >= deadline {
             break answers;
         }
         sleep(POLL_EVERY).await;
     };
-    let is_old = |it: &Result<_, _>| matches!(it, Err(AskError::Problem(why)) if why.status == 404);
+
+    let is_old =
+        |answer: &Result<_, _>| matches!(answer, Err(AskError::Problem(why)) if why.status == 404);
     if answers.iter().all(Result::is_err) && answers.iter().any(is_old) {
         return Err(Failure::refused(
             "the running program is too old to take part in an upgrade",
@@ -119,17 +124,14 @@ async fn warn_of_quotas(targets: &Targets, report: &Report) {
     if report.rules.format() != 2 {
         return;
     }
-    match targets
-        .first(async |api, limit| api.usage(limit).await)
-        .await
-    {
-        Ok(usage) => room::warnings(&usage, &report.voters())
-            .into_iter()
-            .for_each(say),
-        Err(_) => say(
-            "warning: no member reported its usage, so check `consortium quota` yourself"
-                .to_owned(),
-        ),
+
+    let usage = targets.first(async |api, limit| api.usage(limit).await);
+    let Ok(usage) = usage.await else {
+        say("warning: no member reported its usage, so check `consortium quota` yourself");
+        return;
+    };
+    for warning in room::warnings(&usage, &report.voters()) {
+        say(warning);
     }
 }
 
@@ -143,6 +145,7 @@ pub(super) async fn require_format(
     if rules.format() >= format {
         return Ok(());
     }
+
     Err(Failure::refused(
         format!("this ledger uses {rules}, but {what} needs format {format}"),
         next!["upgrade it first; see ", on_ledger("upgrade status")],
@@ -168,6 +171,7 @@ async fn consent(
             INSTALL_FIRST,
         ));
     };
+
     if before.rules.covers(wanted) {
         return Ok(before);
     }
@@ -180,11 +184,16 @@ async fn consent(
             "format 1 has no upgrade, and revisions of the application need format 3",
         ));
     }
+
     // Check every member first, because a consent cannot be taken back.
     let mut consenting = Vec::new();
     for (folder, id) in folders.iter().zip(own.iter().copied()) {
         if before.counts(&id) {
-            check_program(folder, found.iter().find(|it| it.member == id), wanted)?;
+            check_program(
+                folder,
+                found.iter().find(|status| status.member == id),
+                wanted,
+            )?;
             consenting.push((folder, id));
         }
     }
@@ -194,6 +203,7 @@ async fn consent(
             "name the directory of a current member with --dir. An observer needs no consent",
         ));
     }
+
     warn_of_quotas(targets, &before).await;
     for (folder, _) in &consenting {
         write_consent(folder, wanted)?;
@@ -234,17 +244,23 @@ async fn switch(targets: &Targets, folders: &[PathBuf]) -> Result<Report, Failur
             code => Err(code.and_then(Refusal::of).unwrap_or(Refusal::BadEvidence)),
         })
     };
+
     // A member may report invalid consents, so try each member's list until one is accepted.
     let mut tried = Vec::new();
     for status in &found {
         for step in status.steps.iter().filter(|step| step.enough) {
-            let (from, to) = (status.rules, step.to);
-            let signatures = step.consents.iter().map(|it| (it.member, it.signature));
+            let from = status.rules;
+            let to = step.to;
+            let signatures = step
+                .consents
+                .iter()
+                .map(|consent| (consent.member, consent.signature));
             let signatures = signatures.take(status.consents_max as usize).collect();
             let operation = Payload::Switch(Upgrade { from, to }, signatures).to_operation();
             if tried.contains(&operation) {
                 continue;
             }
+
             let bytes = operation.to_bytes();
             let is_accepted = submit_as(targets, folders, &operation, &bytes, decode).await;
             if is_accepted.is_ok() {
@@ -253,6 +269,7 @@ async fn switch(targets: &Targets, folders: &[PathBuf]) -> Result<Report, Failur
             tried.push(operation);
         }
     }
+
     if tried.is_empty() {
         return Err(Failure::refused(
             report.why_not(),

@@ -42,7 +42,7 @@ impl Entry {
 
 /// Orders responses by how far their members have followed an upgrade.
 fn progress(status: &UpgradeStatus) -> impl Ord + use<> {
-    let consents = status.steps.iter().map(|it| it.consents.len()).max();
+    let consents = status.steps.iter().map(|step| step.consents.len()).max();
     (
         status.rules.format(),
         status.rules.revision(),
@@ -54,7 +54,7 @@ fn progress(status: &UpgradeStatus) -> impl Ord + use<> {
 impl Report {
     /// Builds the report from the response that shows the most progress. `found` must not be empty.
     pub(super) fn of(found: &[UpgradeStatus]) -> Self {
-        let newest = found.iter().max_by_key(|it| progress(it));
+        let newest = found.iter().max_by_key(|status| progress(status));
         Self::based_on(
             newest.expect("at least one member must have responded"),
             found,
@@ -65,9 +65,9 @@ impl Report {
     /// none. It uses the response with the least progress, because a faulty member can put one of
     /// their ids into its own response.
     pub(super) fn of_own(found: &[UpgradeStatus], own: &[MemberId]) -> Option<Self> {
-        let responses = found.iter().filter(|it| own.contains(&it.member));
+        let responses = found.iter().filter(|status| own.contains(&status.member));
         Some(Self::based_on(
-            responses.min_by_key(|it| progress(it))?,
+            responses.min_by_key(|status| progress(status))?,
             found,
         ))
     }
@@ -76,22 +76,27 @@ impl Report {
     fn based_on(source: &UpgradeStatus, found: &[UpgradeStatus]) -> Self {
         let is_possible = |step: &&UpgradeStep| {
             !step.consents.is_empty()
-                || found.iter().any(|it| it.supported.covers(step.to))
+                || found.iter().any(|status| status.supported.covers(step.to))
                 || LedgerRules::new(GENESIS_VERSION, 0).covers(step.to)
         };
         // The format comes first in the list, and wins a tie because the list is reversed.
         let possible = source.steps.iter().filter(is_possible).rev();
         let step = possible.max_by_key(|step| step.consents.len());
+
         let consents = step.map_or(&[][..], |step| &step.consents);
         let members = source.members.iter().map(|member| Entry {
             id: member.id,
             name: member.name.clone(),
             status: member.status.clone(),
-            supported: (found.iter().find(|it| it.member == member.id)).map(|it| it.supported),
-            consents: consents.iter().any(|it| it.member == member.id),
+            supported: found
+                .iter()
+                .find(|status| status.member == member.id)
+                .map(|status| status.supported),
+            consents: consents.iter().any(|consent| consent.member == member.id),
         });
         let mut members: Vec<Entry> = members.collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
+
         Self {
             rules: source.rules,
             since: source.since,
@@ -104,17 +109,19 @@ impl Report {
 
     /// Returns whether the consent of the member `id` counts.
     pub(super) fn counts(&self, id: &MemberId) -> bool {
-        self.members.iter().any(|it| it.id == *id)
+        self.members.iter().any(|member| member.id == *id)
     }
 
     /// Returns the names of the members that have a vote.
     pub(super) fn voters(&self) -> BTreeSet<Arc<str>> {
-        let voters = self.members.iter().filter(|it| !it.is_departing());
-        voters.map(|it| it.name.as_str().into()).collect()
+        let voters = self.members.iter().filter(|member| !member.is_departing());
+        voters.map(|member| member.name.as_str().into()).collect()
     }
 
     pub(super) fn has_consent_of(&self, id: &MemberId) -> bool {
-        self.members.iter().any(|it| it.id == *id && it.consents)
+        self.members
+            .iter()
+            .any(|member| member.id == *id && member.consents)
     }
 
     /// Returns whether the members will submit the switch by themselves.
@@ -127,7 +134,7 @@ impl Report {
     }
 
     fn missing(&self) -> impl Iterator<Item = &Entry> {
-        self.members.iter().filter(|it| !it.consents)
+        self.members.iter().filter(|member| !member.consents)
     }
 
     /// Explains why no switch can be submitted.
@@ -138,11 +145,12 @@ impl Report {
                 self.rules
             );
         };
+
         let needed = match self.rules.format() {
             ..=2 => "every member",
             3.. => "n − f members",
         };
-        let missing: Vec<&str> = self.missing().map(|it| it.name.as_str()).collect();
+        let missing: Vec<&str> = self.missing().map(|member| member.name.as_str()).collect();
         let missing = missing.join(", ");
         format!("the upgrade to {next} needs the consent of {needed}. Missing: {missing}")
     }
@@ -153,6 +161,7 @@ impl Report {
         if self.next.is_none() {
             return notes;
         }
+
         if !self.fits() {
             notes.push(format!(
                 "warning: only {} consents fit in one transaction on this ledger. If the upgrade \
@@ -167,6 +176,7 @@ impl Report {
                     .into(),
             );
         }
+
         notes.push(if self.is_about_to_switch() {
             "note: all members have consented, so the ledger is about to switch".into()
         } else if self.enough {
@@ -187,6 +197,7 @@ impl Report {
             ("since", self.since.to_string()),
             ("next", or_dash(self.next)),
         ]);
+
         let rows = self.members.iter().map(|member| {
             let consent = match (self.next, member.consents) {
                 (None, _) => "-",

@@ -12,11 +12,19 @@ use crate::blocks::quota::{Division, Resource, UNNAMED};
 /// Returns a warning for each resource of which one of the voting `members`, or the keys without a
 /// name, could use no more after the upgrade.
 pub(super) fn warnings(usage: &Usage, members: &BTreeSet<Arc<str>>) -> Vec<String> {
+    if usage.has_shares {
+        return Vec::new();
+    }
+
     let mut warnings = Vec::new();
-    for report in usage.resources.iter().filter(|_| !usage.has_shares) {
-        let Some(resource) = Resource::ALL.iter().find(|it| it.name() == report.resource) else {
+    for report in &usage.resources {
+        let Some(resource) = Resource::ALL
+            .iter()
+            .find(|resource| resource.name() == report.resource)
+        else {
             continue;
         };
+
         let division = Division::new(report.limit, members);
         let used = || report.accounts.iter().map(amount);
         let free = division.free(used());
@@ -26,6 +34,7 @@ pub(super) fn warnings(usage: &Usage, members: &BTreeSet<Arc<str>>) -> Vec<Strin
                 member if members.contains(member) => (member, member),
                 _ => continue,
             };
+
             let held_back = resource.held_back(account, division.common());
             if used >= division.share(account) && free <= held_back {
                 warnings.push(format!(

@@ -47,11 +47,12 @@ pub(super) fn detach(file: &mut impl BufRead, start: &mut Vec<u8>) -> io::Result
     if *start != marker.as_bytes() {
         return Ok(None);
     }
+
     let most = (2 * ROW_BYTES_MAX + END.len()) as u64;
     file.by_ref().take(most).read_until(b'\n', start)?;
     let digits = start[marker.len()..].strip_suffix(END.as_bytes());
-    let digits = digits.filter(|it| !it.iter().any(u8::is_ascii_uppercase));
-    let attachment = digits.and_then(|it| hex::decode(it).ok());
+    let digits = digits.filter(|digits| !digits.iter().any(u8::is_ascii_uppercase));
+    let attachment = digits.and_then(|digits| hex::decode(digits).ok());
     if attachment.is_some() {
         start.truncate(OPENING.len());
     }
@@ -65,9 +66,11 @@ fn open(key: &[u8], held: &[u8], attachment: &[u8]) -> Option<(Bytes, &'static s
         let is_true = stand_in(key, salt, value) == held;
         return is_true.then(|| (Bytes::copy_from_slice(value), "forgettable value"));
     }
+
     let is_shared = String::from_utf8_lossy(key).contains(TABLES);
     // JSON parsers differ in what they tolerate, so all verifiers accept only one spelling.
-    let head = LargeRow::of(held).filter(|it| is_shared && it.to_json() == held)?;
+    let head = LargeRow::of(held).filter(|head| is_shared && head.to_json() == held)?;
+
     // The digest does not depend on where the pieces were cut.
     let mut pieces = vec![&[][..]; head.pieces as usize];
     *pieces.first_mut()? = attachment;
@@ -83,11 +86,15 @@ impl Report {
             let statement = self.statement.get_or_insert_default();
             *statement += &format!(" That value stands for the {kind} in the line 'disclosed'.");
             let (text, encoding) = Encoding::write(&value);
-            (self.disclosed, self.disclosed_encoding) = (Some(text), Some(encoding));
+            self.disclosed = Some(text);
+            self.disclosed_encoding = Some(encoding);
             proved.value = value;
             return;
         }
-        (self.ok, self.statement, self.proof) = (false, None, None);
+
+        self.ok = false;
+        self.statement = None;
+        self.proof = None;
         self.faults.push(Found {
             file,
             height: None,

@@ -51,9 +51,11 @@ fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), 
     let mut answer = page.answer.clone();
     for entry in &mut answer.entries {
         entry.key = key.clone();
-        let versions = entry.version.iter_mut();
-        versions.for_each(|it| it.value = Some(value.clone()));
+        if let Some(version) = &mut entry.version {
+            version.value = Some(value.clone());
+        }
     }
+
     let query = Query::Provenance {
         key: key.clone(),
         version: Some(version.number),
@@ -63,7 +65,9 @@ fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), 
     report.statement =
         Some(sentence + " The value is confidential, and a reader has disclosed it." + caveat);
     report.values = vec![ProvedValue::new(&key, &value, Some(version.number))];
-    let ((key, key_encoding), (value, encoding)) = (Encoding::write(&key), Encoding::write(&value));
+
+    let (key, key_encoding) = Encoding::write(&key);
+    let (value, encoding) = Encoding::write(&value);
     report.proof = Some(ProofReport::Disclosure {
         key,
         key_encoding,

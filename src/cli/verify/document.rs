@@ -33,8 +33,8 @@ impl ProvedValue {
     pub(super) fn of_transaction(keys: &[KeyUse]) -> Vec<Self> {
         let writes = keys
             .iter()
-            .filter(|it| matches!(&*it.action, "put" | "cas"));
-        let proved = |it: &KeyUse| Some(Self::new(&it.key, it.value.as_ref()?, None));
+            .filter(|used| matches!(&*used.action, "put" | "cas"));
+        let proved = |used: &KeyUse| Some(Self::new(&used.key, used.value.as_ref()?, None));
         writes.filter_map(proved).collect()
     }
 
@@ -42,17 +42,17 @@ impl ProvedValue {
     pub(super) fn of_answer(answer: &Answer, time_us: u64) -> Vec<Self> {
         let mut values = Vec::new();
         for entry in &answer.entries {
-            values.extend(entry.version.as_ref().and_then(|version| {
-                Some(Self::new(
-                    &entry.key,
-                    version.value.as_ref()?,
-                    Some(version.number),
-                ))
-            }));
+            if let Some(version) = &entry.version
+                && let Some(value) = &version.value
+            {
+                values.push(Self::new(&entry.key, value, Some(version.number)));
+            }
         }
+
         let agreements = answer.agreements.iter();
-        let executed = agreements.filter(|it| it.state_at(time_us) == AgreementState::Executed);
-        for (key, value) in executed.flat_map(|it| &it.transaction.changes) {
+        let executed =
+            agreements.filter(|agreement| agreement.state_at(time_us) == AgreementState::Executed);
+        for (key, value) in executed.flat_map(|agreement| &agreement.transaction.changes) {
             values.extend(value.as_ref().map(|value| Self::new(key, value, None)));
         }
         values
@@ -62,20 +62,27 @@ impl ProvedValue {
 impl Report {
     /// Adds to the report of a valid proof whether the file at `path` is one of its documents.
     pub(super) fn check_document(&mut self, path: &Path) -> Result<(), Failure> {
-        let (file, mut count) = (describe(path)?, 0);
+        let file = describe(path)?;
+        let mut count = 0;
         let found = self.values.iter().find(|proved| {
-            let document = Document::from_json(&proved.value).inspect(|_| count += 1);
-            document.is_some_and(|it| it.has_content_of(&file))
+            let Some(document) = Document::from_json(&proved.value) else {
+                return false;
+            };
+            count += 1;
+            document.has_content_of(&file)
         });
+
         if let Some(ProvedValue { key, version, .. }) = found {
             let version = version.map(|number| format!("version {number} of "));
-            let (version, key) = (version.unwrap_or_default(), quoted(key));
+            let version = version.unwrap_or_default();
+            let key = quoted(key);
             self.file = Some(format!(
                 "the file is the document in {version}the key {key}, with the SHA-256 digest {}",
                 file.sha256()
             ));
             return Ok(());
         }
+
         let (what, next) = if count == 0 {
             let next = "create the proof with `consortium file get KEY --proof FILE`";
             (
@@ -83,7 +90,8 @@ impl Report {
                 next,
             )
         } else {
-            let (size, digest) = (file.size(), file.sha256());
+            let size = file.size();
+            let digest = file.sha256();
             let what = format!(
                 "this is not the document in the proof: it has {size} bytes and the SHA-256 digest \
                  {digest}"
@@ -93,7 +101,9 @@ impl Report {
                 "do not rely on this file, and ask its sender for the original",
             )
         };
-        (self.ok, self.next) = (false, Some(next));
+
+        self.ok = false;
+        self.next = Some(next);
         self.faults.push(Found {
             file: path.display().to_string(),
             height: None,

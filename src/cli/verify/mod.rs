@@ -19,7 +19,7 @@ use consortium_offline::MissingBlocks;
 use serde::Serialize;
 
 use self::proof::{DISTRUST, ProofReport, of_proof};
-use self::stored::Source;
+use self::stored::StoredLedger;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
 use super::closing;
@@ -144,11 +144,12 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     if args.views {
         return super::on_runtime(super::views::verify(common, args, &genesis));
     }
+
     let start = Instant::now();
     let mut report = match (&args.proof, &common.dir, &args.archive) {
         // The directory may come from the environment, so it yields to the other options.
         (Some(proof), _, None) => of_proof(proof, &genesis)?,
-        (None, Some(dir), None) => Source::Member(dir).verify(common, &genesis)?,
+        (None, Some(dir), None) => StoredLedger::Member(dir).verify(common, &genesis)?,
         (None, _, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
         (None, None, None) if args.predecessor.is_some() => of_genesis(&genesis),
         _ => {
@@ -159,10 +160,14 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
             ));
         }
     };
-    if let Some(path) = args.file.as_ref().filter(|_| report.ok) {
+
+    if let Some(path) = &args.file
+        && report.ok
+    {
         report.check_document(path)?;
     }
     check_predecessor(common, args, &genesis, &mut report)?;
+
     report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
     Output::new(common).document(&report, Report::table)?;
@@ -197,10 +202,12 @@ fn of_archive(
         say("note: this archive has closed books, but no blocks");
         of_genesis(genesis)
     } else {
-        Source::Archive { url, genesis_file }.verify(common, genesis)?
+        StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
     };
+
     if report.ok && !faults.is_empty() {
-        (report.ok, report.next) = (false, Some(closing::book::REPAIR));
+        report.ok = false;
+        report.next = Some(closing::book::REPAIR);
     }
     report.faults.extend(faults);
     report.closed_books = Some(books).filter(|books| *books > 0);
@@ -248,6 +255,7 @@ pub(crate) fn check_predecessor(
             )),
         };
     };
+
     let mut link = Link {
         predecessor,
         followed: "named",
@@ -262,7 +270,9 @@ pub(crate) fn check_predecessor(
                 what,
             });
         };
-        let (got, want) = (old.chain(), predecessor.chain);
+
+        let got = old.chain();
+        let want = predecessor.chain;
         if got != want {
             wrong(
                 path.display().to_string(),
@@ -285,17 +295,21 @@ pub(crate) fn check_predecessor(
             link.followed = "document";
         }
     }
+
     report.successor_of = Some(link);
     Ok(())
 }
 
 /// Returns the directory or archive of the earlier ledger, if the user gave one.
-fn predecessor_source<'a>(args: &'a VerifyArgs, genesis_file: &'a Path) -> Option<Source<'a>> {
+fn predecessor_source<'a>(
+    args: &'a VerifyArgs,
+    genesis_file: &'a Path,
+) -> Option<StoredLedger<'a>> {
     let archive = args.predecessor_archive.as_deref();
-    let archive = archive.map(|url| Source::Archive { url, genesis_file });
+    let archive = archive.map(|url| StoredLedger::Archive { url, genesis_file });
     args.predecessor_dir
         .as_deref()
-        .map(Source::Member)
+        .map(StoredLedger::Member)
         .or(archive)
 }
 
@@ -303,12 +317,14 @@ fn predecessor_source<'a>(args: &'a VerifyArgs, genesis_file: &'a Path) -> Optio
 /// claims to continue (`want`), and describes any difference.
 fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     if got.height != want.height {
-        let (got, want) = (got.height, want.height);
+        let got = got.height;
+        let want = want.height;
         return Some(format!(
             "it ends at height {got}, but the successor continues from {want}; use the directory \
              or archive that 'restore' read"
         ));
     }
+
     let parts = [
         ("header", got.digest, want.digest),
         ("state", got.state_digest, want.state_digest),
@@ -331,6 +347,7 @@ impl Report {
         if self.ok {
             return Ok(());
         }
+
         let first = self.faults.first();
         let what = first.map_or_else(
             || "verification failed".to_owned(),
@@ -347,7 +364,8 @@ impl Report {
         ) {
             Ok(None) => {}
             Ok(Some(chance)) => {
-                (self.finality, self.chance) = (Chance::FINALITY.into(), Some(chance));
+                self.finality = Chance::FINALITY.into();
+                self.chance = Some(chance);
                 self.assumes = error_probability::assumptions(genesis, chance.members);
             }
             Err(error) => say(format!(
@@ -382,22 +400,29 @@ impl Report {
         if let Some(file) = &self.file {
             rows.insert(1, ("file", file.clone()));
         }
+
         rows.extend(self.time.clone().map(|time| ("time", time)));
         if let Some(digest) = &self.state_digest {
             rows.push(("state_digest", digest.to_string()));
         }
         rows.push(("blocks", self.blocks.to_string()));
-        rows.extend(self.closed_books.map(|it| ("closed_books", it.to_string())));
+        rows.extend(
+            self.closed_books
+                .map(|count| ("closed_books", count.to_string())),
+        );
         rows.push(("views", self.views.to_string()));
         rows.push(("signatures", self.signatures.to_string()));
         if let Some(rounds) = self.finished_rounds {
             rows.push(("finished_rounds", rounds.to_string()));
         }
         rows.push(("seconds", format!("{:.3}", self.seconds)));
+
         if let Some(proof) = &self.proof {
             rows.extend(proof.rows(self.time.as_deref().unwrap_or("-")));
         }
-        if let (Some(_), [proved]) = (&self.disclosed, &self.values[..]) {
+        if self.disclosed.is_some()
+            && let [proved] = &self.values[..]
+        {
             rows.push(("disclosed", super::terminal::value(&proved.value)));
         }
         if let Some(link) = &self.successor_of {
@@ -415,6 +440,7 @@ impl Report {
         for found in &self.faults {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
+
         if let Some(ProofReport::Page { table, .. } | ProofReport::Disclosure { table, .. }) =
             &self.proof
         {

@@ -88,8 +88,11 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         Ok((attachment, file))
     });
     let (attachment, rest) = opened.map_err(|error| Failure::file(path, &error))?;
+
     let mut report = check(path, &bytes, rest, genesis);
-    if let Some(attachment) = attachment.filter(|_| report.ok) {
+    if let Some(attachment) = attachment
+        && report.ok
+    {
         report.open_attachment(path.display().to_string(), &attachment);
     }
     Ok(report)
@@ -102,6 +105,7 @@ fn check(path: &Path, bytes: &[u8], rest: BufReader<File>, genesis: &Genesis) ->
         finality: "certificate".into(),
         ..Report::default()
     };
+
     let is_disclosure = match &file {
         Ok(file) => DisclosureFile::is_named_in(file.short_text()),
         Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(bytes)),
@@ -111,6 +115,7 @@ fn check(path: &Path, bytes: &[u8], rest: BufReader<File>, genesis: &Genesis) ->
         report.note_predecessor(genesis);
         return report;
     }
+
     match file.and_then(|file| Ok((file.check()?, file))) {
         Ok(((proof, shown), file)) => {
             report.members = Some(proof.members_count(genesis));
@@ -150,14 +155,17 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
         };
         return (documents::explain(Document::Proof, text, what), next);
     };
+
     let header = proof.header();
     if header.chain != genesis.chain() {
-        let (of, ours) = (header.chain, genesis.chain());
+        let of = header.chain;
+        let ours = genesis.chain();
         let what = format!(
             "this is a proof of another ledger (chain {of}), but --genesis is for chain {ours}"
         );
         return (what, "verify it with the genesis file of its own ledger");
     }
+
     let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
     if is_as_written || check_proof(&proof, genesis).is_err() {
         return (what, DISTRUST);
@@ -197,10 +205,13 @@ impl Report {
         };
 
         self.ok = true;
-        (self.height, self.digest) = (header.height, header.digest());
+        self.height = header.height;
+        self.digest = header.digest();
         self.time = Some(time::write(header.timestamp_us));
-        (self.blocks, self.views) = (1, header.view.0 + 1);
+        self.blocks = 1;
+        self.views = header.view.0 + 1;
         self.signatures = certificate.signatures.len() as u64 + file.signatures();
+
         let is_map_absence = consortium_client::is_map_absence(proof, &shown, genesis);
         self.proof = Some(match shown {
             Shown::Transaction(proved) => {
@@ -212,6 +223,7 @@ impl Report {
                 let [_, outcome] = describe_ordered(&decoded, Some(&result));
                 let operation = explainer.words(&decoded, statement::CHARS_MAX);
                 let words = [operation.as_str(), &outcome];
+
                 if proved.outcome.code == 0 {
                     self.values = ProvedValue::of_transaction(&explainer.keys(&decoded));
                 }
@@ -219,12 +231,17 @@ impl Report {
                 self.statement = Some(statement::transaction(
                     &proved, header, genesis, steps, listed_as, words,
                 ));
+
                 ProofReport::Transaction {
                     client: proved.client.to_string(),
                     signer: statement::founder_of(&proved.client, genesis, steps),
                     sequence: proved.transaction.sequence,
                     height: proved.height,
-                    time: self.time.clone().filter(|_| proved.height == header.height),
+                    time: if proved.height == header.height {
+                        self.time.clone()
+                    } else {
+                        None
+                    },
                     ledger_sequence: proved.sequence,
                     operation: hex::encode(&proved.transaction.operation),
                     keys: key_rows(&explainer, &decoded),
@@ -249,14 +266,18 @@ impl Report {
                     self.proof = Some(ProofReport::Page { query, page, table });
                     return;
                 }
+
                 let mut statement = statement::value(&key, value.as_deref(), header);
                 if is_map_absence {
                     statement += " This kind of proof does not exclude that the key was closed \
                                   after an upgrade to format 4. A proof from `history` does.";
                 }
                 self.statement = Some(statement);
-                let proved = value.as_ref().map(|it| ProvedValue::new(&key, it, None));
+                let proved = value
+                    .as_ref()
+                    .map(|value| ProvedValue::new(&key, value, None));
                 self.values = Vec::from_iter(proved);
+
                 let (key, key_encoding) = Encoding::write(&key);
                 let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
                 ProofReport::State {
@@ -290,7 +311,7 @@ impl ProofReport {
             } => {
                 rows.push(("client", client.clone()));
                 rows.extend(signer.clone().map(|name| ("signer", name)));
-                let when = time.as_ref().map_or("before", |_| "at");
+                let when = if time.is_some() { "at" } else { "before" };
                 rows.push(("executed", format!("in block {height}, {when} {certified}")));
                 rows.push(("sequence", sequence.to_string()));
                 rows.push(("ledger_sequence", ledger_sequence.to_string()));
@@ -310,7 +331,7 @@ impl ProofReport {
                     |encoding: &Encoding, text: &str| encoding.read(text).unwrap_or_default();
                 let value = value
                     .as_ref()
-                    .map(|it| terminal::value(&bytes(encoding, it)));
+                    .map(|text| terminal::value(&bytes(encoding, text)));
                 rows.push(("key", terminal::bytes(&bytes(key_encoding, key))));
                 rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
             }
@@ -330,9 +351,11 @@ fn key_rows(explainer: &Explainer, operation: &serde_json::Value) -> Vec<(&'stat
     let mut rows = Vec::new();
     for used in explainer.keys(operation) {
         rows.push(("key", terminal::bytes(&used.key)));
-        let deletion = (used.action.ends_with("del")).then(|| "(none: a deletion)".to_owned());
-        let value = used.value.map(|value| terminal::value(&value));
-        rows.extend(value.or(deletion).map(|value| ("value", value)));
+        if let Some(value) = &used.value {
+            rows.push(("value", terminal::value(value)));
+        } else if used.action.ends_with("del") {
+            rows.push(("value", "(none: a deletion)".to_owned()));
+        }
     }
     rows
 }

@@ -21,9 +21,14 @@ pub(super) const CHARS_MAX: usize = 80;
 /// such a member could have copied another member's name, and the proof would not show that.
 pub(super) fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
-    let name = &founders().find(|it| it.identity == *key)?.name;
-    let alike = founders().filter(|it| it.name.eq_ignore_ascii_case(name));
-    let lists = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
+    let name = &founders().find(|founder| founder.identity == *key)?.name;
+    let alike = founders().filter(|founder| founder.name.eq_ignore_ascii_case(name));
+    let lists = |step: &Step| {
+        step.body
+            .members
+            .iter()
+            .any(|member| member.identity == *key)
+    };
     (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
 }
 
@@ -38,7 +43,12 @@ pub(super) fn transaction(
     [operation, result]: [&str; 2],
 ) -> String {
     let key = &proved.client;
-    let is_listed = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
+    let is_listed = |step: &Step| {
+        step.body
+            .members
+            .iter()
+            .any(|member| member.identity == *key)
+    };
     let (signer, caveat) = match (founder_of(key, genesis, steps), listed_as) {
         (Some(name), _) => (format!("The member {}", self::name(&name)), ""),
         (None, Some(name)) if !steps.last().is_none_or(is_listed) => (
@@ -59,12 +69,14 @@ pub(super) fn transaction(
             " This file does not prove a name for that key.",
         ),
     };
+
     let when = if proved.height == header.height {
         "at"
     } else {
         "before"
     };
-    let (height, time) = (proved.height, time::write(header.timestamp_us));
+    let height = proved.height;
+    let time = time::write(header.timestamp_us);
     let verdict = if proved.outcome.code == 0 {
         ","
     } else {
@@ -72,6 +84,7 @@ pub(super) fn transaction(
     };
     // A result can contain a value, or the message of a rule.
     let result = quoted(result.as_bytes());
+
     format!(
         "{signer} signed a transaction to {operation}. It was processed in block {height}, {when} \
          {time} by the ledger's clock{verdict} with the result {result}.{caveat}"
@@ -80,7 +93,8 @@ pub(super) fn transaction(
 
 /// States the value of a key, or its absence.
 pub(super) fn value(key: &[u8], value: Option<&[u8]>, header: &Header) -> String {
-    let (key, moment) = (quoted(key), moment(header));
+    let key = quoted(key);
+    let moment = moment(header);
     match value {
         Some(value) => format!("{moment}, the key {key} had {}.", described(value)),
         None => format!("{moment}, the key {key} did not exist."),
@@ -110,13 +124,12 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
         let plural = if count == 1 { "" } else { "s" };
         format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
     };
+
     let newest = answer.entries.first();
     match query {
         Query::Get(key, at) => {
-            let (key, at) = (
-                quoted(key),
-                at.map(|at| format!(" at {at}")).unwrap_or_default(),
-            );
+            let key = quoted(key);
+            let at = at.map(|at| format!(" at {at}")).unwrap_or_default();
             match newest {
                 Some(entry) => format!(
                     "the ledger showed for the key {key}{at}: {}.",
@@ -126,7 +139,7 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
             }
         }
         Query::History { .. } => {
-            let first = newest.map(|it| format!(" The newest one shown: {}.", change(it)));
+            let first = newest.map(|entry| format!(" The newest one shown: {}.", change(entry)));
             items(answer.entries.len(), "retained version") + &first.unwrap_or_default()
         }
         Query::List(..) => items(answer.entries.len(), "key"),
@@ -155,12 +168,15 @@ pub(super) fn change(entry: &Entry) -> String {
     let Some(version) = &entry.version else {
         return "that version is no longer retained".into();
     };
+
     let what = match &version.value {
         Some(_) if version.is_forgotten => "wrote a value that has since been forgotten".into(),
         Some(value) => format!("wrote {}", described(value)),
         None => "deleted the key".into(),
     };
-    let (number, height, time) = (version.number, version.height, time::write(version.time_us));
+    let number = version.number;
+    let height = version.height;
+    let time = time::write(version.time_us);
     format!(
         "{} {what} as version {number} in block {height}, at {time}",
         signer(version.signer.as_deref(), &version.client)
@@ -210,6 +226,7 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
             if rest.is_empty() { "" } else { "…" }
         );
     };
+
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", terminal::quoted(&text[..end])),
         None => terminal::quoted(text),

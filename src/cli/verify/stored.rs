@@ -24,7 +24,7 @@ const LOG: &str = "bytes of the log";
 
 /// A stored copy of a ledger.
 #[derive(Clone, Copy)]
-pub(crate) enum Source<'a> {
+pub(crate) enum StoredLedger<'a> {
     /// A member's directory.
     Member(&'a Path),
     /// An archive. The initial state of a restored ledger is read from next to `genesis_file`.
@@ -34,7 +34,7 @@ pub(crate) enum Source<'a> {
     },
 }
 
-impl Source<'_> {
+impl StoredLedger<'_> {
     /// Verifies all stored data against `genesis`.
     pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
         let (verdict, group, gaps) = match self {
@@ -48,6 +48,7 @@ impl Source<'_> {
                 (verdict, group, Some(gaps))
             }
         };
+
         Ok(Report {
             gaps,
             members: Some(group.members),
@@ -85,7 +86,7 @@ impl Source<'_> {
     }
 }
 
-impl fmt::Display for Source<'_> {
+impl fmt::Display for StoredLedger<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Member(dir) => dir.display().fmt(f),
@@ -104,6 +105,7 @@ pub(crate) fn check_dir<T>(
 ) -> Result<T, Failure> {
     member_dir::check_dir(dir)?;
     folder_access::check_data(dir, &Config::load(dir)?, Purpose::Read)?;
+
     let options = VerifyDir {
         dir: dir.to_owned(),
         genesis: genesis.clone(),
@@ -197,6 +199,7 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
 /// Prints the notes in a verification result, and converts the result to the command's output.
 fn report(verdict: node::Verdict) -> Report {
     verdict.notes.iter().for_each(say);
+
     let found = |fault: node::Fault| Found {
         file: fault.file,
         height: Some(Height(fault.height)),

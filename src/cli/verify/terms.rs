@@ -41,29 +41,36 @@ pub(super) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(Stri
             ),
         },
         Query::Agreements { member, from, .. } => {
-            let (member, count) = (terminal::quoted(member), answer.agreements.len());
+            let member = terminal::quoted(member);
+            let count = answer.agreements.len();
             let is_whole = from.is_empty() && answer.next.is_none();
             let rest = if is_whole {
                 "There were no others."
             } else {
                 "This is one page of them."
             };
+
             let lines = answer
                 .agreements
                 .iter()
-                .flat_map(|it| agreement_lines(it, time_us));
+                .flat_map(|agreement| agreement_lines(agreement, time_us));
             let sentence =
                 format!("the ledger listed {count} agreements as open for {member}. {rest}");
             (sentence, lines.collect())
         }
         Query::Confidential { key, .. } => confidential(key, answer),
         Query::ReadingKeys(keys) => {
-            let (found, asked) = (answer.reading_keys.len(), keys.len());
-            let lines = answer.reading_keys.iter().map(|it| {
-                let (key, generation) = (it.stamp.client, it.key.generation());
+            let found = answer.reading_keys.len();
+            let asked = keys.len();
+            let lines = answer.reading_keys.iter().map(|announced| {
+                let key = announced.stamp.client;
+                let generation = announced.key.generation();
                 (
                     "announced",
-                    format!("generation {generation} for {key}, by {}", stamp(&it.stamp)),
+                    format!(
+                        "generation {generation} for {key}, by {}",
+                        stamp(&announced.stamp)
+                    ),
                 )
             });
             let sentence =
@@ -72,8 +79,12 @@ pub(super) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(Stri
         }
         Query::Signatures(_) => {
             let all = answer.signatures.iter();
-            let lines =
-                all.map(|it| ("signature", format!("for {}, by {}", it.subject, it.signer)));
+            let lines = all.map(|signature| {
+                (
+                    "signature",
+                    format!("for {}, by {}", signature.subject, signature.signer),
+                )
+            });
             let sentence = format!(
                 "the ledger held {} signatures of reading keys or lists of readers for this \
                  query. The proof does not show that they are valid.",
@@ -87,7 +98,8 @@ pub(super) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(Stri
 }
 
 fn stamp(stamp: &Stamp) -> String {
-    let (height, time) = (stamp.height, time::write(stamp.time_us));
+    let height = stamp.height;
+    let time = time::write(stamp.time_us);
     format!(
         "{} in block {height}, at {time}",
         signer(stamp.signer.as_deref(), &stamp.client)
@@ -97,7 +109,9 @@ fn stamp(stamp: &Stamp) -> String {
 /// Names the rule set in `answer`.
 fn rules(answer: &Answer) -> String {
     match &answer.rules {
-        Some(found) if found.compile().is_some_and(|it| it.rules().is_empty()) => "no rules".into(),
+        Some(found) if found.compile().is_some_and(|set| set.rules().is_empty()) => {
+            "no rules".into()
+        }
         Some(found) => format!(
             "the rules below (set {}, from {})",
             found.number,
@@ -112,13 +126,13 @@ fn rule_lines(found: Option<&RuleVersion>) -> Lines {
     let json = found.map(RuleVersion::to_json).unwrap_or_default();
     let rules = json["rules"].as_array().into_iter().flatten();
     rules
-        .map(|it| {
+        .map(|rule| {
             (
                 "rule",
                 format!(
                     "{}: {}",
-                    it["message"],
-                    it["expression"].as_str().unwrap_or_default()
+                    rule["message"],
+                    rule["expression"].as_str().unwrap_or_default()
                 ),
             )
         })
@@ -138,6 +152,7 @@ fn provenance(key: &[u8], number: Option<u64>, answer: &Answer) -> (String, Line
             Vec::new(),
         );
     };
+
     let mut sentence = format!(
         "the ledger showed for the key {}: {}.",
         quoted(key),
@@ -150,13 +165,15 @@ fn provenance(key: &[u8], number: Option<u64>, answer: &Answer) -> (String, Line
             rules(answer)
         );
     }
-    let version = entry.version.as_ref().filter(|it| !it.is_forgotten);
+
+    let version = entry
+        .version
+        .as_ref()
+        .filter(|version| !version.is_forgotten);
     let mut lines = vec![("key", terminal::bytes(key))];
-    lines.extend(
-        version
-            .and_then(|it| it.value.as_ref())
-            .map(|it| ("value", terminal::value(it))),
-    );
+    if let Some(value) = version.and_then(|version| version.value.as_ref()) {
+        lines.push(("value", terminal::value(value)));
+    }
     lines.extend(rule_lines(answer.rules.as_ref()));
     (sentence, lines)
 }
@@ -171,7 +188,7 @@ fn agreement(agreement: &Agreement, time_us: u64) -> String {
     let by = agreement
         .closed_by
         .as_ref()
-        .map(|it| format!(" by {}", stamp(it)))
+        .map(|closing| format!(" by {}", stamp(closing)))
         .unwrap_or_default();
     let state = match agreement.state_at(time_us) {
         AgreementState::Open => format!("was still open until {deadline}, and had not executed"),
@@ -180,7 +197,9 @@ fn agreement(agreement: &Agreement, time_us: u64) -> String {
         AgreementState::Expired => format!("had expired at {deadline} without executing"),
         other => format!("was {}", other.name()),
     };
-    let (id, proposer) = (agreement.id, stamp(&agreement.proposer));
+
+    let id = agreement.id;
+    let proposer = stamp(&agreement.proposer);
     let what = transaction(agreement, super::statement::CHARS_MAX);
     format!(
         "the agreement {id} {state}. It was proposed by {proposer}, and its transaction is \
@@ -198,7 +217,7 @@ fn agreement_lines(agreement: &Agreement, time_us: u64) -> Lines {
         let accepted = party
             .acceptance
             .as_ref()
-            .map(|it| format!("accepted by {}", stamp(it)));
+            .map(|acceptance| format!("accepted by {}", stamp(acceptance)));
         let accepted = accepted.as_deref().unwrap_or("has not accepted");
         let who = name(&party.who.to_string());
         lines.push(("party", format!("{who}: {accepted}")));
@@ -214,7 +233,9 @@ fn confidential(key: &[u8], answer: &Answer) -> (String, Lines) {
             Vec::new(),
         );
     };
-    let (prefix, epoch) = (quoted(&space.prefix), space.epoch);
+
+    let prefix = quoted(&space.prefix);
+    let epoch = space.epoch;
     let state = if space.is_removed {
         "had been removed. It was"
     } else {
@@ -230,6 +251,7 @@ fn confidential(key: &[u8], answer: &Answer) -> (String, Lines) {
             ),
         )
     });
+
     let sentence = format!(
         "the confidential space {prefix} {state} in epoch {epoch}, with the readers below."
     );
