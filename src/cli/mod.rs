@@ -5,9 +5,12 @@
 //! `client` to contact them.
 //!
 //! Invariants:
-//! - Data goes to standard output. Messages and progress go to standard error.
-//! - Text from other parties is escaped before it is printed (see `terminal`).
-//! - A closed standard output ends a command quietly and successfully.
+//! - Data goes to standard output. Messages and progress go to standard error. Tested by
+//!   `version_names_the_commit_on_standard_error_only`.
+//! - Text from other parties is escaped before it is printed (see `terminal`), except for raw
+//!   output such as a value that goes to a file or a pipe. Enforced by `Output`.
+//! - A closed standard output ends a command quietly and successfully, except that `status --check`
+//!   keeps its exit code. Tested by `a_closed_standard_output_is_no_error`.
 
 mod access;
 mod address;

@@ -6,9 +6,11 @@
 //! commands are completed when the advice is printed.
 //!
 //! Invariants:
-//! - Paths and URLs are quoted for a POSIX shell.
-//! - A value that is not known appears as a placeholder in capitals, such as `URL`.
-//! - A password is never printed.
+//! - Paths and URLs are quoted for a POSIX shell. Tested by
+//!   `a_command_selects_the_ledger_that_the_user_selected`.
+//! - A value that is not known appears as a placeholder in capitals, such as `URL`. Tested by
+//!   `a_command_names_the_member_that_the_error_is_about`.
+//! - A password is never printed. Tested by `a_command_selects_the_ledger_that_the_user_selected`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,10 @@
 //! Checks the lines of `submit -` before they are signed, without a request for each line.
 //!
-//! Invariant: a line is checked against spaces that were looked up after it was read, and after
-//! every earlier line that creates or removes a space has executed.
+//! Invariants:
+//! - A line is checked against spaces that were looked up after it was read. Enforced by
+//!   `LineCheck`.
+//! - That lookup also follows the execution of every earlier line that creates or removes a space.
+//!   Enforced by `LineCheck`.
 
 use std::time::{Duration, Instant};
 

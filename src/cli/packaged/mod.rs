@@ -6,7 +6,10 @@
 //!
 //! Commands that stay root still become that user for the steps that use its files, see `rights`.
 //!
-//! Invariant: the package's member is selected only if nothing else selects a ledger.
+//! Invariants:
+//! - The package's member is never selected if `--dir` or the working directory selects a ledger.
+//!   If the options list members, it is selected only for commands that act for it, such as
+//!   `member` and `key`. Enforced by `select`.
 
 mod rights;
 

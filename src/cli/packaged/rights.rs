@@ -5,8 +5,9 @@
 //! Linux keeps credentials for each thread, and a new thread inherits those of its creator.
 //!
 //! Invariants:
-//! - As the service's user, a thread can write nothing that the service could not.
-//! - It can read more only inside [`reading`] and [`writing`].
+//! - As the service's user, a thread can write nothing that the service could not. Tested by
+//!   `four_organisations_that_follow_the_guide_run_a_ledger_that_only_they_can_use`.
+//! - It can read more only inside [`reading`] and [`writing`]. Enforced by `set_effective`.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};

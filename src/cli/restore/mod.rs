@@ -7,9 +7,12 @@
 //! `docs/operate/backup.md`.
 //!
 //! Invariants:
-//! - Nothing is written if the source fails verification, and no file is overwritten.
-//! - Everything that the founders would lose is reported before anything is written.
-//! - The genesis file is written last, so it never exists without its state.
+//! - Nothing is written if the source fails verification. Enforced by `last_state`.
+//! - No genesis file or state file is overwritten. Enforced by `check_unused`.
+//! - The rights and agreements that the founders would lose are reported before anything is
+//!   written. Enforced by `successor`.
+//! - The genesis file is written last, so it never exists without its state. Enforced by
+//!   `successor`.
 
 mod losses;
 

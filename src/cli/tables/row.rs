@@ -5,8 +5,10 @@
 //! covers the row as it is stored, and carries the pieces of a large one. If the table was shared
 //! for an audience, the proof is a disclosure of that one row.
 //!
-//! Invariant: unless the ledger is known to have no audience, a request contains a table's name or
-//! a row's key only after that table has been found among those that all members can read.
+//! Invariants:
+//! - Unless the ledger is known to have no audience, a request contains a table's name or a row's
+//!   key only after that table has been found among those that all members can read. Enforced by
+//!   `is_listed`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
