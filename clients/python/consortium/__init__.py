@@ -40,13 +40,13 @@ from .errors import (
 from .event_proofs import AgreementStep, Event
 from .events import Events
 from .feed import Feed
-from .format3 import Step, Transaction
 from .invisible import printable
 from .keys import Key
 from .opening import ConfidentialEntry
 from .proofs import Disclosed, Genesis, Page, Result, Value
 from .proposals import Accepted, Proposed
 from .records import Difference, Entry, Query, Space
+from .terms import Step, Transaction
 
 __all__ = [
     "Accepted",

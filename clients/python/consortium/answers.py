@@ -9,11 +9,10 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
-from . import format3
+from . import terms
 from .disclosure import ConfidentialError
 from .encoding import Reader, fixed, time_of
 from .errors import need
-from .format3 import Grant, Transaction
 from .records import (
     Entry,
     Missing,
@@ -27,6 +26,7 @@ from .records import (
     read_space,
     read_version,
 )
+from .terms import Grant, Transaction
 
 STATES = ("open", "executed", "rejected", "expired")
 PHASES = ("sealing", "copying", "dropping", "closed")
@@ -318,7 +318,7 @@ def read_stamp(r: Reader) -> Stamp:
 
 def read_rules(prefix: bytes, number: int, body: bytes) -> RuleSet:
     r = paid(body)
-    stamp, owners, rules = read_stamp(r), r.part(8).decode(), format3.read_rule_set(r.part())
+    stamp, owners, rules = read_stamp(r), r.part(8).decode(), terms.read_rule_set(r.part())
     r.end()
     return RuleSet(prefix, number, stamp, owners or None, dict(rules))
 
@@ -338,21 +338,21 @@ def read_closing(prefix: bytes, body: bytes) -> Closing:
 
 def read_announced_key(body: bytes) -> AnnouncedKey:
     r = paid(body)
-    announced = AnnouncedKey(read_stamp(r), r.take(format3.READING_KEY_BYTES))
+    announced = AnnouncedKey(read_stamp(r), r.take(terms.READING_KEY_BYTES))
     r.end()
     return announced
 
 
 def read_signature(subject: bytes, body: bytes) -> StoredSignature:
     r = paid(body)
-    stored = StoredSignature(subject, r.take(32).hex(), r.take(format3.SIGNATURE_BYTES))
+    stored = StoredSignature(subject, r.take(32).hex(), r.take(terms.SIGNATURE_BYTES))
     r.end()
     return stored
 
 
 def read_grant(reader: str, epoch: int, body: bytes) -> StoredGrant:
     r = paid(body)
-    generation, check, grant = r.u(32), r.take(32), r.take(format3.GRANT_BYTES)
+    generation, check, grant = r.u(32), r.take(32), r.take(terms.GRANT_BYTES)
     stored = StoredGrant(Grant(reader, epoch, generation, grant), check, r.take(32).hex())
     r.end()
     return stored
@@ -360,7 +360,7 @@ def read_grant(reader: str, epoch: int, body: bytes) -> StoredGrant:
 
 def read_confidential(prefix: bytes, body: bytes) -> ConfidentialSpace:
     r = paid(body)
-    facts = r.take(32), format3.read_hides_names(r), r.take(32), time_of(r.u(64))
+    facts = r.take(32), terms.read_hides_names(r), r.take(32), time_of(r.u(64))
     state = r.flag(), r.u(32), r.u(32), r.take(32)
     readers = [SpaceReader(r.part().decode(), r.take(32).hex(), r.u(32)) for _ in range(r.u(8))]
     r.end()
@@ -375,7 +375,7 @@ def read_agreement(id: bytes, body: bytes, proof: dict[str, Any], now: datetime)
     state = "expired" if STATES[recorded] == "open" and now >= deadline else STATES[recorded]
     closed_by = read_stamp(r) if r.flag() else None
     parties = {r.part().decode(): read_stamp(r) if r.flag() else None for _ in range(r.u(8))}
-    transaction = format3.transaction_of(format3.agreed(r))
+    transaction = terms.transaction_of(terms.agreed(r))
     r.end()
     assert transaction is not None
     answers = closed_by, parties, transaction, transaction.to_bytes()

@@ -5,14 +5,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from . import format3
+from . import terms
 from .agreement import agreed
 from .answers import FoundRules, Provenance
 from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
 from .errors import need, rule_in
 from .failed_key import choose, suspects
-from .format3 import Step, Transaction
 from .guard import Guard
 from .interface import ClientInterface
 from .listing import Listing
@@ -21,6 +20,7 @@ from .operations import STAND_IN
 from .proofs import Result, code_name
 from .records import Moment, Query, stand_in
 from .sealing import Blanker
+from .terms import Step, Transaction
 
 
 @dataclass(frozen=True)
@@ -64,15 +64,15 @@ def set_rules(
 
     `rules` maps messages to expressions, as a rule file does.
     """
-    encoded = format3.rule_set(rules)
+    encoded = terms.rule_set(rules)
     if replaces is None:
         # A repeated call must not replace the set that the first call has made.
-        if saved := (format3.describe(self._saved_operation(id)) or {}).get("set_rules"):
+        if saved := (terms.describe(self._saved_operation(id)) or {}).get("set_rules"):
             replaces = int(saved["replaces"])
         else:
             current = self.rules(prefix).rule_set
             replaces = current.number if current else 0
-    return self.submit(format3.SET_RULES + part(prefix) + u(32, replaces) + part(encoded), id=id)
+    return self.submit(terms.SET_RULES + part(prefix) + u(32, replaces) + part(encoded), id=id)
 
 
 def provenance(self: ClientInterface, key: Text, version: int | None = None) -> Provenance | None:

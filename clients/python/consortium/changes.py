@@ -8,7 +8,7 @@ decodes the former and opens the latter. The acceptance that executes an agreeme
 from dataclasses import dataclass
 from typing import Any
 
-from . import format3
+from . import terms
 from .answers import Unreadable
 from .disclosure import PRIVATE
 from .encoding import decode
@@ -49,7 +49,7 @@ class Changes:
             return event
         if not self._is_wanted(operation):
             return None
-        stored = format3.transaction_of(operation)
+        stored = terms.transaction_of(operation)
         is_private = stored and any(self._opener.is_needed(it.key) for it in stored.steps)
         if not is_private and not isinstance(event.operation, str):
             return event
@@ -87,7 +87,7 @@ class Changes:
     def _is_wanted(self, operation: Operation) -> bool:
         if self.sent_prefix == self._prefix:
             return True
-        [fields], transaction = operation.values(), format3.transaction_of(operation)
+        [fields], transaction = operation.values(), terms.transaction_of(operation)
         named = [it.key for it in transaction.steps] if transaction else fields.values()
         keys = [it for it in named if isinstance(it, bytes)]
         return not keys or any(self._opener.may_match(key, self._prefix) for key in keys)
@@ -96,7 +96,7 @@ class Changes:
 def from_json(shown: Any) -> Operation | None:
     """Returns an event's operation with keys and values as bytes."""
     if isinstance(shown, str):
-        return format3.describe(bytes.fromhex(shown))
+        return terms.describe(bytes.fromhex(shown))
     if "ledger" in shown:
         return None
     [(name, fields)] = shown.items()
@@ -128,7 +128,7 @@ def agreement_in(
     return AgreementStep(fields["id"], "executed", signers), (client, signers[0])
 
 
-def with_transaction(operation: Operation, opened: format3.Transaction) -> Operation:
+def with_transaction(operation: Operation, opened: terms.Transaction) -> Operation:
     """Returns `operation` with other keys and values."""
     [(name, fields)] = operation.items()
     if name in ("put", "del", "cas"):

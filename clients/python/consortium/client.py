@@ -20,7 +20,7 @@ from statistics import median_low
 from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
-from . import business_rules, erasable, format3, ids, proposals, readers, sealing
+from . import business_rules, erasable, ids, proposals, readers, sealing, terms
 from .agreement import agreed, is_absent
 from .answers import Closing
 from .cancellation import sleep
@@ -248,7 +248,7 @@ class Client:
 
         A value of None deletes the key in `changes`, and requires it to be absent in `if_value`.
         """
-        transaction = format3.Transaction.of(changes, if_value, if_version)
+        transaction = terms.Transaction.of(changes, if_value, if_version)
         with naming_the_key(self._members, transaction):
             return sealing.submit(self, transaction.to_bytes(), id)
 
@@ -273,7 +273,7 @@ class Client:
         """
         space = part(prefix) + names(writers) + mode_of(mode) + u(32, keep_versions, keep_seconds)
         space += u(8, forgettable)
-        start = format3.CREATE_SPACE + space + some(rules, lambda it: part(format3.rule_set(it)))
+        start = terms.CREATE_SPACE + space + some(rules, lambda it: part(terms.rule_set(it)))
         if readers is not None:
             return create_confidential(
                 self, start, raw(prefix), readers, hide_keys, forgettable, id
@@ -313,7 +313,7 @@ class Client:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
         guard = Guard(self)
-        spaces = guard.inspect((format3.Step(key, b""),))
+        spaces = guard.inspect((terms.Step(key, b""),))
         if not spaces:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from . import format3
+from . import terms
 from .changes import agreement_in, from_json
 from .encoding import Reader
 from .event_proofs import Event
@@ -89,7 +89,7 @@ def effects(event: Event, base: Change, prefix: bytes, reader: str | None) -> li
         # The grant for an epoch that starts here opens no earlier value.
         earlier = sum(it["reader"] == reader for it in fields["grants"]) - ("check" in fields)
         return reload(base, "grant", prefix, fields["prefix"]) if earlier > 0 else []
-    transaction = format3.transaction_of(operation)
+    transaction = terms.transaction_of(operation)
     steps = transaction.changes if transaction else ()
     if steps and not any(may_match(it.key, prefix) for it in steps):
         return []
@@ -106,6 +106,6 @@ def effects(event: Event, base: Change, prefix: bytes, reader: str | None) -> li
     return [replace(base, waiting_for=tuple(sorted(waiting_for)))]
 
 
-def write(base: Change, step: format3.Step) -> Change:
+def write(base: Change, step: terms.Step) -> Change:
     kind = "delete" if step.value is None else "put"
     return replace(base, kind=kind, key=step.key, stored_key=step.key, value=step.value)

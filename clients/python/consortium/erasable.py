@@ -8,18 +8,18 @@ keeps that nonce in a file, but only until the envelope is delivered.
 import secrets
 import time
 
-from . import format3
+from . import terms
 from .cancellation import sleep
 from .disclosure import ENVELOPE_SALT, ConfidentialError
 from .encoding import decode, fixed
 from .errors import Refused, Unreachable, need
-from .format3 import Step, Transaction, transaction_of
 from .interface import ClientInterface
 from .member import Member
 from .operations import CAS, PUT, SIZE_CLASSES_KIB, STAND_IN, TRANSACT
 from .pins import Pins, file_of
 from .records import Query, stand_in
 from .space_cache import Cache
+from .terms import Step, Transaction, transaction_of
 
 KEYS_MAX = 4096
 """The most conditions and changes of a transaction."""
@@ -58,7 +58,7 @@ def pending_nonce(pins: Pins, signer: str, id: str, is_first: bool) -> tuple[byt
 def sized(sealed: bytes, longest_bytes: int) -> bytes:
     """Adds the size class of its envelopes to a write, unless that would cover other stand-ins."""
     kib = next((it for it in SIZE_CLASSES_KIB if longest_bytes <= it << 10), None)
-    write = transaction_of(format3.decode(sealed)) if sealed[0] in (PUT, CAS, TRANSACT) else None
+    write = transaction_of(terms.decode(sealed)) if sealed[0] in (PUT, CAS, TRANSACT) else None
     if not (longest_bytes and kib and write and len(write.steps) < KEYS_MAX):
         return sealed
     if any(STAND_IN.fullmatch(it.value or b"") for it in write.changes):

@@ -16,11 +16,11 @@ from contextlib import contextmanager, suppress
 from .disclosure import KEY_BYTES_MAX
 from .encoding import decode
 from .errors import Rejected
-from .format3 import Transaction
 from .invisible import printable
 from .members import FAILURES, PATIENCE, Members
 from .operations import TRANSACT
 from .results import Result
+from .terms import Transaction
 
 
 @contextmanager

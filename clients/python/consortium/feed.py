@@ -20,10 +20,10 @@ from .effects import Change, effects, may_match, reload
 from .errors import Error, Refused
 from .event_proofs import Event
 from .events import Events
-from .format3 import Step
 from .interface import ClientInterface
 from .member import Member
 from .opening import Opener
+from .terms import Step
 
 POSITION = re.compile(r"([0-9]{1,20})(?:\.([0-9]{1,9})(r?)@([0-9a-f]{8}))?")
 

@@ -11,10 +11,9 @@ import time
 from collections.abc import Callable
 from functools import cached_property
 
-from . import format3
+from . import terms
 from .disclosure import PRIVATE, ConfidentialError, sealed_epoch
 from .errors import AccessError, Error, Refused, warn_signer
-from .format3 import Step, Transaction
 from .interface import ClientInterface
 from .invisible import printable
 from .keyring import Keyring
@@ -26,6 +25,7 @@ from .reservation import keep_out_private_values
 from .rule_warnings import rule_warnings
 from .space_cache import remember
 from .space_search import Found, Spaces, page_query
+from .terms import Step, Transaction
 
 CLAIM_SPACE = b"\x15"
 """The tag of `create_space` with `evict`, which has the same fields."""
@@ -79,10 +79,10 @@ class Guard:
         keep_out_private_values(self._client, data)
         if data.startswith(CLAIM_SPACE):
             data = bytes([CREATE_SPACE]) + data[1:]
-        if not (self._has_spaces and (operation := format3.decode(data))):
+        if not (self._has_spaces and (operation := terms.decode(data))):
             return
         [(name, fields)] = operation.items()
-        if transaction := format3.transaction_of(operation):
+        if transaction := terms.transaction_of(operation):
             # An acceptance repeats keys that its proposal has already published.
             for space in self.inspect(transaction.steps, is_published=name == "accept"):
                 advice = "use put_forgettable; nothing was sent"

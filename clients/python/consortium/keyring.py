@@ -18,7 +18,6 @@ from .answers import ConfidentialSpace, StoredGrant
 from .disclosure import PRIVATE, ConfidentialError
 from .encoding import fixed
 from .errors import Refused, need
-from .format3 import Readers, Transaction
 from .interface import ClientInterface
 from .member import Member
 from .pins import Pins, ReaderList, changed
@@ -29,6 +28,7 @@ from .space_cache import Cache as Cache
 from .space_cache import View as View
 from .space_cache import remember as remember
 from .space_search import PAGE_SPACES, resume
+from .terms import Readers, Transaction
 
 if TYPE_CHECKING:
     from .confidential import EpochKeys

@@ -16,11 +16,11 @@ from .answers import Agreement, Provenance, Unreadable
 from .cancellation import sleep
 from .disclosure import TAG_DIGITS, ConfidentialError, Disclosure, Header, is_envelope, sealed_epoch
 from .errors import AccessError
-from .format3 import Step, Transaction
 from .keyring import Keyring, View, no_space, not_reader, remember
 from .operations import STAND_IN
 from .proofs import Page
 from .records import Difference, Entry, Query
+from .terms import Step, Transaction
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from . import erasable, format3, sealing
+from . import erasable, sealing, terms
 from .answers import Agreement
 from .disclosure import SEALED_STAND_IN
 from .encoding import Text, part, raw
@@ -60,8 +60,8 @@ def propose(
     id: str | None = None,
 ) -> Proposed:
     """Records a transaction for `parties` to accept. The proposer counts as having accepted."""
-    transaction = format3.Transaction.of(changes, if_value, if_version)
-    operation = format3.propose(names_of(parties), lifetime // timedelta(seconds=1), transaction)
+    transaction = terms.Transaction.of(changes, if_value, if_version)
+    operation = terms.propose(names_of(parties), lifetime // timedelta(seconds=1), transaction)
     with naming_the_key(self._members, transaction):
         return Proposed(**vars(sealing.submit(self, operation, id)))
 
@@ -78,24 +78,24 @@ def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> A
     for step in found.transaction.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
     # The proposer may have given forgettable values only to a member that will drop them.
-    sealed = format3.transaction_of(format3.decode(found.operation))
+    sealed = terms.transaction_of(terms.decode(found.operation))
     for step in sealed.changes if sealed else ():
         if keyring.is_needed(step.key) and step.value and SEALED_STAND_IN.fullmatch(step.value):
             envelope = erasable.fetch(self, keyring.cache, step.key, step.value)
             erasable.upload(self, step.key, envelope, is_proposed=True)
-    operation = format3.ACCEPT + format3.agreement_id(agreement) + part(found.operation)
+    operation = terms.ACCEPT + terms.agreement_id(agreement) + part(found.operation)
     with naming_the_key(self._members, found.transaction):
         return Accepted(**vars(self.submit(operation, id=id)))
 
 
 def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> Result:
     """Closes an open agreement, as one of its parties or as its proposer."""
-    return self.submit(format3.REJECT + format3.agreement_id(agreement), id=id)
+    return self.submit(terms.REJECT + terms.agreement_id(agreement), id=id)
 
 
 def agreement(self: ClientInterface, agreement: str) -> Agreement | None:
     """Returns the agreement with this id, or None if the ledger has none."""
-    query = Query("agreement", format3.agreement_id(agreement))
+    query = Query("agreement", terms.agreement_id(agreement))
     return next(iter(Listing[Agreement](self, query)), None)
 
 

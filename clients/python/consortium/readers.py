@@ -9,12 +9,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from . import format3
+from . import terms
 from .answers import AnnouncedKey, ConfidentialSpace
 from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError
 from .encoding import Text, raw, u
 from .errors import Error, Forgotten, Refused, warn_signer
-from .format3 import GRANTS_MAX, READERS_MAX, Grant, Readers
 from .interface import ClientInterface
 from .keyring import Keyring, need_library
 from .opening import Opener
@@ -23,6 +22,7 @@ from .proof_file import disclosure_file
 from .proofs import Disclosed, Result
 from .records import Query
 from .signatures import Signatures
+from .terms import GRANTS_MAX, READERS_MAX, Grant, Readers
 
 if TYPE_CHECKING:
     from .confidential import EpochKeys
@@ -99,9 +99,9 @@ def change_readers(
         grants = grant_all(keys, signatures.recipients(space.prefix, staying, present))
     if check or joining:
         after = replace(after, revision=(space.revision + 1) % 2**32)
-    change = format3.change_readers(space.prefix, space.revision, grants, check, leaving, joining)
+    change = terms.change_readers(space.prefix, space.revision, grants, check, leaving, joining)
     signature = signatures.sign_list(after)
-    result = self.submit(format3.signed(change, signature))
+    result = self.submit(terms.signed(change, signature))
     # The result names the joint owners that have yet to make the same call.
     if result.value.startswith(b"waiting for"):
         signatures.pins.approve(after)
@@ -160,14 +160,14 @@ def create_confidential(
         raise Refused(422, "invalid", f"{what}; nothing was sent")
     grants = grant_all(keys, signatures.recipients(prefix, readers, {}))
     # The secrets are random, so a repeated call must reuse what the first one made of them.
-    saved = (format3.describe(client._saved_operation(id)) or {}).get("create_space", {})
+    saved = (terms.describe(client._saved_operation(id)) or {}).get("create_space", {})
     if made := saved.get("confidential"):
         first = replace(first, id=bytes.fromhex(made["id"]), check=bytes.fromhex(made["check"]))
         grants = [Grant(**it | {"grant": bytes.fromhex(it["grant"])}) for it in made["grants"]]
         signature = bytes.fromhex(made.get("signature", ""))
     facts = origin + u(8, HIDDEN if hide_keys else VISIBLE) + first.id + first.check
-    operation = start + b"\1" + facts + format3.readers_and_grants(readers, grants)
-    result = client.submit(format3.signed(operation, signature), id=id)
+    operation = start + b"\1" + facts + terms.readers_and_grants(readers, grants)
+    result = client.submit(terms.signed(operation, signature), id=id)
     if not made:
         signatures.pins.update(first, bool(signature), client._own_key().public, is_trusted=True)
     return result
@@ -187,7 +187,7 @@ def grant_past(keyring: Keyring, prefix: bytes, added: Readers, first: int) -> N
                 raise
     for at in range(0, len(grants), GRANTS_MAX):
         some = grants[at : at + GRANTS_MAX]
-        keyring.client.submit(format3.change_readers(prefix, space.revision, some))
+        keyring.client.submit(terms.change_readers(prefix, space.revision, some))
 
 
 def private(key: Text) -> bytes:

@@ -8,14 +8,14 @@ that no confidential space existed when the call began. The result is never cach
 
 import secrets
 
-from . import format3
+from . import terms
 from .disclosure import PRIVATE, ConfidentialError
 from .errors import AccessError, Refused, Rejected, Unreachable, warn_signer
 from .interface import ClientInterface
 from .keys import Key
 from .operations import CAS, PUT, TRANSACT
 
-PROBE = format3.Transaction.of({}, {PRIVATE: b""}).to_bytes()
+PROBE = terms.Transaction.of({}, {PRIVATE: b""}).to_bytes()
 """A condition on a plain value under `_private/`, which is invalid from format 3."""
 
 
@@ -48,7 +48,7 @@ def is_unreserved(client: ClientInterface) -> bool:
 def keep_out_private_values(client: ClientInterface, operation: bytes) -> None:
     """Raises if `operation` has a plain value under `_private/`, and that may be reserved."""
     is_records = client.genesis.parameters["application"] == "records"
-    if not is_records or not format3.has_plain_private_value(operation):
+    if not is_records or not terms.has_plain_private_value(operation):
         return
     if not (may_be_unreserved(client, operation) and is_unreserved(client)):
         message = "a value under _private/ must be encrypted, so nothing was sent"

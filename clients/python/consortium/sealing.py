@@ -11,7 +11,7 @@ import hashlib
 import warnings
 from contextlib import suppress
 
-from . import erasable, format3
+from . import erasable, terms
 from .disclosure import (
     ENVELOPE_SALT,
     HIDDEN,
@@ -23,7 +23,6 @@ from .disclosure import (
 )
 from .encoding import part, u
 from .errors import EpochWarning, Refused, Rejected
-from .format3 import Step, Transaction
 from .guard import Guard
 from .interface import ClientInterface
 from .keyring import View
@@ -32,6 +31,7 @@ from .operations import CAS, DELETE, PUT
 from .proofs import Result
 from .records import Query, stand_in
 from .reservation import is_unreserved, may_be_unreserved
+from .terms import Step, Transaction
 
 NO_VERSION = 2**64 - 1
 """No key ever has this version, so a condition on it is false."""
@@ -40,7 +40,7 @@ ATTEMPTS_MAX = 3
 
 
 def is_confidential(client: ClientInterface, plain: bytes) -> bool:
-    transaction = format3.transaction_of(format3.decode(plain)) if PRIVATE in plain else None
+    transaction = terms.transaction_of(terms.decode(plain)) if PRIVATE in plain else None
     return transaction is not None and any(
         Opener(client).is_needed(it.key) for it in transaction.steps
     )
@@ -58,7 +58,7 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
     nonce = name and name + (b"" if is_erasable else hashlib.sha256(plain).digest())
     attempt = 1
     while True:
-        saved = format3.transaction_of(format3.decode(client._saved_operation(id)))
+        saved = terms.transaction_of(terms.decode(client._saved_operation(id)))
         sealer = Sealer(client, nonce, saved)
         if id is not None and is_erasable:
             sealer.resume(id)
@@ -73,7 +73,7 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
             if not (is_stale and has_new_epoch(client, sealed)):
                 raise
         else:
-            sealer.deliver(result.height, is_proposed=plain.startswith(format3.PROPOSE))
+            sealer.deliver(result.height, is_proposed=plain.startswith(terms.PROPOSE))
             sealer.finish()
             return result
         why = "a confidential write was sealed again, because its space has started a new epoch"
@@ -86,7 +86,7 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
 
 def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> Result | None:
     """Submits the values under `_private/` as they are, if that is an ordinary prefix."""
-    transaction = format3.transaction_of(format3.decode(plain))
+    transaction = terms.transaction_of(terms.decode(plain))
     if not transaction or not may_be_unreserved(client, plain):
         return None
     keys = (it.key for it in transaction.steps if it.value is not None)
@@ -94,7 +94,7 @@ def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> 
     if key is None or Opener(client).is_confidential(key):
         return None
     # `submit` sends the probe, except for values that have the form of an envelope by accident.
-    if not format3.has_plain_private_value(plain) and not is_unreserved(client):
+    if not terms.has_plain_private_value(plain) and not is_unreserved(client):
         return None
     try:
         return client.submit(plain, id=id)
@@ -103,7 +103,7 @@ def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> 
 
 
 def has_new_epoch(client: ClientInterface, sealed: bytes) -> bool:
-    transaction = format3.transaction_of(format3.decode(sealed))
+    transaction = terms.transaction_of(terms.decode(sealed))
     for step in transaction.changes if transaction else ():
         if step.key.startswith(PRIVATE) and (epoch := sealed_epoch(step.value)):
             view = Opener(client).load(step.key, epoch)
@@ -129,7 +129,7 @@ class Sealer(Opener):
 
     def has_erasable_key(self, plain: bytes) -> bool:
         """Returns whether an operation names a key in a confidential and forgettable space."""
-        transaction = format3.transaction_of(format3.decode(plain))
+        transaction = terms.transaction_of(terms.decode(plain))
         for step in transaction.steps if transaction else ():
             with suppress(ConfidentialError):
                 if (view := self._view(step.key)) and self.name_keys(view).is_erasable:
@@ -162,15 +162,15 @@ class Sealer(Opener):
         try:
             return erasable.sized(self._seal(plain), self._longest_bytes)
         except ConfidentialError as error:
-            given, guard = format3.transaction_of(format3.decode(plain)), Guard(self.client)
+            given, guard = terms.transaction_of(terms.decode(plain)), Guard(self.client)
             for step in given.steps if given and error.code == "no_space" else ():
                 if what := guard.near_miss(step.key):
                     raise ConfidentialError("no_space", what) from None
             raise
 
     def _seal(self, plain: bytes) -> bytes:
-        operation = format3.decode(plain)
-        given = format3.transaction_of(operation)
+        operation = terms.decode(plain)
+        given = terms.transaction_of(operation)
         assert operation
         assert given
         # The saved operation can have one more condition, which declares a size class.
@@ -188,7 +188,7 @@ class Sealer(Opener):
         conditions = [self._condition(at, it) for at, it in enumerate(given.conditions)]
         sealed = Transaction(tuple(conditions), tuple(changes))
         if proposal := operation.get("propose"):
-            return format3.propose(proposal["parties"], proposal["seconds"], sealed)
+            return terms.propose(proposal["parties"], proposal["seconds"], sealed)
         if plain[0] == DELETE:
             return plain[:1] + part(changes[0].key)
         if plain[0] == PUT or (plain[0] == CAS and given.conditions[0].value is None):

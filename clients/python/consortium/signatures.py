@@ -7,16 +7,16 @@ remembers, and is accepted only with a warning.
 
 from collections.abc import Iterable
 
-from . import format3
+from . import terms
 from .answers import AnnouncedKey, StoredSignature
 from .crypto import is_signed
 from .disclosure import ConfidentialError
 from .encoding import fixed, part, statement
 from .errors import Refused, Rejected, warn_signer
-from .format3 import Readers
 from .interface import ClientInterface
 from .pins import KnownKey, Pins, ReaderList
 from .records import Query
+from .terms import Readers
 
 
 def key_statement(holder: str, key: bytes) -> bytes:
@@ -85,9 +85,9 @@ class Signatures:
         said, is_new = key_statement(own, key), is_replaced or not shown
         if not is_new and has_signed(self._stored([fixed(own)]), own, said):
             return generation, True
-        unsigned = format3.ANNOUNCE + key
+        unsigned = terms.ANNOUNCE + key
         try:
-            self._submit(format3.signed(unsigned, self._key._sign_about_readers(said)), key)
+            self._submit(terms.signed(unsigned, self._key._sign_about_readers(said)), key)
         except Refused as error:
             if error.code != "invalid" or self._is_strict:
                 raise

@@ -4,7 +4,7 @@ from consortium import Client, ConfidentialError, Error, Rejected
 from consortium.encoding import part
 
 from .ledger import TIMEOUT, Ledger
-from .test_format3 import watching
+from .test_terms import watching
 
 NOTE, PERSON, DEALS = "_private/notes/1", "_private/people/1", "_private/alice/deals/"
 BIDS = "_private/alice/bids/"

@@ -32,7 +32,7 @@ from consortium import (
     Transaction,
     Unreachable,
     answers,
-    format3,
+    terms,
 )
 from consortium.changes import write
 from consortium.crypto import digest
@@ -71,7 +71,7 @@ def operations(seen: list[Request]) -> list[bytes]:
 
 def epochs(seen: list[Request]) -> list[int]:
     """Returns the epochs of the envelopes that were sent, without repeats."""
-    sent = (format3.transaction_of(format3.decode(it)) for it in operations(seen))
+    sent = (terms.transaction_of(terms.decode(it)) for it in operations(seen))
     values = (step.value for it in sent if it for step in it.changes)
     return list({Header.read(value).epoch: None for value in values if value})
 
@@ -83,7 +83,7 @@ def mutated(data: bytes, chance: random.Random) -> bytes:
     return data[:at] + chance.choice([other + data[at + 1 :], b"", other + data[at:]])
 
 
-class Format3(Ledger):
+class Terms(Ledger):
     def setUp(self) -> None:
         self.alice, self.bob, self.carol = (self.enterContext(self.member(it)) for it in range(3))
         for client in self.alice, self.bob, self.carol:
@@ -189,8 +189,8 @@ class Format3(Ledger):
     def test_an_agreement_executes_with_its_last_acceptance(self) -> None:
         alice, bob, carol = self.alice, self.bob, self.carol
         alice.create_space("orders/", ["alice"], rules={"both": 'signed("bob")'})
-        terms: dict[str, Any] = {"if_value": {"orders/1": None}, "lifetime": timedelta(hours=1)}
-        proposed = alice.propose(["bob", "carol"], {"orders/1": "{}"}, **terms)
+        options: dict[str, Any] = {"if_value": {"orders/1": None}, "lifetime": timedelta(hours=1)}
+        proposed = alice.propose(["bob", "carol"], {"orders/1": "{}"}, **options)
         other = alice.propose("bob", {"orders/2": "{}"})
         self.sync(other)
         listed = [it.id for it in bob.agreements("bob", limit=1)]
@@ -357,8 +357,8 @@ class Format3(Ledger):
             put,
             put + b"\0",
             Transaction.of({}, {key: "price"}).to_bytes(),
-            format3.propose(["bob"], 1, transaction),
-            format3.ACCEPT + bytes(32) + part(transaction.to_bytes()),
+            terms.propose(["bob"], 1, transaction),
+            terms.ACCEPT + bytes(32) + part(transaction.to_bytes()),
         )
         calls: list[Callable[[], object]] = [
             lambda: alice.put(key, "price"),
@@ -383,7 +383,7 @@ class Format3(Ledger):
         [stored] = bob.page(Query("list", space.encode())).items
         copy = Transaction.of({space + "0" * 64: stored.value})
         copied = bob.submit(copy.to_bytes())
-        bad = bob.submit(format3.propose(["alice"], 600, copy))
+        bad = bob.submit(terms.propose(["alice"], 600, copy))
         good = bob.propose("alice", {space + "bob": "110"})
         self.sync(good)
 
@@ -409,7 +409,7 @@ class Format3(Ledger):
         plain, digits = (space + "alice").encode(), (space + "1" * 64).encode()
         sealer = Sealer(bob)
         write_digits = Transaction.of({digits: "1"}).to_bytes()
-        sealed = format3.transaction_of(format3.decode(sealer.seal(write_digits)))
+        sealed = terms.transaction_of(terms.decode(sealer.seal(write_digits)))
         assert sealed
         misleading = [
             Transaction((Step(plain),), sealed.changes),
@@ -420,15 +420,15 @@ class Format3(Ledger):
         ]
         # Our client refuses to send a plain name, but a dishonest proposer's client would not.
         with self.failing("hidden_name"):
-            bob.submit(format3.propose(["alice"], 600, misleading[0]))
+            bob.submit(terms.propose(["alice"], 600, misleading[0]))
         with patch("consortium.guard.Guard._private_key"):
-            proposals = [bob.submit(format3.propose(["alice"], 600, it)) for it in misleading]
+            proposals = [bob.submit(terms.propose(["alice"], 600, it)) for it in misleading]
         # With its names in place of the tags, this one is larger than an agreement may be.
         long = {f"{space}{it:0900}": "" for it in range(40)}
         bob.transact(long)
         view = sealer.find(plain)
         conditions = tuple(Step(sealer.stored_key(view, it.encode())) for it in long) * 2
-        large = bob.submit(format3.propose(["alice"], 600, Transaction(conditions, sealed.changes)))
+        large = bob.submit(terms.propose(["alice"], 600, Transaction(conditions, sealed.changes)))
         self.sync(large)
         for proposal in proposals:
             with self.failing("envelope_unreadable"):
@@ -508,7 +508,7 @@ class Format3(Ledger):
 
         with watching() as seen, self.assertRaises(Rejected):
             self.as_alice(self.liar(tell=swap)).change_readers(space, add="bob")
-        changes = [it["change_readers"] for it in map(format3.describe, operations(seen)) if it]
+        changes = [it["change_readers"] for it in map(terms.describe, operations(seen)) if it]
         self.assertEqual(changes[-1]["add"], [{"name": "bob", "key": carols.decode()}])
         self.assertFalse(any(it["grants"] for it in changes))
 
@@ -561,7 +561,7 @@ class Operations(unittest.TestCase):
     def test_operations_and_queries_decode_as_the_vectors_say(self) -> None:
         vectors = json.loads(Path(os.environ["TEST_GOLDEN"], "records-format-3.json").read_text())
         for vector in vectors["operations"]:
-            decoded = format3.describe(bytes.fromhex(vector["bytes"]))
+            decoded = terms.describe(bytes.fromhex(vector["bytes"]))
             self.assertEqual(decoded and write(decoded), vector["json"])
         for vector in vectors["queries"]:
             query = Query.from_bytes(bytes.fromhex(vector["bytes"]))
@@ -571,21 +571,21 @@ class Operations(unittest.TestCase):
     def test_a_changed_operation_causes_no_error_and_hides_no_plain_value(self) -> None:
         chance, id = random.Random(36), "11" * 32
         transaction = Transaction.of({"_private/alice/a/1": "price"}, if_version={"b": 1})
-        agreed, rules = transaction.to_bytes(), part(format3.rule_set({"stays": "new != null"}))
-        grants = [format3.Grant(id, 1, 0, bytes(112))]
+        agreed, rules = transaction.to_bytes(), part(terms.rule_set({"stays": "new != null"}))
+        grants = [terms.Grant(id, 1, 0, bytes(112))]
         space = part("a/") + b"\1" + part("alice") + bytes(10) + b"\1" + rules
-        first = bytes(32) + b"\2" + bytes(64) + format3.readers_and_grants({id: "bob"}, grants)
+        first = bytes(32) + b"\2" + bytes(64) + terms.readers_and_grants({id: "bob"}, grants)
         samples = (
-            format3.CREATE_SPACE + space + b"\1" + first,
-            format3.SET_RULES + part("a/") + u(32, 1) + rules,
-            format3.change_readers(b"a/", 1, grants, bytes(32), [id], {id: "bob"}),
-            format3.propose(["bob"], 60, transaction),
-            format3.ACCEPT + bytes(32) + part(agreed),
+            terms.CREATE_SPACE + space + b"\1" + first,
+            terms.SET_RULES + part("a/") + u(32, 1) + rules,
+            terms.change_readers(b"a/", 1, grants, bytes(32), [id], {id: "bob"}),
+            terms.propose(["bob"], 60, transaction),
+            terms.ACCEPT + bytes(32) + part(agreed),
         )
         for sample in samples:
-            self.assertIsNotNone(format3.describe(sample))
+            self.assertIsNotNone(terms.describe(sample))
             for data in (mutated(sample, chance) for _ in range(300)):
-                if decoded := format3.transaction_of(format3.describe(data)):
+                if decoded := terms.transaction_of(terms.describe(data)):
                     self.assertTrue(data.endswith(decoded.to_bytes()), data.hex())
                 if data[:1] == sample[:1] and agreed in data:
-                    self.assertTrue(format3.has_plain_private_value(data), data.hex())
+                    self.assertTrue(terms.has_plain_private_value(data), data.hex())
