@@ -6,6 +6,7 @@
 b'paid'
 """
 
+from . import format3 as format3  # Programs may use it after a plain `import consortium`.
 from .answers import (
     Agreement,
     Closing,
