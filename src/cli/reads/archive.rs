@@ -327,7 +327,7 @@ impl Archive {
         let map = match closed {
             Some((source, content)) => block_in_place(|| {
                 self.books
-                    .read(&content, |batch| source.prove(query, batch))
+                    .read(&content, |fetch| source.prove(query, fetch))
             })?,
             None => state.reader.query(&request).map_err(unanswered)?,
         };
