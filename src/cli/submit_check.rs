@@ -1,7 +1,10 @@
 //! Checks the lines of `submit -` before they are signed, without a request for each line.
 //!
-//! Invariant: a line is checked against spaces that were looked up after it was read, and after
-//! every earlier line that creates or removes a space has executed.
+//! Invariants:
+//! - A line is checked against spaces that were looked up after it was read. Enforced by
+//!   `LineCheck`.
+//! - That lookup also follows the execution of every earlier line that creates or removes a space.
+//!   Enforced by `LineCheck`.
 
 use std::time::{Duration, Instant};
 
@@ -54,6 +57,7 @@ impl LineCheck {
             self.expired_at = Some(Instant::now());
             client.expire_spaces();
         }
+
         let start = Instant::now();
         let spaces = loop {
             match client.inspect(operation).await {
@@ -63,6 +67,7 @@ impl LineCheck {
                 inspected => break inspected?,
             }
         };
+
         self.follows_space_change = matches!(
             Operation::from_bytes(operation),
             Ok(Operation::CreateSpace(..)
