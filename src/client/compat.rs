@@ -38,7 +38,9 @@ impl Client {
         prefix: Bytes,
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
         self.shared.refresh_height().await?;
-        let (members, known) = (self.members()?, self.shared.known_height());
+
+        let members = self.members()?;
+        let known = self.shared.known_height();
         let spaces = members.forgettable_spaces(prefix, known, &self.shared.rules);
         spaces.await.map_err(|error| self.failed(error))
     }

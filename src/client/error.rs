@@ -135,7 +135,7 @@ impl AskError {
     /// Returns whether this is a rejection, as opposed to a temporary failure or a denial of
     /// access. A lagging member may wrongly reject a request for something that it does not have.
     pub(crate) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Problem(it) if it.status >= 400 && !it.passes())
+        matches!(self, Self::Problem(problem) if problem.status >= 400 && !problem.passes())
             && !self.is_access_denied()
     }
 

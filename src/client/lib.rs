@@ -175,7 +175,7 @@ impl Default for Options {
 /// The state that a client's clones and its background task share.
 pub(crate) struct Shared {
     link: Mutex<Arc<Link>>,
-    rules: Rules,
+    rules: TrustRoot,
     secret: SecretKey,
     /// One permit for each forgettable value that is being uploaded.
     uploads: Semaphore,
@@ -214,16 +214,18 @@ impl Client {
     /// Panics outside a Tokio runtime, because it spawns a background task.
     pub fn new(
         transport: Arc<dyn Transport>,
-        rules: Rules,
+        rules: TrustRoot,
         parameters: &Parameters,
         secret: SecretKey,
         mut options: Options,
     ) -> Self {
         let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
+
         // Stay 10% below the ledger's maximum expiry. The member that accepts the transaction may
         // lag behind the one that reported the height, and would find the expiry too far ahead.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
+
         let shared = Arc::new(Shared {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             rules,
@@ -239,6 +241,7 @@ impl Client {
             last_probe: Default::default(),
             guard: Default::default(),
         });
+
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
         Self {
@@ -282,6 +285,7 @@ impl Client {
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
         let check = self.begin_check(&operation).await?;
+
         let (reply, receiver) = oneshot::channel();
         let job = Job {
             operation,
@@ -289,8 +293,11 @@ impl Client {
             wait,
             reply,
         };
-        let queued = self.queue.send(job).await;
-        queued.map(|()| receiver).map_err(|_| ClientError::Closed)
+        self.queue
+            .send(job)
+            .await
+            .map_err(|_| ClientError::Closed)?;
+        Ok(receiver)
     }
 
     /// Submits `operation` with the idempotency key `id`.
@@ -313,9 +320,11 @@ impl Client {
         operation: Bytes,
         wait: Wait,
     ) -> Result<Submitted, ClientError> {
-        let (shared, start) = (&self.shared, Instant::now());
+        let shared = &self.shared;
+        let start = Instant::now();
         shared.check_length(&operation)?;
         self.check(&operation).await?;
+
         shared
             .send_with_id(keystore, id, operation, wait, start)
             .await
@@ -324,7 +333,8 @@ impl Client {
 
 impl Shared {
     fn check_length(&self, operation: &Bytes) -> Result<(), ClientError> {
-        let (bytes, most) = (operation.len(), self.bounds.transaction_bytes_max);
+        let bytes = operation.len();
+        let most = self.bounds.transaction_bytes_max;
         if bytes == 0 || bytes > most {
             let what = "an operation";
             return Err(ClientError::TooLong { what, bytes, most });
@@ -340,6 +350,7 @@ impl Shared {
     /// Records that the chain has reached `height`.
     fn note_height(&self, height: Height) {
         self.height.fetch_max(height.0, Ordering::Relaxed);
+
         let now = Instant::now();
         *lock(&self.height_at) = Some(now);
         if let Some(pace) = &self.pace {
@@ -391,7 +402,8 @@ impl Shared {
         sequences: impl IntoIterator<Item = u64>,
     ) -> Vec<TransactionResult> {
         let link = self.link();
-        let (count, sequences) = (link.stats.member_order().len(), sequences.into_iter());
+        let count = link.stats.member_order().len();
+        let sequences = sequences.into_iter();
         let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
         let results = route(
             &*link.prover.transport,
@@ -400,9 +412,16 @@ impl Shared {
             result_quorum,
         )
         .await;
-        let Some(height) = results.iter().flatten().map(|it| it.height).max() else {
+
+        let Some(height) = results
+            .iter()
+            .flatten()
+            .map(|submitted| submitted.height)
+            .max()
+        else {
             return results;
         };
+
         if submission.wait == Wait::Ordered {
             // This height is one member's word, so it can only prompt us to ask the others.
             if height > self.known_height().plus(self.expiry_blocks() / 4) {

@@ -10,7 +10,7 @@ use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::error::unproved;
-use crate::{ClientError, Page, Rules};
+use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium disclosure 1";
 
@@ -74,6 +74,7 @@ impl DisclosureFile {
         if text.len() > PROOF_BYTES_MAX {
             return Err(unproved("the file is too long to be a disclosure"));
         }
+
         let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
         let bytes = |digits: &str| hex::decode(digits).map_err(unproved);
         let file = Self {
@@ -91,6 +92,7 @@ impl DisclosureFile {
                 .transpose()?
                 .map(Bytes::from),
         };
+
         if file.to_json() != text {
             return Err(unproved(
                 "the file is not a disclosure in its original layout, so it has been edited",
@@ -125,23 +127,29 @@ impl DisclosureFile {
     ///
     /// Returns [`ClientError::Unproved`] if the proof is invalid, or if the envelope that it proves
     /// does not contain the disclosed value.
-    pub fn verify(&self, rules: &Rules) -> Result<Disclosed, ClientError> {
+    pub fn verify(&self, rules: &TrustRoot) -> Result<Disclosed, ClientError> {
         if !rules.is_checked() {
             return Err(unproved("verifying a disclosure needs the genesis file"));
         }
+
         let page = Page::of(self.state.clone(), rules)?;
-        let none = || unproved("the proof does not show one version of one value");
-        let (Query::Provenance { .. }, [entry]) = (&page.query, &page.answer.entries[..]) else {
-            return Err(none());
+        let not_one_version = || unproved("the proof does not show one version of one value");
+        if !matches!(page.query, Query::Provenance { .. }) {
+            return Err(not_one_version());
+        }
+        let [entry] = &page.answer.entries[..] else {
+            return Err(not_one_version());
         };
-        let version = entry.version.clone().ok_or_else(none)?;
-        let held = version.value.as_ref().ok_or_else(none)?;
+        let version = entry.version.clone().ok_or_else(not_one_version)?;
+
+        let held = version.value.as_ref().ok_or_else(not_one_version)?;
         let envelope = self.envelope.as_ref().unwrap_or(held);
         if self.envelope.is_some() && stand_in(&entry.key, &ENVELOPE_SALT, envelope) != held {
             return Err(unproved(
                 "the envelope is not the one that the ledger refers to",
             ));
         }
+
         let signer = version.client.as_bytes();
         let key = self.disclosure.verify(&entry.key, signer, envelope);
         Ok(Disclosed {

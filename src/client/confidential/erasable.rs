@@ -68,23 +68,25 @@ impl Deliveries {
         let has_others = || {
             let changes = forms::split(&sealed)
                 .into_iter()
-                .flat_map(|it| it.1.changes);
+                .flat_map(|(_, transaction)| transaction.changes);
             changes
                 .filter_map(|(_, value)| value)
-                .any(|it| digest_in(&it).is_some())
+                .any(|value| digest_in(&value).is_some())
         };
         if self.is_empty() || has_others() {
             return sealed;
         }
+
         with_size_class(&sealed, self.longest_bytes).map_or(sealed, Bytes::from)
     }
 
     /// Fails if there is a value that the caller would have to upload.
     pub(super) fn require_none(&self) -> Result<(), ConfidentialError> {
-        let reason = "a forgettable value would be lost: write it with Keyring::submit";
-        self.is_empty()
-            .then_some(())
-            .ok_or_else(|| ConfidentialError::invalid(reason))
+        if !self.is_empty() {
+            let reason = "a forgettable value would be lost: write it with Keyring::submit";
+            return Err(ConfidentialError::invalid(reason));
+        }
+        Ok(())
     }
 
     /// Returns the stored key and the stand-in for a value. `saved` is what an earlier attempt with
@@ -96,13 +98,15 @@ impl Deliveries {
         value: &Bytes,
         saved: Option<&Bytes>,
     ) -> Result<(Bytes, Bytes), ConfidentialError> {
-        let nonce = self.nonce.map_or_else(random_bytes, |it| Ok(it.0))?;
+        let nonce = self.nonce.map_or_else(random_bytes, |nonce| Ok(nonce.0))?;
         let sealed = sealer.envelope(key, value, &nonce)?;
         self.longest_bytes = self.longest_bytes.max(sealed.envelope.len());
+
         let stored_key = Bytes::from(sealed.stored_key);
         let stand_in = sealed_stand_in(&stored_key, &sealed.envelope);
         let stand_in = stand_in.expect("a new envelope must have the form of one");
-        if let Some(saved) = saved.filter(|it| **it != stand_in) {
+
+        if let Some(saved) = saved.filter(|saved| **saved != stand_in) {
             self.repeated.push(Repeated {
                 stored_key: stored_key.clone(),
                 stand_in: saved.clone(),
@@ -110,6 +114,7 @@ impl Deliveries {
             });
             return Ok((stored_key, saved.clone()));
         }
+
         self.envelopes
             .push((stored_key.clone(), sealed.envelope.into()));
         Ok((stored_key, stand_in))
@@ -136,23 +141,24 @@ impl Keyring {
     pub async fn key_to_forget(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
         self.0.pins.0.expire(PENDING, PENDING_AGE)?;
         self.check_space_of(key).await?;
-        let space = self
-            .space(key)
-            .await?
-            .filter(|it| it.names == Names::Hidden);
-        let may_be_stored =
-            space.is_some_and(|it| Space::has_stored_form(&it.prefix, it.names, key));
+
+        let may_be_stored = self.space(key).await?.is_some_and(|space| {
+            space.names == Names::Hidden && Space::has_stored_form(&space.prefix, space.names, key)
+        });
+
         let stored_key = match self.stored_key(key).await {
             Err(error) if may_be_stored && error.is_about_content() => None,
             Err(error) => return Err(self.why_not_erased(key, error).await),
             Ok(stored_key) => Some(stored_key),
         };
+
         if let Some(stored_key) = stored_key {
             let query = Query::Get(stored_key.clone(), None);
             if !may_be_stored || !self.0.opener.first(query).await?.answer.entries.is_empty() {
                 return Ok(stored_key);
             }
         }
+
         Ok(Bytes::copy_from_slice(key))
     }
 
@@ -161,6 +167,7 @@ impl Keyring {
         let Ok(operation) = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes() else {
             return error;
         };
+
         match self.client().inspect(&operation.into()).await {
             Err(ClientError::Refused { problem }) if problem.code == "no_space" => {
                 ClientError::Refused { problem }.into()
@@ -184,6 +191,7 @@ impl Keyring {
                 Ok(_) | Err(_) => {}
             }
         }
+
         Ok(false)
     }
 
@@ -194,15 +202,18 @@ impl Keyring {
         id: &str,
         is_first: bool,
     ) -> Result<Deliveries, ClientError> {
-        let (client, chain) = (self.client(), *self.client().shared.rules.chain());
+        let client = self.client();
+        let chain = *self.client().shared.rules.chain();
         let memory = Memory::new(Some(keystore.clone()), chain, None);
         memory.expire(PENDING, PENDING_AGE)?;
+
         let name = sha256(&[client.public().as_bytes(), id.as_bytes()]);
         let name = format!("{PENDING}{name}.json");
         let mut nonce = memory.read(&name)?;
         if nonce.is_none() && is_first {
             memory.write(&name, nonce.insert(Digest(random_bytes()?)))?;
         }
+
         Ok(Deliveries {
             nonce,
             file: Some((memory, name)),
@@ -217,10 +228,15 @@ impl Keyring {
         submitted: &Submitted,
         is_proposal: bool,
     ) -> Result<(), ConfidentialError> {
-        if submitted.result.as_ref().is_none_or(|it| it.code == 0) {
+        if submitted
+            .result
+            .as_ref()
+            .is_none_or(|result| result.code == 0)
+        {
             self.upload_all(&deliveries, submitted.height, is_proposal)
                 .await?;
         }
+
         if let Some((memory, name)) = deliveries.file {
             memory.remove(&name)?;
         }
@@ -238,9 +254,11 @@ impl Keyring {
             self.upload(key.clone(), value.clone(), height, is_proposal)
                 .await?;
         }
+
         for repeated in &deliveries.repeated {
             self.compare(repeated).await?;
         }
+
         Ok(())
     }
 
@@ -248,7 +266,8 @@ impl Keyring {
     /// accepts, because the proposer may have given them only to a member that will drop them.
     #[doc(hidden)]
     pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
-        let (proposer, changes) = (&agreement.proposer, &agreement.transaction.changes);
+        let proposer = &agreement.proposer;
+        let changes = &agreement.transaction.changes;
         for (key, value) in changes.iter().filter(|(key, _)| is_private(key)) {
             let held = value.as_deref().unwrap_or_default();
             if let Some(envelope) = self.0.opener.behind(key, &proposer.client, held).await? {
@@ -278,7 +297,8 @@ impl Keyring {
 
     /// Fails if an earlier attempt has written another value, or has not delivered its value.
     async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {
-        let (key, opener) = (&repeated.stored_key, &self.0.opener);
+        let key = &repeated.stored_key;
+        let opener = &self.0.opener;
         match opener.fetch(key, &repeated.stand_in).await? {
             Fetched::Envelope(envelope) => {
                 let opened = opener.open(key, &self.client().public(), &envelope).await?;

@@ -23,7 +23,9 @@ pub(super) enum Form {
     reason = "only some operations have a short form"
 )]
 pub(super) fn split(operation: &[u8]) -> Option<(Form, Transaction)> {
-    let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
+    let empty = Transaction::default();
+    let copy = Bytes::copy_from_slice;
+
     if let Ok(read) = Operation::from_bytes(operation) {
         let transaction = read.transaction()?.clone();
         let form = match read {
@@ -33,6 +35,7 @@ pub(super) fn split(operation: &[u8]) -> Option<(Form, Transaction)> {
         };
         return Some((form, transaction));
     }
+
     Some(match kv::Operation::from_bytes(operation).ok()? {
         kv::Operation::Get { key } => (Form::Get, empty.only_if(copy(key), Condition::Absent)),
         kv::Operation::Put { key, value } => (Form::Write, empty.put(copy(key), copy(value))),
@@ -66,6 +69,7 @@ pub(super) fn join<E>(form: Form, all: Transaction) -> Result<Bytes, Confidentia
         let bytes = single.to_bytes().map_err(ConfidentialError::invalid)?;
         return Ok(bytes.into());
     }
+
     let operation = match form {
         Form::Get | Form::Write | Form::Transact => Operation::Transact(all),
         Form::Propose(mut proposal) => {
@@ -80,10 +84,13 @@ pub(super) fn join<E>(form: Form, all: Transaction) -> Result<Bytes, Confidentia
 
 /// Returns the keys under `_private/` in the conditions and changes of `operation`.
 pub fn private_keys(operation: &[u8]) -> Vec<Bytes> {
-    let mentioned = memchr::memmem::find(operation, super::PRIVATE.as_bytes());
-    let Some((_, all)) = mentioned.and_then(|_| split(operation)) else {
+    if memchr::memmem::find(operation, super::PRIVATE.as_bytes()).is_none() {
+        return Vec::new();
+    }
+    let Some((_, all)) = split(operation) else {
         return Vec::new();
     };
+
     let read = all.conditions.into_iter().map(|(key, _)| key);
     let keys = read.chain(all.changes.into_iter().map(|(key, _)| key));
     keys.filter(|key| is_private(key)).collect()

@@ -56,7 +56,7 @@ const RETRY: Duration = Duration::from_millis(10);
 pub struct Keyring(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
-    pub(super) opener: Opener<Ledger>,
+    pub(super) opener: Opener<ClientPages>,
     pub(super) pins: Pins,
     /// The sealers by prefix, each with the time at which its epoch was current.
     pub(super) sealers: Mutex<BTreeMap<Bytes, (Instant, Sealer)>>,
@@ -65,34 +65,36 @@ pub(super) struct Inner {
 }
 
 /// The members, as a source of states that include the keyring's own transactions.
-pub(super) struct Ledger {
+pub(super) struct ClientPages {
     client: Client,
     /// The height of the keyring's newest transaction.
     floor: AtomicU64,
 }
 
-impl Ledger {
+impl ClientPages {
     /// Returns a number of transactions that at least one correct member has executed.
     async fn executed(&self) -> u64 {
         let Ok(members) = self.client.members() else {
             return 0;
         };
+
         let statuses = members.ask_most(|api, limit| async move { api.status(limit).await });
         let executed = statuses.await.into_iter().flatten();
-        let newest = members.newest(executed.map(|it| it.tip.sequence), |it| *it);
+        let newest = members.newest(executed.map(|status| status.tip.sequence), |sequence| {
+            *sequence
+        });
         newest.unwrap_or_default()
     }
 }
 
-impl Pages for Ledger {
+impl Pages for ClientPages {
     type Error = ClientError;
 
     async fn first(&self, query: Query) -> Result<Page, ClientError> {
-        let (floor, limit) = (
-            self.floor.load(Ordering::Relaxed),
-            self.client.shared.options.limit,
-        );
+        let floor = self.floor.load(Ordering::Relaxed);
+        let limit = self.client.shared.options.limit;
         let executed = self.executed().await;
+
         let start = Instant::now();
         loop {
             let page = self.client.query(query.clone()).await?;
@@ -107,6 +109,7 @@ impl Pages for Ledger {
                     format!("the members prove only height {shown}, but {floor} is certified"),
                 ));
             }
+
             sleep(RETRY.max(start.elapsed() / 4)).await;
         }
     }
@@ -128,15 +131,17 @@ impl Keyring {
     /// The keyring remembers each space that it writes to, in order to notice a takeover or an old
     /// epoch. With a `keystore`, that memory outlasts the process.
     pub fn new(client: &Client, keystore: Option<Keystore>) -> Self {
-        let (chain, secret) = (*client.shared.rules.chain(), client.shared.secret.clone());
+        let chain = *client.shared.rules.chain();
+        let secret = client.shared.secret.clone();
         let genesis = client.shared.rules.genesis();
-        let predecessor = genesis.and_then(|it| Some(it.successor_of?.chain));
-        let ledger = Ledger {
+        let predecessor = genesis.and_then(|genesis| Some(genesis.successor_of?.chain));
+        let pages = ClientPages {
             client: client.clone(),
             floor: AtomicU64::new(0),
         };
+
         Self(Arc::new(Inner {
-            opener: Opener::new(ledger, chain, Some(secret)),
+            opener: Opener::new(pages, chain, Some(secret)),
             pins: Pins(Memory::new(keystore, chain, predecessor)),
             sealers: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
@@ -166,8 +171,8 @@ impl Keyring {
         let mut spaces = Vec::new();
         for prefix in self.0.opener.prefixes(prefix).await? {
             let seen = self.0.opener.load(&prefix, 1).await?;
-            let seen = seen.filter(|it| !it.space.is_removed);
-            spaces.extend(seen.map(|it| it.space.clone()));
+            let seen = seen.filter(|seen| !seen.space.is_removed);
+            spaces.extend(seen.map(|seen| seen.space.clone()));
         }
         Ok(spaces)
     }
@@ -191,9 +196,10 @@ impl Keyring {
         if let Some(unreadable) = opened.unreadable.pop() {
             return Err(unreadable.error);
         }
-        let version = opened.answer.entries.pop().and_then(|it| it.version);
-        let version = version.filter(|it| it.value.is_some());
-        if version.as_ref().is_some_and(|it| it.is_forgotten) && is_private(key) {
+
+        let version = opened.answer.entries.pop().and_then(|entry| entry.version);
+        let version = version.filter(|version| version.value.is_some());
+        if version.as_ref().is_some_and(|version| version.is_forgotten) && is_private(key) {
             let key = Bytes::copy_from_slice(key);
             return Err(ConfidentialError::Forgotten { key });
         }
@@ -274,6 +280,7 @@ impl Keyring {
     pub(super) async fn current(&self, key: &[u8]) -> Result<Arc<Seen>, ConfidentialError> {
         let none = || ConfidentialError::no_space(key);
         let seen = self.0.opener.existing(key).await?.ok_or_else(none)?;
+
         let shared = &self.client().shared;
         // A single member could show a state from a time when the ledger tolerated no fault.
         let faults = shared.rules.faults().max(1);
@@ -283,6 +290,7 @@ impl Keyring {
         if (is_agreed || is_recent) && !self.0.pins.is_ahead_of(&seen.space) {
             return Ok(seen);
         }
+
         self.execute(&Operation::Transact(Transaction::default()))
             .await?;
         self.0.opener.existing(key).await?.ok_or_else(none)
@@ -317,6 +325,7 @@ impl Keyring {
         let Ok(members) = self.client().members() else {
             return Vec::new();
         };
+
         let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
         lists.await.into_iter().flatten().collect()
     }

@@ -44,7 +44,7 @@ impl Memory {
     fn directories(&self, keystore: &Keystore) -> Result<Vec<PathBuf>, ClientError> {
         let chains = [self.chain].into_iter().chain(self.predecessor);
         chains
-            .map(|it| keystore.directory(DIRECTORY, &it))
+            .map(|chain| keystore.directory(DIRECTORY, &chain))
             .collect()
     }
 
@@ -52,6 +52,7 @@ impl Memory {
         let Some(keystore) = &self.keystore else {
             return Ok(lock(&self.in_memory).keys().cloned().collect());
         };
+
         let mut names = Vec::new();
         for directory in self.directories(keystore)? {
             let files = fs::read_dir(&directory).and_then(Iterator::collect);
@@ -59,7 +60,7 @@ impl Memory {
             names.extend(
                 files
                     .iter()
-                    .filter_map(|it| it.file_name().into_string().ok()),
+                    .filter_map(|file| file.file_name().into_string().ok()),
             );
         }
         Ok(names)
@@ -68,8 +69,11 @@ impl Memory {
     pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ClientError> {
         let Some(keystore) = &self.keystore else {
             let files = lock(&self.in_memory);
-            return Ok(files.get(name).and_then(|it| serde_json::from_str(it).ok()));
+            return Ok(files
+                .get(name)
+                .and_then(|text| serde_json::from_str(text).ok()));
         };
+
         for directory in self.directories(keystore)? {
             let path = directory.join(name);
             match fs::read(&path) {
@@ -90,6 +94,7 @@ impl Memory {
             lock(&self.in_memory).insert(name.to_owned(), text);
             return Ok(());
         };
+
         let path = keystore.directory(DIRECTORY, &self.chain)?.join(name);
         // Several processes can write at once, so each needs a draft of its own.
         let draft = path.with_extension(format!("{}.draft", hex::encode(random_bytes::<8>()?)));
@@ -102,10 +107,12 @@ impl Memory {
         let Some(keystore) = &self.keystore else {
             return Ok(());
         };
+
         let directory = keystore.directory(DIRECTORY, &self.chain)?;
-        for name in self.names()?.iter().filter(|it| it.starts_with(start)) {
-            let written = fs::metadata(directory.join(name)).and_then(|it| it.modified());
-            if written.is_ok_and(|it| it.elapsed().is_ok_and(|elapsed| elapsed > age)) {
+        for name in self.names()?.iter().filter(|name| name.starts_with(start)) {
+            let written =
+                fs::metadata(directory.join(name)).and_then(|metadata| metadata.modified());
+            if written.is_ok_and(|time| time.elapsed().is_ok_and(|elapsed| elapsed > age)) {
                 self.remove(name)?;
             }
         }
@@ -117,6 +124,7 @@ impl Memory {
             lock(&self.in_memory).remove(name);
             return Ok(());
         };
+
         let path = keystore.directory(DIRECTORY, &self.chain)?.join(name);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(bad_file(&path, error)),

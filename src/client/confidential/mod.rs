@@ -74,9 +74,9 @@ pub fn is_private(key: &[u8]) -> bool {
 /// rule that out, because a member could lie.
 #[doc(hidden)]
 pub fn is_possible(genesis: Option<&Genesis>) -> bool {
-    genesis.is_none_or(|it| {
+    genesis.is_none_or(|genesis| {
         offers(
-            it.parameters.application_name(),
+            genesis.parameters.application_name(),
             Service::ConfidentialSpaces,
         )
     })
@@ -88,6 +88,7 @@ pub fn public_part(prefix: Bytes) -> Bytes {
     if !is_private(&prefix) {
         return prefix;
     }
+
     let end = memchr::memchr_iter(b'/', &prefix).nth(1);
     prefix.slice(..end.map_or(PRIVATE.len(), |end| end + 1))
 }

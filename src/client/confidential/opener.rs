@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use super::pins::Predecessors;
 use super::{ConfidentialError, is_private};
 use crate::write::guard::{PAGE_SPACES, resume};
-use crate::{AskError, Members, Page, Rules, lock};
+use crate::{AskError, Members, Page, TrustRoot, lock};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
 pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
@@ -93,12 +93,12 @@ impl Fetched {
 #[derive(Clone, Debug)]
 pub struct Verified {
     members: Members,
-    rules: Rules,
+    rules: TrustRoot,
 }
 
 impl Verified {
     /// Creates the source. `rules` must come from a genesis file.
-    pub fn new(members: Members, rules: Rules) -> Self {
+    pub fn new(members: Members, rules: TrustRoot) -> Self {
         Self { members, rules }
     }
 }
@@ -182,12 +182,14 @@ impl<P: Pages> Opener<P> {
         let Some(seen) = self.find(key).await? else {
             return Ok(Bytes::copy_from_slice(key));
         };
+
         let ConfidentialSpace { prefix, names, .. } = &seen.space;
         // Someone who is not a reader can only mean the stored key.
         let is_stored = self.secret.is_none() && Space::has_stored_form(prefix, *names, key);
         if *names == Names::Visible || is_stored {
             return Ok(Bytes::copy_from_slice(key));
         }
+
         let stored = self.any_keys(&seen).await?.stored_key(key);
         Ok(stored.map_err(ConfidentialError::invalid)?.into())
     }
@@ -216,13 +218,15 @@ impl<P: Pages> Opener<P> {
         let Some(digest) = digest_in(without_epoch(held)) else {
             return Ok(None);
         };
+
         let key = Bytes::copy_from_slice(stored_key);
         // Someone who cannot open the envelope need not fetch it.
         let seen = self
             .of_stored(stored_key, sealed_epoch(held).unwrap_or(1))
             .await?;
-        self.any_keys(&*seen.ok_or_else(|| ConfidentialError::no_space(&key))?)
-            .await?;
+        let seen = seen.ok_or_else(|| ConfidentialError::no_space(&key))?;
+        self.any_keys(&seen).await?;
+
         let envelope = match Box::pin(self.fetch(stored_key, held)).await? {
             Fetched::Envelope(envelope) => envelope,
             Fetched::Forgotten => return Err(ConfidentialError::Forgotten { key }),
@@ -230,17 +234,20 @@ impl<P: Pages> Opener<P> {
                 return Err(ConfidentialError::Undelivered { key });
             }
         };
-        let is_sound = digest_in(&stand_in(&key, &ENVELOPE_SALT, &envelope)) == Some(digest);
-        let signer = *signer;
-        is_sound
-            .then_some(Some(envelope))
-            .ok_or(ConfidentialError::Unreadable { key, signer })
+
+        if digest_in(&stand_in(&key, &ENVELOPE_SALT, &envelope)) != Some(digest) {
+            let signer = *signer;
+            return Err(ConfidentialError::Unreadable { key, signer });
+        }
+        Ok(Some(envelope))
     }
 
     /// Looks for the envelope behind the stand-in `held`, and waits briefly if it is missing.
     pub(super) async fn fetch(&self, key: &[u8], held: &[u8]) -> Result<Fetched, Failed<P>> {
-        let (stored, start) = (without_epoch(held), Instant::now());
+        let stored = without_epoch(held);
+        let start = Instant::now();
         let is_patient = lock(&self.gave_up).is_none_or(|at| at.elapsed() > IMPATIENT_FOR);
+
         loop {
             let fetched = self.pages.envelope(key, stored).await;
             let fetched = fetched.map_err(ConfidentialError::Client)?;
@@ -251,6 +258,7 @@ impl<P: Pages> Opener<P> {
                 *lock(&self.gave_up) = Some(Instant::now());
                 return Ok(fetched);
             }
+
             sleep(DELIVERY_RETRY.max(start.elapsed() / 4)).await;
         }
     }
@@ -286,10 +294,12 @@ impl<P: Pages> Opener<P> {
             signer: *signer,
         };
         let epoch = Header::read(envelope).map_err(|_| unreadable())?.epoch;
-        let cached = self.cached(stored_key, |it| it.keys.get(&epoch).cloned());
+
+        let cached = self.cached(stored_key, |cached| cached.keys.get(&epoch).cloned());
         if let Some(opened) = cached.and_then(|keys| open(&keys)) {
             return Ok(opened);
         }
+
         let seen = self.of_stored(stored_key, epoch).await?;
         let seen = seen.ok_or_else(|| ConfidentialError::no_space(stored_key))?;
         if !(1..=seen.space.epoch).contains(&epoch) {
@@ -310,12 +320,16 @@ impl<P: Pages> Opener<P> {
     /// Makes the next use of each space read it again.
     pub fn expire(&self) {
         let mut cache = lock(&self.cache);
-        cache.values_mut().for_each(|it| it.is_expired = true);
+        for cached in cache.values_mut() {
+            cached.is_expired = true;
+        }
     }
 
     /// Makes the next use of the space of `key` read it again, if it was read below `height`.
     pub(crate) fn expire_below(&self, key: &[u8], height: Height) {
-        let old = self.cached(key, |it| (it.seen.height < height).then(|| it.seen.clone()));
+        let old = self.cached(key, |cached| {
+            (cached.seen.height < height).then(|| cached.seen.clone())
+        });
         if let Some(seen) = old
             && let Some(cached) = lock(&self.cache).get_mut(&seen.space.prefix)
         {
@@ -333,8 +347,10 @@ impl<P: Pages> Opener<P> {
         stored_key: &[u8],
         epoch: u32,
     ) -> Result<Option<Arc<Seen>>, Failed<P>> {
-        let is_usable = |it: &Cached| it.is_recent() && epoch <= it.seen.space.epoch;
-        match self.cached(stored_key, |it| is_usable(it).then(|| it.seen.clone())) {
+        let is_usable = |cached: &Cached| cached.is_recent() && epoch <= cached.seen.space.epoch;
+        match self.cached(stored_key, |cached| {
+            is_usable(cached).then(|| cached.seen.clone())
+        }) {
             Some(seen) => Ok(Some(seen)),
             None => self.load(stored_key, epoch).await,
         }
@@ -345,13 +361,18 @@ impl<P: Pages> Opener<P> {
         if !is_private(key) {
             return Ok(None);
         }
-        if let Some(seen) = self.cached(key, |it| it.is_recent().then(|| it.seen.clone())) {
+
+        if let Some(seen) = self.cached(key, |cached| {
+            cached.is_recent().then(|| cached.seen.clone())
+        }) {
             return Ok(Some(seen));
         }
+
         let existing = self.existing(key).await?;
         if existing.is_some() || self.secret.is_none() {
             return Ok(existing);
         }
+
         // A removed space is in no list, so try the prefixes that it is likely to have.
         for end in memchr::memchr_iter(b'/', key).skip(1) {
             if let Some(seen) = self.load(&key[..=end], 1).await? {
@@ -364,23 +385,31 @@ impl<P: Pages> Opener<P> {
     /// Reads the space of a caller's key from the newest state, unless it has been removed.
     pub(super) async fn existing(&self, key: &[u8]) -> Result<Option<Arc<Seen>>, Failed<P>> {
         let exists = |seen: &Arc<Seen>| !seen.space.is_removed;
-        if let Some(known) = self.cached(key, |it| Some(it.seen.clone())).filter(exists) {
+        if let Some(known) = self
+            .cached(key, |cached| Some(cached.seen.clone()))
+            .filter(exists)
+        {
             let again = self.load(&known.space.prefix, known.space.epoch).await?;
             if let Some(seen) = again.filter(exists) {
                 return Ok(Some(seen));
             }
         }
+
         let Some(end) = memchr::memchr_iter(b'/', key).nth(1) else {
             return Ok(None);
         };
+
         let mut range = Range::of(Bytes::copy_from_slice(&key[..=end]));
         range.limit = PAGE_SPACES;
         loop {
             let answer = self.first(Query::Spaces(range.clone())).await?.answer;
             let mut prefixes = answer.spaces.iter().map(|space| &space.prefix);
-            if let Some(prefix) = prefixes.find(|it| it.len() > end && key.starts_with(it)) {
+            if let Some(prefix) =
+                prefixes.find(|prefix| prefix.len() > end && key.starts_with(prefix))
+            {
                 return Ok(self.load(prefix, 1).await?.filter(exists));
             }
+
             match answer.next {
                 Some(Next::Key(next)) if let Some(from) = resume(key, &next) => {
                     range.from = Bytes::copy_from_slice(from);
@@ -395,11 +424,13 @@ impl<P: Pages> Opener<P> {
         let is_above = PRIVATE.as_bytes().starts_with(prefix);
         let prefix = if is_above { PRIVATE.as_bytes() } else { prefix };
         let query = Query::Spaces(Range::of(Bytes::copy_from_slice(prefix))).limited(LIMIT_MAX);
-        let (mut next, mut prefixes) = (Some(self.first(query).await?), Vec::new());
+        let mut next = Some(self.first(query).await?);
+        let mut prefixes = Vec::new();
         while let Some(page) = next {
             next = self.next(&page).await?;
             prefixes.extend(page.answer.spaces.into_iter().map(|space| space.prefix));
         }
+
         prefixes.retain(|prefix| prefix.len() > PRIVATE.len() && is_private(prefix));
         Ok(prefixes)
     }
@@ -417,6 +448,7 @@ impl<P: Pages> Opener<P> {
         let Some(space) = page.answer.confidential else {
             return Ok(None);
         };
+
         let is_inherited = Some(space.created_us) < page.answer.succeeded_us;
         let seen = Arc::new(Seen {
             is_of_other_ledger: space.origin != self.chain.0 && !is_inherited,
@@ -427,18 +459,25 @@ impl<P: Pages> Opener<P> {
             is_stale: page.stale_for.is_some(),
             predecessors: OnceLock::new(),
         });
+
         let mut cache = lock(&self.cache);
-        let (prefix, id) = (&seen.space.prefix, seen.space.id);
-        let is_kept = |it: &Cached| it.seen.space.id == id && it.grants.len() < CACHED_MAX;
+        let prefix = &seen.space.prefix;
+        let id = seen.space.id;
+        let is_kept =
+            |cached: &Cached| cached.seen.space.id == id && cached.grants.len() < CACHED_MAX;
         let earlier = cache.remove(prefix).filter(is_kept);
-        let (mut grants, keys) = earlier.map(|it| (it.grants, it.keys)).unwrap_or_default();
+        let (mut grants, keys) = earlier
+            .map(|cached| (cached.grants, cached.keys))
+            .unwrap_or_default();
         let fetched = page.answer.grants.into_iter();
         grants.extend(fetched.map(|stored| (stored.grant.epoch, stored)));
+
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
         // Spaces that overlap this one have been removed, or this one has.
         cache.retain(|other, _| !other.starts_with(prefix) && !prefix.starts_with(other));
+
         let cached = Cached {
             seen: seen.clone(),
             missing: BTreeSet::from_iter((!grants.contains_key(&from)).then_some(from)),
@@ -454,24 +493,27 @@ impl<P: Pages> Opener<P> {
     fn of<T>(&self, seen: &Seen, get: impl FnOnce(&mut Cached) -> Option<T>) -> Option<T> {
         let mut cache = lock(&self.cache);
         let cached = cache.get_mut(&seen.space.prefix);
-        get(cached.filter(|it| it.seen.space.id == seen.space.id)?)
+        get(cached.filter(|cached| cached.seen.space.id == seen.space.id)?)
     }
 
     /// Returns the reader's keys for `epoch`.
     pub(super) async fn keys(&self, seen: &Seen, epoch: u32) -> Result<Arc<EpochKeys>, Failed<P>> {
-        let (space, prefix) = (&seen.space, seen.space.prefix.clone());
+        let space = &seen.space;
+        let prefix = seen.space.prefix.clone();
         if seen.is_of_other_ledger {
             return Err(ConfidentialError::OtherLedger { prefix });
         }
         let Some(secret) = &self.secret else {
             return Err(ConfidentialError::NotReader { prefix });
         };
-        if let Some(keys) = self.of(seen, |it| it.keys.get(&epoch).cloned()) {
+        if let Some(keys) = self.of(seen, |cached| cached.keys.get(&epoch).cloned()) {
             return Ok(keys);
         }
+
         let Some(stored) = self.grant(seen, epoch).await? else {
             return Err(self.without_grant(space, epoch));
         };
+
         let reading = ReadingSecret::derive(secret.seed(), stored.grant.generation);
         // The current epoch's check comes from the space, on which all its readers agree.
         let is_current = epoch == space.epoch;
@@ -480,8 +522,10 @@ impl<P: Pages> Opener<P> {
         } else {
             stored.check
         };
+
         let opened = Space::new(space.origin, &prefix, space.names, space.id).and_then(|public| {
-            let (epoch, reader) = (Epoch::new(epoch, check), secret.public());
+            let epoch = Epoch::new(epoch, check);
+            let reader = secret.public();
             reading.open_grant(&public, epoch, reader.as_bytes(), &stored.grant.bytes)
         });
         let keys = Arc::new(opened.map_err(|_| ConfidentialError::BadGrant {
@@ -489,46 +533,56 @@ impl<P: Pages> Opener<P> {
             epoch,
             granter: stored.granter,
         })?);
-        self.of(seen, |it| it.keys.insert(epoch, keys.clone()));
+
+        self.of(seen, |cached| cached.keys.insert(epoch, keys.clone()));
         Ok(keys)
     }
 
     async fn grant(&self, seen: &Seen, epoch: u32) -> Result<Option<StoredGrant>, Failed<P>> {
-        let stored = |it: &mut Cached| it.grants.get(&epoch).cloned();
+        let stored = |cached: &mut Cached| cached.grants.get(&epoch).cloned();
         if let Some(stored) = self.of(seen, stored) {
             return Ok(Some(stored));
         }
-        let missing = self.of(seen, |it| it.is_recent().then(|| it.missing.clone()));
+
+        let missing = self.of(seen, |cached| {
+            cached.is_recent().then(|| cached.missing.clone())
+        });
         let mut missing = missing.unwrap_or_default();
         if missing.contains(&epoch) {
             return Ok(None);
         }
+
         self.load(&seen.space.prefix, epoch).await?;
         // A list can alternate between epochs for which the reader has no grant.
-        Ok(self.of(seen, |it| {
+        Ok(self.of(seen, |cached| {
             if missing.len() < CACHED_MAX {
-                it.missing.append(&mut missing);
+                cached.missing.append(&mut missing);
             }
-            stored(it)
+            stored(cached)
         }))
     }
 
     /// Returns the keys of any epoch, which is enough to compute stored keys or start an epoch.
     pub(super) async fn any_keys(&self, seen: &Seen) -> Result<Arc<EpochKeys>, Failed<P>> {
-        if let Some(keys) = self.of(seen, |it| it.keys.values().next().cloned()) {
+        if let Some(keys) = self.of(seen, |cached| cached.keys.values().next().cloned()) {
             return Ok(keys);
         }
+
         let error = match self.keys(seen, seen.space.epoch).await {
             Err(error) if error.is_about_content() && self.secret.is_some() => error,
             done => return done,
         };
+
         self.load(&seen.space.prefix, 1).await?;
-        let epochs = self.of(seen, |it| Some(Vec::from_iter(it.grants.keys().copied())));
+        let epochs = self.of(seen, |cached| {
+            Some(Vec::from_iter(cached.grants.keys().copied()))
+        });
         for epoch in epochs.unwrap_or_default() {
             if let Ok(keys) = self.keys(seen, epoch).await {
                 return Ok(keys);
             }
         }
+
         Err(error)
     }
 

@@ -57,9 +57,13 @@ impl<P: Pages> Opener<P> {
     /// Returns the envelope in `version`, or its stand-in unless that was forgotten. An entry from
     /// before format 3 can have a plain value instead, or the stand-in of one.
     async fn sealed_in(&self, key: &[u8], version: &Version) -> Result<Option<Bytes>, Failed<P>> {
-        let Some(value) = version.value.as_ref().filter(|_| !version.is_forgotten) else {
+        let Some(value) = &version.value else {
             return Ok(None);
         };
+        if version.is_forgotten {
+            return Ok(None);
+        }
+
         let is_sealed = Header::read(value).is_ok()
             || digest_in(value).is_some() && self.of_stored(key, 1).await?.is_some();
         Ok(is_sealed.then(|| value.clone()))
@@ -92,36 +96,46 @@ impl<P: Pages> Opener<P> {
         let first = self.first(self.stored_query(query.clone()).await?).await?;
         let range = range_of(&mut query).cloned();
         let hidden = match range {
-            Some(range) => self.hiding(&range.prefix).await?.map(|_| range),
-            None => None,
+            Some(range) if self.hiding(&range.prefix).await?.is_some() => Some(range),
+            Some(_) | None => None,
         };
-        let (mut all, mut unreadable) = (Answer::default(), Vec::new());
+
+        let mut all = Answer::default();
+        let mut unreadable = Vec::new();
         let mut next = Some(first.clone());
         while let Some(page) = next {
             next = self.next(&page).await?;
             let mut answer = page.answer;
             let failed = self.open_answer(&mut answer).await?;
+
             if let Some(range) = &hidden {
                 // An entry whose name is unknown may be in the range.
-                let unknown = BTreeSet::from_iter(failed.iter().map(|it| &it.key));
+                let unknown = BTreeSet::from_iter(failed.iter().map(|version| &version.key));
                 let is_kept = |key: &Bytes| {
                     key.starts_with(&range.prefix) && *key >= range.from || unknown.contains(key)
                 };
-                answer.entries.retain(|it| is_kept(&it.key));
-                answer.differences.retain(|it| is_kept(&it.key));
+                answer.entries.retain(|entry| is_kept(&entry.key));
+                answer
+                    .differences
+                    .retain(|difference| is_kept(&difference.key));
             }
+
             all.entries.append(&mut answer.entries);
             all.differences.append(&mut answer.differences);
             unreadable.extend(failed);
         }
+
         // The hidden name of a forgotten version has been erased with it.
         if let Query::Get(key, _) | Query::History { key, .. } = &query {
-            all.entries.iter_mut().for_each(|it| it.key = key.clone());
+            for entry in &mut all.entries {
+                entry.key = key.clone();
+            }
         }
         if hidden.is_some() {
             all.entries.sort_by(|one, next| one.key.cmp(&next.key));
             all.differences.sort_by(|one, next| one.key.cmp(&next.key));
         }
+
         Ok(OpenedAnswer {
             answer: all,
             unreadable,
@@ -141,12 +155,15 @@ impl<P: Pages> Opener<P> {
             entries.extend(difference.after.as_mut());
         }
         entries.retain(|entry| is_private(&entry.key));
-        let (mut names, mut unreadable) = (BTreeMap::new(), Vec::new());
+
+        let mut names = BTreeMap::new();
+        let mut unreadable = Vec::new();
         for Entry { key, version, .. } in entries.iter_mut().map(|entry| &mut **entry) {
             let Some(version) = version else { continue };
             let Some(envelope) = self.sealed_in(key, version).await? else {
                 continue;
             };
+
             match self.open(key, &version.client, &envelope).await {
                 Ok(opened) => {
                     names.insert(key.clone(), Bytes::from(opened.key));
@@ -164,8 +181,12 @@ impl<P: Pages> Opener<P> {
                 Err(error) => return Err(error),
             }
         }
+
         for entry in entries {
-            let is_deletion = entry.version.as_ref().is_some_and(|it| it.value.is_none());
+            let is_deletion = entry
+                .version
+                .as_ref()
+                .is_some_and(|version| version.value.is_none());
             if is_deletion && !names.contains_key(&entry.key) {
                 let name = match self.name_of(&entry.key).await? {
                     Name::Known(name) => name,
@@ -174,14 +195,20 @@ impl<P: Pages> Opener<P> {
                 names.insert(entry.key.clone(), name);
             }
         }
+
         let rename = |key: &mut Bytes| *key = names.get(key).unwrap_or(key).clone();
-        answer.entries.iter_mut().for_each(|it| rename(&mut it.key));
+        for entry in &mut answer.entries {
+            rename(&mut entry.key);
+        }
         for difference in &mut answer.differences {
             rename(&mut difference.key);
             let sides = difference.before.iter_mut().chain(&mut difference.after);
             sides.for_each(|entry| rename(&mut entry.key));
         }
-        unreadable.iter_mut().for_each(|it| rename(&mut it.key));
+        for version in &mut unreadable {
+            rename(&mut version.key);
+        }
+
         Ok(unreadable)
     }
 
@@ -193,7 +220,10 @@ impl<P: Pages> Opener<P> {
         signer: &PublicKey,
     ) -> Result<Transaction, Failed<P>> {
         let (all, errors) = self.open_changes(sealed, signer, true).await?;
-        errors.into_iter().next().map_or(Ok(all), Err)
+        match errors.into_iter().next() {
+            Some(error) => Err(error),
+            None => Ok(all),
+        }
     }
 
     /// Decrypts what it can of a transaction, and also returns why the rest does not open.
@@ -207,7 +237,10 @@ impl<P: Pages> Opener<P> {
             key: key.clone(),
             signer: *signer,
         };
-        let (mut all, mut names, mut errors) = (sealed.clone(), BTreeMap::new(), Vec::new());
+
+        let mut all = sealed.clone();
+        let mut names = BTreeMap::new();
+        let mut errors = Vec::new();
         for (key, value) in &mut all.changes {
             let stored_key = key.clone();
             match value {
@@ -215,7 +248,10 @@ impl<P: Pages> Opener<P> {
                 // An operation from before format 3 can have a plain value.
                 Some(plain) if sealed_epoch(plain).is_none() => {}
                 Some(envelope) => match self.open(key, signer, envelope).await {
-                    Ok(opened) => (*key, *envelope) = (opened.key.into(), opened.value.into()),
+                    Ok(opened) => {
+                        *key = opened.key.into();
+                        *envelope = opened.value.into();
+                    }
                     Err(error) if error.is_about_content() => errors.push(error),
                     Err(error) => return Err(error),
                 },
@@ -226,6 +262,7 @@ impl<P: Pages> Opener<P> {
             }
             names.insert(stored_key, key.clone());
         }
+
         for (key, _) in all.conditions.iter_mut().filter(|(key, _)| is_private(key)) {
             let name = match names.get(key) {
                 Some(name) => Some(name.clone()),
@@ -236,6 +273,7 @@ impl<P: Pages> Opener<P> {
                 None => errors.push(unnamed(key)),
             }
         }
+
         Ok((all, errors))
     }
 
@@ -247,7 +285,10 @@ impl<P: Pages> Opener<P> {
         signer: &PublicKey,
     ) -> Result<Bytes, Failed<P>> {
         let (opened, errors) = self.open_partly(operation, signer).await?;
-        errors.into_iter().next().map_or(Ok(opened), Err)
+        match errors.into_iter().next() {
+            Some(error) => Err(error),
+            None => Ok(opened),
+        }
     }
 
     /// Decrypts what it can of an operation, and also returns why the rest does not open.
@@ -259,11 +300,14 @@ impl<P: Pages> Opener<P> {
         let Some((form, sealed)) = forms::split(operation) else {
             return Ok((Bytes::copy_from_slice(operation), Vec::new()));
         };
+
         let is_agreement = matches!(form, Form::Propose(_) | Form::Accept(_));
         let (all, mut errors) = self.open_changes(&sealed, signer, is_agreement).await?;
+
         // Any signer can choose stored keys whose names are repeated or exceed a limit.
         let opened = forms::join::<P::Error>(form, all).unwrap_or_else(|_| {
-            let (key, signer) = (forms::private_keys(operation).into_iter().next(), *signer);
+            let key = forms::private_keys(operation).into_iter().next();
+            let signer = *signer;
             errors.extend(key.map(|key| ConfidentialError::Unreadable { key, signer }));
             Bytes::copy_from_slice(operation)
         });
@@ -294,6 +338,7 @@ impl<P: Pages> Opener<P> {
             Err(error) if error.is_about_content() => return Ok(false),
             stored_key => stored_key?,
         };
+
         let page = self.first(Query::Get(stored_key, None)).await?;
         Ok(!page.answer.entries.is_empty())
     }
@@ -301,29 +346,37 @@ impl<P: Pages> Opener<P> {
     /// Looks for the writer's key of a stored key in its recent versions.
     pub(crate) async fn name_of(&self, stored_key: &Bytes) -> Result<Name, Failed<P>> {
         let seen = self.of_stored(stored_key, 1).await?;
-        let Some(seen) = seen.filter(|it| it.space.names == Names::Hidden) else {
+        let Some(seen) = seen.filter(|seen| seen.space.names == Names::Hidden) else {
             return Ok(Name::Known(stored_key.clone()));
         };
         if !Space::has_stored_form(&seen.space.prefix, Names::Hidden, stored_key) {
             return Ok(Name::False);
         }
-        if self.is_reader(&seen.space) {
-            let (key, from, limit) = (stored_key.clone(), None, LIMIT);
-            let history = self.first(Query::History { key, from, limit }).await?;
-            for entry in history.answer.entries {
-                let Some(version) = entry.version else {
-                    continue;
-                };
-                let Some(envelope) = self.sealed_in(stored_key, &version).await? else {
-                    continue;
-                };
-                match self.open(stored_key, &version.client, &envelope).await {
-                    Ok(opened) => return Ok(Name::Known(opened.key.into())),
-                    Err(error) if error.is_about_content() => {}
-                    Err(error) => return Err(error),
-                }
+        if !self.is_reader(&seen.space) {
+            return Ok(Name::Unknown);
+        }
+
+        let query = Query::History {
+            key: stored_key.clone(),
+            from: None,
+            limit: LIMIT,
+        };
+        let history = self.first(query).await?;
+        for entry in history.answer.entries {
+            let Some(version) = entry.version else {
+                continue;
+            };
+            let Some(envelope) = self.sealed_in(stored_key, &version).await? else {
+                continue;
+            };
+
+            match self.open(stored_key, &version.client, &envelope).await {
+                Ok(opened) => return Ok(Name::Known(opened.key.into())),
+                Err(error) if error.is_about_content() => {}
+                Err(error) => return Err(error),
             }
         }
+
         Ok(Name::Unknown)
     }
 
@@ -336,9 +389,11 @@ impl<P: Pages> Opener<P> {
         if self.find(key).await?.is_none() {
             return Err(ConfidentialError::no_space(key));
         }
+
         let absent = || ConfidentialError::Absent {
             key: Bytes::copy_from_slice(key),
         };
+
         let key = self.stored_key(key).await?;
         let page = self.first(Query::Provenance { key, version }).await?;
         let entry = page.answer.entries.first().ok_or_else(absent)?;
@@ -348,6 +403,7 @@ impl<P: Pages> Opener<P> {
             let key = entry.key.clone();
             return Err(ConfidentialError::Forgotten { key });
         }
+
         let envelope = self.behind(&entry.key, &version.client, held).await?;
         let opened = envelope.as_ref().unwrap_or(held);
         Ok(DisclosureFile {

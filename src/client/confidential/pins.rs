@@ -82,12 +82,14 @@ impl Predecessors {
         if self.digests.is_empty() {
             return Ok(());
         }
+
         let mut prefixes = (PRIVATE.len()..=key.len()).map(|length| &key[..length]);
-        let what = match prefixes.find(|it| self.digests.contains(&sha256(&[it]))) {
+        let what = match prefixes.find(|prefix| self.digests.contains(&sha256(&[prefix]))) {
             Some(earlier) if self.prefix == earlier => RECREATED.to_owned(),
             Some(earlier) => format!("it has replaced the space {}", earlier.escape_ascii()),
             None => return Ok(()),
         };
+
         let prefix = self.prefix.clone();
         Err(ConfidentialError::Changed { prefix, what })
     }
@@ -117,27 +119,33 @@ impl Pin {
             return Some(RECREATED.to_owned());
         }
         if now.epoch < self.epoch {
-            let (seen, shown) = (self.epoch, now.epoch);
+            let seen = self.epoch;
+            let shown = now.epoch;
             return Some(format!(
                 "the members show epoch {shown}, but this client has seen epoch {seen}"
             ));
         }
+
         let mut readers = now.readers.iter();
         let replaced =
-            readers.find(|(key, who)| self.readers.get(who).is_some_and(|it| it != *key));
+            readers.find(|(key, who)| self.readers.get(who).is_some_and(|known| known != *key));
         if let Some((key, who)) = replaced {
             return Some(format!("the reader {who} now has the key {key}"));
         }
+
         let pinned = self.list.as_ref()?;
-        (now.revision <= pinned.revision && now.digest() != pinned.digest)
-            .then(|| "the members show other or older readers than this client has seen".to_owned())
+        if now.revision <= pinned.revision && now.digest() != pinned.digest {
+            let what = "the members show other or older readers than this client has seen";
+            return Some(what.to_owned());
+        }
+        None
     }
 
     fn approved(&self) -> BTreeSet<PublicKey> {
-        let all = || self.readers.values().copied().collect();
-        self.list
-            .as_ref()
-            .map_or_else(all, |it| it.approved.clone())
+        match &self.list {
+            Some(list) => list.approved.clone(),
+            None => self.readers.values().copied().collect(),
+        }
     }
 
     /// Adds the former readers in `earlier`, so that a name cannot return with another key, and the
@@ -148,6 +156,7 @@ impl Pin {
             now.owners
                 .extend(earlier.owners.intersection(&now.approved));
         }
+
         for (who, key) in earlier.readers {
             if self.readers.len() < NAMES_MAX {
                 self.readers.entry(who).or_insert(key);
@@ -165,7 +174,7 @@ impl Pins {
     /// Fails if `list` contradicts its pin, and otherwise returns whether it is the pinned one.
     pub(super) fn has(&self, list: &List) -> Result<bool, ConfidentialError> {
         let pinned = self.consistent(list)?.and_then(|pin| pin.list);
-        Ok(pinned.is_some_and(|it| it.digest == list.digest()))
+        Ok(pinned.is_some_and(|pinned| pinned.digest == list.digest()))
     }
 
     /// Pins a list that the members show, or fails if no reader that the client knows has vouched
@@ -178,34 +187,45 @@ impl Pins {
         is_strict: bool,
     ) -> Result<(), ConfidentialError> {
         let earlier = self.consistent(list)?;
-        let pinned = earlier.as_ref().and_then(|it| it.list.as_ref());
-        if signer.is_none() && (is_strict || pinned.is_some_and(|it| it.signed)) {
+        let pinned = earlier.as_ref().and_then(|pin| pin.list.as_ref());
+        if signer.is_none() && (is_strict || pinned.is_some_and(|pinned| pinned.signed)) {
             return Err(changed(list, UNSIGNED.to_owned()));
         }
+
         // The first signer that the client sees counts as an owner.
-        let owners = pinned.map(|it| &it.owners).filter(|it| !it.is_empty());
-        let owner = signer.filter(|key| key == own || owners.is_none_or(|it| it.contains(key)));
+        let owners = pinned
+            .map(|pinned| &pinned.owners)
+            .filter(|owners| !owners.is_empty());
+        let owner =
+            signer.filter(|key| key == own || owners.is_none_or(|owners| owners.contains(key)));
         let mut now = Pin::of(list, signer.is_some(), owner);
+
         if let Some(earlier) = earlier {
             let approved = earlier.approved();
-            if let Some(signer) = signer.filter(|it| !approved.contains(it)) {
+            if let Some(signer) = signer.filter(|signer| !approved.contains(signer)) {
                 return Err(changed(
                     list,
                     format!("its readers are signed by {signer}, which this client does not know"),
                 ));
             }
+
             // A reader could otherwise add an accomplice, who would outlast its own removal.
             let added = list.readers.iter().find(|(key, _)| !approved.contains(key));
-            if let Some((signer, (_, who))) = signer.filter(|_| owner.is_none()).zip(added) {
+            if let Some(signer) = signer
+                && owner.is_none()
+                && let Some((_, who)) = added
+            {
                 let by = &list.readers[&signer];
                 let what = format!("{who} was added by {by}, who is not known as an owner");
                 return Err(changed(list, what));
             }
-            if let Some(unsigned) = now.list.as_mut().filter(|it| !it.signed) {
+
+            if let Some(unsigned) = now.list.as_mut().filter(|pinned| !pinned.signed) {
                 unsigned.approved.retain(|key| approved.contains(key));
             }
             now = now.keeping(earlier);
         }
+
         Ok(self.write(&list.prefix, &now)?)
     }
 
@@ -216,7 +236,9 @@ impl Pins {
         is_meant: impl Fn(&PublicKey) -> bool,
     ) -> Result<(), ConfidentialError> {
         let approved = self.read(&list.prefix)?.map(|pin| pin.approved());
-        let (approved, mut readers) = (approved.unwrap_or_default(), list.readers.iter());
+        let approved = approved.unwrap_or_default();
+
+        let mut readers = list.readers.iter();
         match readers.find(|(key, _)| !approved.contains(key) && !is_meant(key)) {
             Some((key, who)) => Err(changed(
                 list,
@@ -231,6 +253,7 @@ impl Pins {
         let Some(mut pin) = self.read(&list.prefix)? else {
             return Ok(());
         };
+
         if let Some(pinned) = &mut pin.list {
             pinned.approved.extend(list.readers.keys());
         }
@@ -239,10 +262,12 @@ impl Pins {
 
     /// Returns whether the client has seen a later epoch or list of `space`.
     pub(super) fn is_ahead_of(&self, space: &ConfidentialSpace) -> bool {
-        let pin = self.read(&space.prefix).unwrap_or_default();
-        pin.filter(|pin| pin.id.0 == space.id).is_some_and(|pin| {
-            pin.epoch > space.epoch || pin.list.is_some_and(|it| it.revision > space.revision)
-        })
+        let Some(pin) = self.read(&space.prefix).unwrap_or_default() else {
+            return false;
+        };
+
+        let has_later_list = pin.list.is_some_and(|list| list.revision > space.revision);
+        pin.id.0 == space.id && (pin.epoch > space.epoch || has_later_list)
     }
 
     /// Returns the remembered spaces other than `space`, unless the user has trusted that one.
@@ -251,17 +276,19 @@ impl Pins {
         space: &ConfidentialSpace,
     ) -> Result<Predecessors, ClientError> {
         let own = self.read(&space.prefix)?;
-        let mut digests = BTreeSet::new();
-        if !own
+        let is_trusted = own
             .as_ref()
-            .is_some_and(|it| it.id.0 == space.id && it.trusted)
-        {
+            .is_some_and(|pin| pin.id.0 == space.id && pin.trusted);
+
+        let mut digests = BTreeSet::new();
+        if !is_trusted {
             let digest = |name: &String| name.strip_suffix(".json")?.parse::<Digest>().ok();
             digests.extend(self.0.names()?.iter().filter_map(digest));
         }
-        if own.is_none_or(|it| it.id.0 == space.id) {
+        if own.is_none_or(|pin| pin.id.0 == space.id) {
             digests.remove(&sha256(&[&space.prefix]));
         }
+
         Ok(Predecessors {
             prefix: space.prefix.clone(),
             digests: Arc::new(digests),
@@ -295,7 +322,8 @@ impl Pins {
     /// Returns whether the client has seen a signature for the space of `list`.
     pub(super) fn is_signed(&self, list: &List) -> bool {
         let pin = self.read(&list.prefix).unwrap_or_default();
-        pin.and_then(|pin| pin.list).is_some_and(|it| it.signed)
+        pin.and_then(|pin| pin.list)
+            .is_some_and(|pinned| pinned.signed)
     }
 
     /// Returns the key that `who` had in the last list that the user has made or trusted.
@@ -327,7 +355,7 @@ impl Pins {
     fn updated(&self, list: &List, is_signed: bool, owner: Option<PublicKey>) -> Pin {
         // A damaged file is replaced too.
         let earlier = self.read(&list.prefix).unwrap_or_default();
-        match earlier.filter(|it| it.id == list.id) {
+        match earlier.filter(|pin| pin.id == list.id) {
             Some(earlier) => Pin::of(list, is_signed, owner).keeping(earlier),
             None => Pin::of(list, is_signed, owner),
         }
@@ -336,8 +364,10 @@ impl Pins {
     /// Returns the pin for the space of `list`, and fails if they contradict each other.
     fn consistent(&self, list: &List) -> Result<Option<Pin>, ConfidentialError> {
         let pin = self.read(&list.prefix)?;
-        let what = pin.as_ref().and_then(|pin| pin.contradiction(list));
-        what.map_or(Ok(pin), |what| Err(changed(list, what)))
+        match pin.as_ref().and_then(|pin| pin.contradiction(list)) {
+            Some(what) => Err(changed(list, what)),
+            None => Ok(pin),
+        }
     }
 
     fn read(&self, prefix: &[u8]) -> Result<Option<Pin>, ClientError> {

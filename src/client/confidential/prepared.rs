@@ -42,7 +42,7 @@ impl Keyring {
         let shared = &self.client().shared;
         let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, transactions);
         let submission = shared.submission(group, Wait::Durable, Instant::now());
-        let sequences = transactions.iter().map(|it| it.sequence);
+        let sequences = transactions.iter().map(|transaction| transaction.sequence);
         shared.send(&submission, sequences).await
     }
 
@@ -57,12 +57,14 @@ impl Keyring {
     ) -> Result<(), ConfidentialError> {
         let is_proposal = Operation::has_agreement_tag(&operation);
         let prepared = self.prepare_like(operation, seed, Some(executed)).await?;
+
         for salted in &prepared.salted {
             if memchr::memmem::find(executed, &salted.stand_in).is_none() {
                 return Err(ClientError::Conflict.into());
             }
             self.client().upload(salted, height, false).await?;
         }
+
         self.upload_all(&prepared.deliveries, height, is_proposal)
             .await
     }
@@ -78,14 +80,17 @@ impl Keyring {
         seed: &[u8],
         executed: Option<&[u8]>,
     ) -> Result<Prepared, ConfidentialError> {
-        let (client, mut deliveries) = (self.client(), Deliveries::default());
+        let client = self.client();
+        let mut deliveries = Deliveries::default();
         let is_confidential = !forms::private_keys(&operation).is_empty();
+
         // Sealing finds and checks the spaces of confidential keys.
         let forgettable = if is_confidential && forms::is_private_write(&operation) {
             Vec::new()
         } else {
             client.inspect(&operation).await?
         };
+
         if is_confidential {
             // The other envelopes stay, so their nonce must not reveal that of an erasable one.
             deliveries = Deliveries::with_nonce(sha256(&[b"erasable", seed]));
@@ -94,6 +99,7 @@ impl Keyring {
             let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
             operation = Box::pin(sealed).await?;
         }
+
         let (operation, salted) = if forgettable.is_empty() {
             (deliveries.sized(operation), Vec::new())
         } else {

@@ -91,6 +91,7 @@ impl Keyring {
                 is_signed,
             });
         };
+
         // The key is derived again, because we must never sign what the members show.
         let key = self.own_reading_key(shown.generation());
         let is_signed =
@@ -119,17 +120,20 @@ impl Keyring {
         readers: &[Who],
         names: Names,
     ) -> Result<Submitted, ConfidentialError> {
-        let (origin, rng) = (self.client().shared.rules.chain().0, &mut rng()?);
+        let origin = self.client().shared.rules.chain().0;
+        let rng = &mut rng()?;
         let keys = EpochKeys::create(origin, &space.prefix, names, rng);
         let mut keys = keys.map_err(<ConfidentialError>::invalid)?;
         if space.rules.is_forgettable {
             keys = keys.into_erasable();
         }
+
         self.announce().await?;
         let own = Who::Key(self.client().public());
         let readers = self
             .resolve([readers, &[own]].concat(), &BTreeSet::new())
             .await?;
+
         let mut list = List {
             prefix: space.prefix.clone(),
             id: Digest(keys.space().id),
@@ -138,19 +142,23 @@ impl Keyring {
             check: Digest(keys.epoch().check),
             readers: Readers::new(),
         };
+
         let mut confidential = NewConfidential::new(keys.space(), keys.epoch().check);
         confidential.grants = grants(&keys, &self.reading_keys(&list, &readers).await?, rng);
-        (confidential.readers, list.readers) = (readers.clone(), readers);
+        confidential.readers = readers.clone();
+        list.readers = readers;
         confidential.signature = self.sign_list(&list).await?;
         let is_signed = confidential.signature.is_some();
         if keys.is_erasable() && !is_signed {
             let reason = "a space can be both confidential and forgettable only from format 4";
             return Err(ConfidentialError::invalid(reason));
         }
+
         space.confidential = Some(confidential);
         let submitted = self
             .execute(&Operation::CreateSpaceWith(Box::new(space)))
             .await?;
+
         if is_applied(&submitted) {
             self.0
                 .pins
@@ -178,11 +186,14 @@ impl Keyring {
             let reason = format!("the prefix of this confidential space is {whole}");
             return Err(ConfidentialError::Invalid { reason });
         }
+
         let added = self
             .resolve(change.add.iter().cloned().collect(), &change.remove)
             .await?;
-        let (prefix, id) = (space.prefix.clone(), space.id);
+        let prefix = space.prefix.clone();
+        let id = space.id;
         let first = self.first_step(&seen, change, &added).await?;
+
         let mut last = None;
         if first != ReaderChange::new(space.revision) || added.is_empty() {
             let submitted = self.change_list(List::of(space), first, &added).await?;
@@ -192,6 +203,7 @@ impl Keyring {
             seen = self.read_own(&prefix, id).await?;
             last = Some(submitted);
         }
+
         let oldest = if change.is_from_now {
             seen.space.epoch
         } else {
@@ -212,17 +224,25 @@ impl Keyring {
         mut step: ReaderChange,
         meant: &Readers,
     ) -> Result<Submitted, ConfidentialError> {
-        let (pins, own, list) = (&self.0.pins, self.client().public(), before.after(&step));
+        let pins = &self.0.pins;
+        let own = self.client().public();
+        let list = before.after(&step);
         pins.check_approved(&list, |key| *key == own || meant.contains_key(key))?;
+
         step.signature = self.sign_list(&list).await?;
         let is_signed = step.signature.is_some();
         let submitted = self
             .execute(&Operation::ChangeReaders(list.prefix.clone(), step))
             .await?;
+
         if is_applied(&submitted) {
             pins.update(&list, is_signed, own)?;
             self.notify_earlier_releases(&list).await?;
-        } else if submitted.result.as_ref().is_some_and(|it| it.code == 0) {
+        } else if submitted
+            .result
+            .as_ref()
+            .is_some_and(|result| result.code == 0)
+        {
             pins.approve(&list)?;
         }
         Ok(submitted)
@@ -235,9 +255,12 @@ impl Keyring {
         change: &Change,
         added: &Readers,
     ) -> Result<ReaderChange, ConfidentialError> {
-        let (keys, space) = (self.0.opener.any_keys(seen).await?, &seen.space);
+        let keys = self.0.opener.any_keys(seen).await?;
+        let space = &seen.space;
         let list = List::of(space);
-        let (mut staying, mut step) = (list.readers.clone(), ReaderChange::new(space.revision));
+        let mut staying = list.readers.clone();
+        let mut step = ReaderChange::new(space.revision);
+
         for who in &change.remove {
             let mut readers = staying.iter();
             let found = readers.find(|(key, name)| *name == who || Who::Key(**key) == *who);
@@ -248,9 +271,11 @@ impl Keyring {
             staying.remove(&key);
             step.remove.insert(key);
         }
+
         step.add = added.clone();
         step.add.retain(|key, who| staying.get(key) != Some(who));
         self.reading_keys(&list, &step.add).await?;
+
         if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
             let rng = &mut rng()?;
             let next = keys.epoch_after(space.epoch, rng);
@@ -269,17 +294,22 @@ impl Keyring {
         added: &Readers,
         oldest: u32,
     ) -> Result<Option<Submitted>, ConfidentialError> {
-        let (space, rng) = (&seen.space, &mut rng()?);
+        let space = &seen.space;
+        let rng = &mut rng()?;
         let list = List::of(space);
         let mut confirmed = list.readers.clone();
         confirmed.retain(|key, _| added.contains_key(key));
         if confirmed.is_empty() {
             return Ok(None);
         }
+
         let reading_keys = self.reading_keys(&list, &confirmed).await?;
+
         let own = space.readers.get(&self.client().public());
         let oldest = own.map(|own| own.first_epoch.max(oldest));
-        let (mut next, oldest) = (space.epoch, oldest.unwrap_or(space.epoch).max(1));
+        let oldest = oldest.unwrap_or(space.epoch).max(1);
+
+        let mut next = space.epoch;
         let mut last = None;
         // The newest epochs go first, so that the readers can work after the first operation.
         while next >= oldest && last.as_ref().is_none_or(is_applied) {
@@ -294,8 +324,10 @@ impl Keyring {
                     Err(error) => return Err(error),
                 }
             }
+
             let operation = Operation::ChangeReaders(space.prefix.clone(), step);
-            (last, next) = (Some(self.execute(&operation).await?), lowest - 1);
+            last = Some(self.execute(&operation).await?);
+            next = lowest - 1;
         }
         Ok(last)
     }
@@ -308,14 +340,21 @@ impl Keyring {
     ) -> Result<Arc<Seen>, ConfidentialError> {
         self.expire();
         // An older or invented epoch would decide how much of the past a new reader gets.
-        let seen = Some(self.checked(prefix).await?).filter(|it| it.space.id == id);
-        seen.ok_or_else(|| ConfidentialError::no_space(prefix))
+        let seen = self.checked(prefix).await?;
+        if seen.space.id != id {
+            return Err(ConfidentialError::no_space(prefix));
+        }
+        Ok(seen)
     }
 
     async fn announced(&self) -> Result<Option<ReadingKey>, ConfidentialError> {
         let query = Query::ReadingKeys(vec![self.client().public()]);
         let page = self.0.opener.first(query).await?;
-        Ok(page.answer.reading_keys.first().map(|it| it.key))
+        Ok(page
+            .answer
+            .reading_keys
+            .first()
+            .map(|announced| announced.key))
     }
 
     fn own_reading_key(&self, generation: u32) -> ReadingKey {
@@ -332,11 +371,16 @@ impl Keyring {
                 false,
             ),
         };
+
         // Another process with the same key may have announced it a moment earlier.
         if is_applied(&submitted) || self.announced().await? == Some(key) {
             return Ok(is_signed);
         }
-        let why = submitted.result.map(|it| it.value).unwrap_or_default();
+
+        let why = submitted
+            .result
+            .map(|result| result.value)
+            .unwrap_or_default();
         let reason = format!("the ledger rejected the reading key: {why}");
         Err(ConfidentialError::Invalid { reason })
     }
@@ -350,29 +394,35 @@ impl Keyring {
         wanted: Vec<Who>,
         replaced: &BTreeSet<Who>,
     ) -> Result<Readers, ConfidentialError> {
-        let (lists, mut readers) = (self.signers().await, Readers::new());
+        let lists = self.signers().await;
+        let mut readers = Readers::new();
         for who in wanted {
-            let (mut votes, name) = (BTreeMap::new(), who.to_string());
+            let mut votes = BTreeMap::new();
+            let name = who.to_string();
             for list in &lists {
                 let mut signers = list.signers.iter();
                 // A member could give its own key a name that looks like the wanted key.
                 let is_key = matches!(who, Who::Key(_));
-                let found =
-                    signers.find(|it| Who::Key(it.key) == who || !is_key && it.name == name);
-                if let Some(it) = found {
-                    let (count, height) = votes.entry((it.key, &it.name)).or_insert((0, 0));
-                    (*count, *height) = (*count + 1, list.height.0.max(*height));
+                let found = signers
+                    .find(|signer| Who::Key(signer.key) == who || !is_key && signer.name == name);
+                if let Some(signer) = found {
+                    let (count, height) = votes.entry((signer.key, &signer.name)).or_insert((0, 0));
+                    *count += 1;
+                    *height = list.height.0.max(*height);
                 }
             }
+
             let best = votes.into_iter().max_by_key(|(_, votes)| *votes);
             let found = best.and_then(|((key, name), _)| Some((key, name.parse().ok()?)));
             let Some((key, name)) = found else {
                 return Err(ConfidentialError::UnknownName { who });
             };
+
             let is_free = key == self.client().public() || replaced.contains(&who);
             if !is_free && self.0.pins.key_of(&who)?.is_some_and(|known| known != key) {
                 return Err(ConfidentialError::OtherKey { who, key });
             }
+
             readers.insert(key, name);
         }
         Ok(readers)
@@ -390,7 +440,7 @@ pub(super) fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12
 /// Returns whether an operation has taken effect, as opposed to failing or waiting for an owner.
 pub(super) fn is_applied(submitted: &Submitted) -> bool {
     let result = submitted.result.as_ref();
-    result.is_some_and(|it| it.code == 0 && it.value.is_empty())
+    result.is_some_and(|result| result.code == 0 && result.value.is_empty())
 }
 
 pub(super) fn rng() -> Result<ChaCha12Rng, ClientError> {

@@ -32,9 +32,12 @@ impl Keyring {
         if !is_applied(&last) {
             return Ok(last);
         }
+
         let after = self.read_own(&space.prefix, space.id).await?;
         for (key, old) in &space.readers {
-            if let Some(Some(new)) = successors.get(key).filter(|_| is_applied(&last)) {
+            if let Some(Some(new)) = successors.get(key)
+                && is_applied(&last)
+            {
                 let added = [(*new, old.who.clone())].into();
                 let oldest = if old.first_epoch == 0 {
                     after.space.epoch
@@ -60,7 +63,7 @@ impl Keyring {
     ) -> Result<Option<Submitted>, ConfidentialError> {
         let seen = self.read_own(&space.prefix, space.id).await?;
         let mut readers = List::of(space).readers;
-        readers.retain(|it, _| it == key);
+        readers.retain(|reader, _| reader == key);
         self.grant_all(&seen, &readers, oldest).await
     }
 
@@ -69,30 +72,35 @@ impl Keyring {
         seen: &Seen,
         successors: &Successors,
     ) -> Result<ReaderChange, ConfidentialError> {
-        let (space, own, rng) = (&seen.space, self.client().public(), &mut rng()?);
+        let space = &seen.space;
+        let own = self.client().public();
+        let rng = &mut rng()?;
+
         let list = List::of(space);
-        let (mut staying, mut step) = (list.readers.clone(), ReaderChange::new(space.revision));
+        let mut staying = list.readers.clone();
+        let mut step = ReaderChange::new(space.revision);
         for (old, new) in successors {
             if let Some(who) = staying.remove(old) {
                 step.remove.insert(*old);
                 step.add.extend(new.map(|new| (new, who)));
             }
         }
+
         let mut added = self.reading_keys(&list, &step.add).await?;
         added.retain(|key, _| *key == own);
         // The ledger keeps the grants of a renamed key, but forgets its first epoch.
-        if let Some(reader) = space.readers.get(&own).filter(|_| !added.is_empty()) {
+        if let Some(reader) = space.readers.get(&own)
+            && !added.is_empty()
+        {
             let first = self.0.opener.keys(seen, reader.first_epoch).await?;
             step.grants = grants(&first, &added, rng);
         }
-        let next = self
-            .0
-            .opener
-            .any_keys(seen)
-            .await?
-            .epoch_after(space.epoch, rng);
+
+        let keys = self.0.opener.any_keys(seen).await?;
+        let next = keys.epoch_after(space.epoch, rng);
         let next = next.map_err(<ConfidentialError>::invalid)?;
         step.check = Some(next.epoch().check);
+
         let mut granted = self.reading_keys(&list, &staying).await?;
         granted.extend(added);
         step.grants.extend(grants(&next, &granted, rng));

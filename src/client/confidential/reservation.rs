@@ -40,7 +40,7 @@ impl Client {
     #[doc(hidden)]
     pub fn may_be_unreserved(&self, operation: &[u8]) -> bool {
         let format = self.shared.rules.genesis().map(|genesis| genesis.version);
-        format.is_some_and(|it| !LedgerRules::new(it, 0).has(Feature::ConfidentialSpaces))
+        format.is_some_and(|format| !LedgerRules::new(format, 0).has(Feature::ConfidentialSpaces))
             && !Operation::has_later_tag(operation)
     }
 
@@ -51,6 +51,7 @@ impl Client {
         if !self.may_be_unreserved(operation) {
             return Ok(None);
         }
+
         let asked = Instant::now();
         let mut last = self.shared.last_probe.lock().await;
         let has_executed = match &*last {
@@ -62,13 +63,18 @@ impl Client {
                 last.insert((began, result)).1.clone()
             }
         };
+
         if has_executed == Ok(true) && private_key_with_value(operation).is_some() {
             self.shared.warn(
                 "values under _private/ are not encrypted on this ledger, and every member can \
                  read them. Confidential spaces need format 3",
             );
         }
-        Ok(has_executed?.then(|| Self {
+
+        if !has_executed? {
+            return Ok(None);
+        }
+        Ok(Some(Self {
             is_unreserved: true,
             ..self.clone()
         }))
@@ -107,6 +113,7 @@ impl Client {
     fn has_private(&self, operation: &[u8], find: Find) -> bool {
         // The search is much cheaper than decoding a transaction.
         static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PRIVATE));
+
         FINDER.find(operation).is_some()
             && !self.is_unreserved
             && is_possible(self.shared.rules.genesis())
@@ -116,10 +123,12 @@ impl Client {
     /// Submits a condition on a plain value under [`PRIVATE`], which is invalid from format 3, and
     /// returns whether it has executed.
     async fn probe(&self) -> Result<bool, ClientError> {
-        let (shared, start) = (&self.shared, Instant::now());
+        let shared = &self.shared;
+        let start = Instant::now();
         let probe = Transaction::default().only_if(PRIVATE, Condition::Value(Bytes::new()));
         let probe = Operation::Transact(probe).to_bytes().map_err(invalid)?;
         let sequence = u64::from_le_bytes(random_bytes()?);
+
         shared.refresh_height().await?;
         let transaction = consortium_blocks::Transaction {
             sequence,
@@ -127,22 +136,21 @@ impl Client {
             operation: probe.into(),
         };
         let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &[transaction]);
-        let mut results = shared
-            .send(
-                &shared.submission(group, Wait::Durable, start),
-                once(sequence),
-            )
-            .await;
+
+        let submission = shared.submission(group, Wait::Durable, start);
+        let mut results = shared.send(&submission, once(sequence)).await;
         let submitted = match results.pop().ok_or(ClientError::Closed)? {
             Err(ClientError::Refused { problem }) if problem.code == "invalid" => return Ok(false),
             result => result?,
         };
+
         // Signed replies are not enough, because the committee that this client knows may be an
         // earlier one. A custom transport may have nothing better, so replies count there, unless
         // one member alone could give them.
         if !shared.link().transport.doors().is_empty() || shared.rules.faults() == 0 {
             self.short_proof(&submitted, shared.options.limit).await?;
         }
+
         let code = submitted.result.map(|result| result.code);
         Ok(code == Some(0) || code == Some(Code::Unmet as u16))
     }

@@ -70,6 +70,7 @@ impl Sealer {
                 format!("the space {prefix} is forgettable, so no block may hold its values");
             return Err(ConfidentialError::Invalid { reason });
         }
+
         self.envelope(key, value, nonce)
     }
 
@@ -151,16 +152,19 @@ impl Keyring {
         };
         let is_erasable = named.is_some() && self.has_erasable_key(&operation).await?;
         let is_proposal = Operation::has_agreement_tag(&operation);
+
         let mut rejected: Option<(Submitted, Vec<u32>)> = None;
         for attempt in 1.. {
             let id = named.map(|(_, id)| id_of_attempt(id, attempt));
             let keystore = named.map(|(keystore, _)| keystore);
             let retried = keystore.zip(id.as_deref());
-            let (mut deliveries, mut earlier) = (Deliveries::default(), None);
+
+            let mut deliveries = Deliveries::default();
+            let mut earlier = None;
             let mut nonce = random_bytes::<32>()?.to_vec();
             if let Some(((_, id), (keystore, retry))) = named.zip(retried) {
                 let saved = client.shared.earlier_operation(keystore, retry).await?;
-                earlier = saved.and_then(|it| Some(forms::split(&it)?.1));
+                earlier = saved.and_then(|saved| Some(forms::split(&saved)?.1));
                 nonce = sha256(&[id.as_bytes()]).0.to_vec();
                 // The other envelopes stay, so their nonce must not depend on a forgettable value.
                 if is_erasable {
@@ -169,6 +173,7 @@ impl Keyring {
                     nonce.extend(sha256(&[&operation]).0);
                 }
             }
+
             let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
             let mut sealed = sealed.await?;
             if forgettable.is_empty() {
@@ -177,6 +182,7 @@ impl Keyring {
             if let Some((submitted, _)) = rejected.take_if(|(_, old)| *old == epochs(&sealed)) {
                 return Ok(submitted);
             }
+
             let wait = if deliveries.is_empty() {
                 wait
             } else {
@@ -187,6 +193,7 @@ impl Keyring {
             self.note(&submitted);
             // This rare step has a large future.
             Box::pin(self.deliver(deliveries, &submitted, is_proposal)).await?;
+
             let code = submitted.result.as_ref().map(|result| result.code);
             if code == Some(Code::Unmet as u16) {
                 return self.report_unmet(&operation, submitted).await;
@@ -194,6 +201,7 @@ impl Keyring {
             if code != Some(Code::StaleEpoch as u16) {
                 return Ok(submitted);
             }
+
             self.expire();
             if attempt == ATTEMPTS_MAX {
                 return Ok(submitted);
@@ -228,16 +236,19 @@ impl Keyring {
     ///
     /// Fails for a forgettable value, which only [`Keyring::submit`] can deliver.
     pub async fn seal(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
-        let (nonce, mut deliveries) = (random_bytes::<32>()?, Deliveries::default());
+        let nonce = random_bytes::<32>()?;
+        let mut deliveries = Deliveries::default();
         let sealed = self.seal_like(operation, &nonce, None, &mut deliveries);
         let sealed = sealed.await?;
-        deliveries.require_none().map(|()| sealed)
+        deliveries.require_none()?;
+        Ok(sealed)
     }
 
     /// Like [`Keyring::seal`], but replaces forgettable values with stand-ins and drops them. Pass
     /// the result only to [`Client::dry_run`](crate::Client::dry_run).
     pub async fn seal_for_dry_run(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
-        let (nonce, mut dropped) = (random_bytes::<32>()?, Deliveries::default());
+        let nonce = random_bytes::<32>()?;
+        let mut dropped = Deliveries::default();
         self.seal_like(operation, &nonce, None, &mut dropped).await
     }
 
@@ -246,9 +257,11 @@ impl Keyring {
         &self,
         all: Transaction,
     ) -> Result<Transaction, ConfidentialError> {
-        let (nonce, mut deliveries) = (random_bytes::<32>()?, Deliveries::default());
+        let nonce = random_bytes::<32>()?;
+        let mut deliveries = Deliveries::default();
         let sealed = self.seal_all(all, &nonce, None, &mut deliveries).await?;
-        deliveries.require_none().map(|()| sealed)
+        deliveries.require_none()?;
+        Ok(sealed)
     }
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
@@ -259,6 +272,7 @@ impl Keyring {
         if let Some((_, sealer)) = cached.filter(|(at, _)| at.elapsed() < SPACE_AGE) {
             return Ok(sealer);
         }
+
         let seen = self.checked(key).await?;
         let sealer = self.sealer_of(&seen, seen.space.epoch).await?;
         // Cached keys can come from a state that was only read, and so was never checked.
@@ -272,6 +286,7 @@ impl Keyring {
             });
         }
         self.check_names(&seen).await?;
+
         let mut sealers = lock(&self.0.sealers);
         sealers.retain(|_, (at, _)| at.elapsed() < SPACE_AGE);
         sealers.insert(seen.space.prefix.clone(), (seen.at, sealer.clone()));
@@ -289,16 +304,20 @@ impl Keyring {
     /// Fails if a correct member says that a reader's key has lost its name. The ledger would
     /// reject the write, but whoever has stolen that key could open the attempt.
     async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
-        let (lists, shared) = (self.signers().await, &self.client().shared);
+        let lists = self.signers().await;
+        let shared = &self.client().shared;
         let enough = (shared.rules.faults() + 1).min(shared.link().transport.members_count());
+
         for (key, reader) in &seen.space.readers {
             let name = reader.who.to_string();
             let lacks = |list: &&Signers| {
                 let mut signers = list.signers.iter();
-                list.height >= seen.height && !signers.any(|it| it.key == *key && it.name == name)
+                list.height >= seen.height
+                    && !signers.any(|signer| signer.key == *key && signer.name == name)
             };
             if lists.iter().filter(lacks).count() >= enough.max(1) {
-                let (prefix, who) = (seen.space.prefix.clone(), reader.who.clone());
+                let prefix = seen.space.prefix.clone();
+                let who = reader.who.clone();
                 return Err(ConfidentialError::RevokedReader { prefix, who });
             }
         }
@@ -337,14 +356,15 @@ impl Keyring {
             if !is_private(key) {
                 continue;
             }
+
             let stored_key = self.key_to_sign(key).await?;
             if let Condition::Value(expected) = condition {
-                *condition = match earlier.map(|it| it.conditions.get(index)) {
+                *condition = match earlier.map(|earlier| earlier.conditions.get(index)) {
                     Some(Some((_, Condition::Version(number)))) => Condition::Version(*number),
                     Some(_) => NEVER,
                     None => match self.get(key).await {
-                        Ok(Some(it)) if it.value.as_ref() == Some(&*expected) => {
-                            Condition::Version(it.number)
+                        Ok(Some(version)) if version.value.as_ref() == Some(&*expected) => {
+                            Condition::Version(version.number)
                         }
                         Ok(_) | Err(ConfidentialError::Forgotten { .. }) => NEVER,
                         Err(error) => return Err(error),
@@ -353,6 +373,7 @@ impl Keyring {
             }
             *key = stored_key;
         }
+
         for (index, (key, value)) in all.changes.iter_mut().enumerate() {
             if !is_private(key) {
                 continue;
@@ -361,7 +382,8 @@ impl Keyring {
                 *key = self.key_to_sign(key).await?;
                 continue;
             };
-            let saved = earlier.and_then(|it| it.changes.get(index)?.1.as_ref());
+
+            let saved = earlier.and_then(|earlier| earlier.changes.get(index)?.1.as_ref());
             let sealer = match saved.and_then(|saved| sealed_epoch(saved)) {
                 Some(epoch) => {
                     let seen = self.0.opener.find(key).await?;
@@ -370,17 +392,21 @@ impl Keyring {
                 }
                 None => self.sealer(key).await?,
             };
+
             if sealer.keys.is_erasable() {
                 (*key, *value) = deliveries.seal(&sealer, key, value, saved)?;
                 continue;
             }
+
             let sealed = sealer.seal(key, value, nonce)?;
             // An earlier attempt may have had its epoch from a state that nobody has checked.
             if saved.is_some_and(|saved| *saved != sealed.envelope) {
                 return Err(ClientError::Conflict.into());
             }
-            (*key, *value) = (sealed.stored_key.into(), sealed.envelope.into());
+            *key = sealed.stored_key.into();
+            *value = sealed.envelope.into();
         }
+
         Ok(all)
     }
 
@@ -390,6 +416,7 @@ impl Keyring {
         let Some(seen) = self.0.opener.find(key).await? else {
             return Ok(false);
         };
+
         let predecessors = match seen.predecessors.get() {
             Some(known) => known,
             None => {
@@ -397,7 +424,8 @@ impl Keyring {
                 seen.predecessors.get_or_init(|| read)
             }
         };
-        predecessors.check(key).map(|()| true)
+        predecessors.check(key)?;
+        Ok(true)
     }
 
     /// Fails if the client remembers another space for one of the keys of `opened`.

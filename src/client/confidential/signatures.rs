@@ -50,7 +50,9 @@ impl List {
             revision: space.revision,
             epoch: space.epoch,
             check: Digest(space.check),
-            readers: readers.map(|(key, it)| (*key, it.who.clone())).collect(),
+            readers: readers
+                .map(|(key, reader)| (*key, reader.who.clone()))
+                .collect(),
         }
     }
 
@@ -58,8 +60,10 @@ impl List {
     pub(super) fn after(mut self, change: &ReaderChange) -> Self {
         self.readers.retain(|key, _| !change.remove.contains(key));
         self.readers.extend(change.add.clone());
+
         if let Some(check) = change.check {
-            (self.epoch, self.check) = (self.epoch.saturating_add(1), Digest(check));
+            self.epoch = self.epoch.saturating_add(1);
+            self.check = Digest(check);
         }
         if change.check.is_some() || !change.remove.is_empty() || !change.add.is_empty() {
             self.revision = self.revision.wrapping_add(1);
@@ -100,8 +104,8 @@ fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {
 }
 
 fn has_signed(stored: &[StoredSignature], signer: &PublicKey, statement: &SignBytes) -> bool {
-    let mut own = stored.iter().filter(|it| it.signer == *signer);
-    own.any(|it| Verifier::ed25519().is_valid(signer, statement, &it.signature))
+    let mut own = stored.iter().filter(|stored| stored.signer == *signer);
+    own.any(|stored| Verifier::ed25519().is_valid(signer, statement, &stored.signature))
 }
 
 impl Keyring {
@@ -109,7 +113,7 @@ impl Keyring {
     /// can show that, because the members could deny an upgrade.
     fn is_strict(&self) -> bool {
         let genesis = self.client().shared.rules.genesis();
-        genesis.is_some_and(|it| it.version >= 4 && it.successor_of.is_none())
+        genesis.is_some_and(|genesis| genesis.version >= 4 && genesis.successor_of.is_none())
     }
 
     fn signature(&self, statement: &SignBytes) -> Signature {
@@ -126,6 +130,7 @@ impl Keyring {
         if is_key_signed || self.0.pins.is_signed(list) {
             return Ok(Some(self.signature(&list.statement())));
         }
+
         self.warn_of_unsigned(list);
         Ok(None)
     }
@@ -152,10 +157,8 @@ impl Keyring {
         key: ReadingKey,
     ) -> Result<Option<Submitted>, ConfidentialError> {
         let signature = self.signature(&key_statement(&self.client().public(), &key));
-        match self
-            .execute(&Operation::AnnounceSignedKey(key, signature))
-            .await
-        {
+        let operation = Operation::AnnounceSignedKey(key, signature);
+        match self.execute(&operation).await {
             Err(ConfidentialError::Client(ClientError::Refused { problem }))
                 if problem.code == "invalid" && !self.is_strict() =>
             {
@@ -202,8 +205,10 @@ impl Keyring {
         for _ in 1..READS_MAX {
             let error = match self.check_list(&seen, key).await {
                 Err(error @ ConfidentialError::Changed { .. }) => error,
-                checked => return checked.map(|()| seen),
+                Err(error) => return Err(error),
+                Ok(()) => return Ok(seen),
             };
+
             // The signature or the pin may be newer than the list that was read.
             let again = self.current(key).await?;
             if again.space.revision == seen.space.revision {
@@ -211,15 +216,19 @@ impl Keyring {
             }
             seen = again;
         }
-        self.check_list(&seen, key).await.map(|()| seen)
+
+        self.check_list(&seen, key).await?;
+        Ok(seen)
     }
 
     async fn check_list(&self, seen: &Seen, key: &[u8]) -> Result<(), ConfidentialError> {
-        let (pins, list) = (&self.0.pins, List::of(&seen.space));
+        let pins = &self.0.pins;
+        let list = List::of(&seen.space);
         pins.predecessors(&seen.space)?.check(key)?;
         if pins.has(&list)? {
             return Ok(());
         }
+
         let signer = self.signer_of(seen).await?;
         pins.advance(&list, signer, &self.client().public(), self.is_strict())?;
         if signer.is_none() {
@@ -240,15 +249,21 @@ impl Keyring {
     #[doc(hidden)]
     pub async fn trusted(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
         let seen = self.current(prefix).await?;
-        let (list, signer) = (List::of(&seen.space), self.signer_of(&seen).await?);
+        let list = List::of(&seen.space);
+        let signer = self.signer_of(&seen).await?;
         self.0.pins.trust(&list, signer.is_some(), signer)?;
         if signer.is_none() {
             self.warn_of_unsigned(&list);
         }
+
         let found = self.announced_keys(&list.readers).await?;
         for (holder, now) in self.unknown_keys(&found).await? {
             // The user has not seen the reading keys, so this must not undo a signature.
-            let known = self.0.pins.reading_key(&holder)?.filter(|it| it.signed);
+            let known = self
+                .0
+                .pins
+                .reading_key(&holder)?
+                .filter(|known| known.signed);
             let is_acceptable = match known {
                 Some(known) => now.signed && now.generation >= known.generation,
                 None => now.signed || !self.is_strict(),
@@ -257,6 +272,7 @@ impl Keyring {
                 self.remember_key(&holder, &list.readers[&holder], &now)?;
             }
         }
+
         self.expire();
         Ok(seen.space.clone())
     }
@@ -271,26 +287,32 @@ impl Keyring {
         if let Some((_, who)) = readers.iter().find(|(key, _)| !found.contains_key(key)) {
             return Err(ConfidentialError::NoReadingKey { who: who.clone() });
         }
+
         for (holder, now) in self.unknown_keys(&found).await? {
-            let (who, known) = (&readers[&holder], self.0.pins.reading_key(&holder)?);
+            let who = &readers[&holder];
+            let known = self.0.pins.reading_key(&holder)?;
             let other = known.filter(|known| known.key != now.key);
+
             let must_be_signed = self.is_strict()
                 || holder == self.client().public()
-                || other.as_ref().is_some_and(|it| it.signed);
+                || other.as_ref().is_some_and(|known| known.signed);
             if must_be_signed && !now.signed {
                 return Err(ConfidentialError::UnsignedReadingKey { who: who.clone() });
             }
-            if other
-                .as_ref()
-                .is_some_and(|it| it.signed && now.generation < it.generation)
+
+            if let Some(known) = &other
+                && known.signed
+                && now.generation < known.generation
             {
                 return Err(ConfidentialError::invalid(format!(
                     "the members show an older reading key of {who} than this client has seen. If \
                      the ledger was restored, {who} must replace its reading key again"
                 )));
             }
+
             if other.is_some() && !now.signed {
-                let (prefix, key) = (list.prefix.clone(), &now.key);
+                let prefix = list.prefix.clone();
+                let key = &now.key;
                 let what = format!("{who} now has the unsigned reading key {key}");
                 if list.readers.contains_key(&holder) {
                     return Err(ConfidentialError::Changed { prefix, what });
@@ -300,8 +322,10 @@ impl Keyring {
                      file key-{holder}.json under $CONSORTIUM_HOME/confidential"
                 )));
             }
+
             self.remember_key(&holder, who, &now)?;
         }
+
         Ok(found)
     }
 
@@ -313,11 +337,15 @@ impl Keyring {
         if readers.is_empty() {
             return Ok(ReadingKeys::new());
         }
+
         let query = Query::ReadingKeys(readers.keys().copied().collect());
         let page = self.0.opener.first(query).await?;
         self.note_height(page.height);
+
         let announced = page.answer.reading_keys.iter();
-        Ok(announced.map(|it| (it.stamp.client, it.key)).collect())
+        Ok(announced
+            .map(|announced| (announced.stamp.client, announced.key))
+            .collect())
     }
 
     /// Returns those of `found` that are neither our own nor remembered exactly as they are.
@@ -338,6 +366,7 @@ impl Keyring {
         if open.is_empty() {
             return Ok(Vec::new());
         }
+
         let holders = open.iter().map(|(holder, ..)| holder.0).collect();
         let stored = self.signatures(holders).await?;
         let unknown = open.into_iter().filter_map(|(holder, key, known)| {

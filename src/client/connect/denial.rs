@@ -50,7 +50,9 @@ impl AskError {
     /// Returns the error of a request that all members failed, given one error for each member.
     #[doc(hidden)]
     pub fn of_all(errors: impl IntoIterator<Item = Self>) -> Self {
-        let (mut denials, mut count, mut other) = (Denials::default(), 0, None);
+        let mut denials = Denials::default();
+        let mut count = 0;
+        let mut other = None;
         for error in errors {
             count += 1;
             // An error response says more about the cause than a failed connection does.
@@ -58,6 +60,7 @@ impl AskError {
                 other = Some(error);
             }
         }
+
         denials.conclude(count, other)
     }
 }
@@ -102,13 +105,18 @@ impl Denials {
 
     /// Returns one problem that names each member and cause, once `listed` members have denied.
     pub(crate) fn of_all(&self, listed: usize) -> Option<Problem> {
-        let first = self.0.first().filter(|_| self.0.len() >= listed)?;
+        if self.0.len() < listed {
+            return None;
+        }
+        let first = self.0.first()?;
+
         let mut helps: Vec<&str> = Vec::new();
         for problem in &self.0 {
             if !helps.contains(&&*problem.help) {
                 helps.push(&problem.help);
             }
         }
+
         Some(Problem {
             message: self.causes(),
             help: Cow::Owned(helps.join(". Also ")),
@@ -130,6 +138,7 @@ impl Denials {
         if let Some(problem) = self.of_all(listed) {
             return AskError::Problem(problem);
         }
+
         match other.unwrap_or(AskError::Silent) {
             error @ (AskError::Broken(_) | AskError::Silent) if !self.0.is_empty() => {
                 AskError::Broken(self.after(&error.to_string()))
@@ -149,6 +158,7 @@ impl Denials {
             let (member, cause) = message.split_once(": ").unwrap_or(("a member", message));
             causes.entry(cause).or_default().insert(member);
         }
+
         let lines = causes
             .into_iter()
             .map(|(cause, members)| format!("{}: {cause}", Vec::from_iter(members).join(", ")));
@@ -204,6 +214,7 @@ pub(crate) fn of_response(
         ),
         None => return None,
     };
+
     Some(Problem::new(status, code, format!("{base}: {cause}"), help))
 }
 
@@ -227,7 +238,7 @@ pub(crate) fn skipped(base: &str, sequence: u64) -> Problem {
 
 /// Returns a member's explanation as one short line, without the token in case it was echoed.
 fn quoted(message: &str, token: Option<&str>) -> String {
-    let message = token.map_or_else(|| message.to_owned(), |it| message.replace(it, "…"));
+    let message = token.map_or_else(|| message.to_owned(), |token| message.replace(token, "…"));
     let visible = |letter: char| if letter.is_control() { ' ' } else { letter };
     message.chars().take(QUOTED_MAX).map(visible).collect()
 }
@@ -248,7 +259,7 @@ pub(crate) fn of_tls(
         of_certificate(error)
     } else if let rustls::Error::AlertReceived(alert) = error {
         let (cause, help) = of_alert(*alert)?;
-        match identity.and_then(|it| obstacles::check_algorithms(&it.cert).err()) {
+        match identity.and_then(|identity| obstacles::check_algorithms(&identity.cert).err()) {
             Some(obstacle) => (format!("{cause}. The client certificate {obstacle}"), help),
             None => (cause, help),
         }
@@ -262,6 +273,7 @@ pub(crate) fn of_tls(
     } else {
         return None;
     };
+
     Some(tls_failed(base, &cause, help))
 }
 
@@ -342,6 +354,7 @@ fn of_certificate(error: &CertificateError) -> (String, &'static str) {
              to replace it",
         ),
     };
+
     (format!("its TLS certificate {cause}"), help)
 }
 
@@ -377,5 +390,6 @@ fn of_alert(alert: AlertDescription) -> Option<(String, &'static str)> {
         ),
         _ => return None,
     };
+
     Some((cause.into(), help))
 }

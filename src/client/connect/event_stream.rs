@@ -97,6 +97,7 @@ impl EventStream {
                 let Some(step) = read_message(&message)? else {
                     continue;
                 };
+
                 if let Some(reason) = step.misplaced(self.next) {
                     return Err(AskError::Malformed(reason));
                 }
@@ -107,9 +108,11 @@ impl EventStream {
                     let reason = format!("the member skipped event {}", self.next);
                     return Err(AskError::Malformed(reason));
                 }
+
                 self.next = step.last() + 1;
                 return Ok(step);
             }
+
             if self.text.len() > EVENT_BYTES_MAX {
                 return Err(malformed("an event exceeds the size limit"));
             }
@@ -144,6 +147,7 @@ pub(crate) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
         let mut lines = text.lines();
         lines.find_map(|line| line.strip_prefix(name).map(str::trim_start))
     };
+
     let Some(data) = field("data:") else {
         let last = field("id:").map(serde_json::from_str).transpose();
         return Ok(last.map_err(malformed)?.map(|last| Chosen::Passed { last }));
@@ -152,6 +156,7 @@ pub(crate) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
         let problem: Problem = serde_json::from_str(data).map_err(malformed)?;
         return Err(AskError::Problem(problem));
     }
+
     let event = serde_json::from_str(data).map_err(malformed)?;
     Ok(Some(Chosen::Event(event)))
 }

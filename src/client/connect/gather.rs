@@ -105,17 +105,26 @@ where
     let mut hedge_delay = Backoff::new(plan.hedge_delay, plan.limit);
     let mut hedge_at = Instant::now() + hedge_delay.next_delay();
     let mut first_turns = plan.order.len();
-    let (mut requests, mut pending, mut overdue) = (FuturesUnordered::new(), Vec::new(), 0);
+    let mut requests = FuturesUnordered::new();
+    let mut pending = Vec::new();
+    let mut overdue = 0;
+
     loop {
         while pending.len() < plan.in_flight.saturating_add(overdue)
             && let Some(member) = plan.order.pop_front()
         {
-            let pause = plan.retry_pause.filter(|_| first_turns == 0);
+            let pause = if first_turns == 0 {
+                plan.retry_pause
+            } else {
+                None
+            };
             first_turns = first_turns.saturating_sub(1);
+
             let request = question(member, deadline.saturating_duration_since(Instant::now()));
             requests.push(send(member, pause, request));
             pending.push(member);
         }
+
         let response = tokio::select! {
             biased;
             response = requests.next() => response,
@@ -129,18 +138,22 @@ where
         let Some(response) = response else {
             return pending;
         };
-        let (member, took) = (response.member, response.took);
+
+        let member = response.member;
+        let took = response.took;
         pending.retain(|other| *other != member);
         let may_recover = matches!(&response.result, Err(error) if !error.is_access_denied());
         if may_recover && plan.retry_pause.is_some() {
             plan.order.push_back(member);
         }
-        let patience;
-        (plan.in_flight, patience) = match rule(response) {
+
+        let (in_flight, patience) = match rule(response) {
             Next::Done => return pending,
             Next::Ask(count, patience) => (count, patience),
             Next::AskAll(patience) => (usize::MAX, patience),
         };
+        plan.in_flight = in_flight;
+
         let wait = match patience {
             Patience::Full => continue,
             Patience::Long => LONG_WAIT.max(took * SLOW_FACTOR),

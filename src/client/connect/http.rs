@@ -70,14 +70,12 @@ impl ConnectionPool {
     /// Creates a pool for `address`, or returns the reason why the address is invalid.
     pub(crate) fn new(address: &str, credentials: &Credentials) -> Result<Self, String> {
         let (url, base) = parse_address(address)?;
-        let (is_tls, password) = (url.scheme() == "https", authorization(&url));
+        let is_tls = url.scheme() == "https";
+        let password = authorization(&url);
         let is_private = is_tls || is_loopback(&url);
-        if credentials
-            .token
-            .as_deref()
-            .and_then(Token::header)
-            .is_some()
-        {
+
+        let bearer = credentials.token.as_deref().and_then(Token::header);
+        if bearer.is_some() {
             if !is_private {
                 let reason = "a token is sent over plain HTTP only to a loopback address, because \
                               others could read it; use https://";
@@ -87,19 +85,29 @@ impl ConnectionPool {
                 return Err("a request cannot carry both a token and a password".into());
             }
         }
+
         let roots = if is_tls {
             credentials.roots.clone().unwrap_or_else(Roots::system)
         } else {
             Roots::none()
         };
         let connector = Connector::new(!is_tls || roots.is_pinned());
-        let identity = credentials.identity.clone().filter(|_| is_tls);
+        let identity = if is_tls {
+            credentials.identity.clone()
+        } else {
+            None
+        };
         let client = connector.into_client(roots.config(identity.clone()));
+
         Ok(Self {
             base,
             password,
             // An optional token file that appears later is subject to the same rule as above.
-            token: credentials.token.clone().filter(|_| is_private),
+            token: if is_private {
+                credentials.token.clone()
+            } else {
+                None
+            },
             identity,
             is_for_keys: false,
             client,
@@ -161,14 +169,15 @@ impl ConnectionPool {
             if !answer.status().is_redirection() {
                 return Ok(answer);
             }
+
             let location = answer.headers().get(LOCATION);
             let location = location
                 .and_then(|location| location.to_str().ok())
                 .unwrap_or_default();
             let next = redirected(&address, location, method, answer.status());
-            address = match next.filter(|_| !self.has_credentials() && !self.is_for_keys) {
-                Some(next) => next,
-                None => {
+            address = match next {
+                Some(next) if !self.has_credentials() && !self.is_for_keys => next,
+                Some(_) | None => {
                     let to = location.strip_suffix(path).unwrap_or(location);
                     let to = if to.is_empty() { "elsewhere" } else { to };
                     let reason =
@@ -180,9 +189,13 @@ impl ConnectionPool {
                     return Err(AskError::Broken(reason));
                 }
             };
-            let password = self.password.as_ref();
-            authorization = password.filter(|_| is_same_origin(&self.base, &address));
+
+            authorization = match &self.password {
+                Some(password) if is_same_origin(&self.base, &address) => Some(password),
+                Some(_) | None => None,
+            };
         }
+
         let reason = format!(
             "{} redirects too many times; the last redirect was to {address}",
             self.base
@@ -203,11 +216,13 @@ impl ConnectionPool {
         }
         let request = request.body(Full::new(body));
         let mut request = request.map_err(|error| AskError::Broken(error.to_string()))?;
+
         let headers = request.headers_mut();
         headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
+
         let mut retries = 0..UNSENT_RETRIES_MAX;
         loop {
             match self.client.request(request.clone()).await {
@@ -224,10 +239,12 @@ impl ConnectionPool {
             if is_plain && cause.downcast_ref().is_some_and(hyper::Error::is_parse) {
                 return Some(denial::not_plain_http(&self.base));
             }
+
             let unsigned = rustls::Error::from(CertificateError::ApplicationVerificationFailure);
             if self.is_for_keys && cause.downcast_ref() == Some(&unsigned) {
                 return Some(denial::unsigned_certificate(&self.base));
             }
+
             let identity = self.identity.as_deref().map(Renewed::get);
             denial::of_tls(&self.base, cause.downcast_ref()?, identity.as_deref())
         });
@@ -245,6 +262,7 @@ pub(crate) fn parse_address(address: &str) -> Result<(Url, String), String> {
     if url.query().is_some() || url.fragment().is_some() {
         return Err("an address must not contain ? or #".into());
     }
+
     let mut bare = url.clone();
     // Both calls fail only for a URL without a host.
     let removed = bare.set_username("").and_then(|()| bare.set_password(None));
@@ -279,11 +297,12 @@ fn redirected(
     method: &Method,
     status: StatusCode,
 ) -> Option<String> {
+    if location.is_empty() {
+        return None;
+    }
     let address = Url::parse(address).ok()?;
-    let next = address
-        .join(location)
-        .ok()
-        .filter(|_| !location.is_empty())?;
+    let next = address.join(location).ok()?;
+
     let is_same_host = next.scheme() == address.scheme() && next.host() == address.host();
     // Repeating a POST is safe, because a signed transaction executes only once. However, 303 asks
     // for a GET instead, which would not submit anything.
@@ -295,6 +314,7 @@ fn redirected(
         StatusCode::SEE_OTHER => method == Method::GET,
         _ => false,
     };
+
     (is_same_host && is_same_request).then(|| next.into())
 }
 
@@ -306,6 +326,7 @@ fn authorization(url: &Url) -> Option<HeaderValue> {
     if url.username().is_empty() && password.is_none() {
         return None;
     }
+
     let both = [plain(url.username()), password.unwrap_or_default()].join(&b':');
     let text = format!("Basic {}", BASE64_STANDARD.encode(both));
     let mut value = HeaderValue::try_from(text).ok()?;
@@ -389,6 +410,7 @@ impl Service<Uri> for Connector {
             let reason = "HTTPS_PROXY must be an http:// address";
             return Box::pin(async move { Err(io::Error::other(reason).into()) });
         }
+
         let mut tunnel = Tunnel::new(proxy.uri().clone(), self.sockets.clone());
         if let Some(authorization) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(authorization.clone());

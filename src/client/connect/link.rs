@@ -30,6 +30,7 @@ impl Link {
     ) -> Arc<Self> {
         let [a, b, c, d, e, f, g, h, ..] = *client.as_bytes();
         let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+
         Arc::new(Self {
             stats: MemberStats::new(Arc::clone(&transport), seed),
             hedge: Hedge::new(transport.members_count()),

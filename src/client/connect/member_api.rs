@@ -343,6 +343,7 @@ impl Api {
         {
             return Ok(value);
         }
+
         parse(status, &body)
     }
 
@@ -354,9 +355,12 @@ impl Api {
             if index > 0 && path.len() + 2 * key.len() > PATH_BYTES_MAX {
                 break;
             }
-            path.extend((index > 0).then_some(','));
+            if index > 0 {
+                path.push(',');
+            }
             path.push_str(&const_hex::encode(key));
         }
+
         self.get_proved(&path, true, limit).await
     }
 
@@ -370,13 +374,14 @@ impl Api {
     ) -> Result<EventProof, AskError> {
         let mut path = String::from("/v1/receipts?sequences=");
         let sequences = &sequences[..sequences.len().min(RECEIPTS_MAX)];
-        for run in sequences.chunk_by(|a, b| a.checked_add(1) == Some(*b)) {
+        for run in sequences.chunk_by(|one, next| one.checked_add(1) == Some(*next)) {
             let range = format!("{}-{},", run[0], run[run.len() - 1]);
             if path.len() + range.len() > PATH_BYTES_MAX {
                 break;
             }
             path += &range;
         }
+
         self.get(path.trim_end_matches(','), limit).await
     }
 
@@ -415,21 +420,23 @@ impl Api {
         if let Some(party) = filter.party.as_ref().map(ToString::to_string) {
             path += &format!("&party={}", utf8_percent_encode(&party, NON_ALPHANUMERIC));
         }
+
         let open = async |format: &str| {
             let path = format!("{path}{format}");
             self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE)
                 .await
         };
-        let mut reply = open(if filter.has_hex_operations {
+        let format = if filter.has_hex_operations {
             "&format=hex"
         } else {
             ""
-        })
-        .await?;
+        };
+        let mut reply = open(format).await?;
         // Members of earlier releases do not know that format.
         if filter.has_hex_operations && matches!(reply, Reply::Failure(400, _)) {
             reply = open("").await?;
         }
+
         let response = match reply {
             Reply::Success(response) => response,
             Reply::Failure(status, body) => return Err(problem(status, &body)),
@@ -459,11 +466,13 @@ impl Api {
             Wait::Executed => "executed",
             Wait::Durable => "durable",
         };
-        let ms = limit.as_millis().clamp(1, 120_000);
-        let path = format!("/v1/transactions?wait={wait}&timeout_ms={ms}");
+        let timeout_ms = limit.as_millis().clamp(1, 120_000);
+        let path = format!("/v1/transactions?wait={wait}&timeout_ms={timeout_ms}");
+
         // The caller handles a rate limit, because it can turn to another member at once.
         let sent = self.exchange(Method::POST, &path, group, limit + GRACE, Duration::ZERO);
         let (status, body) = sent.await?;
+
         if status != 200
             && let Ok(all) = serde_json::from_slice::<AllRefused>(&body)
         {
@@ -477,6 +486,7 @@ impl Api {
         if status != 200 {
             return Err(problem(status, &body));
         }
+
         crate::write::submit_response::parse(&body).map_err(malformed)
     }
 
@@ -556,11 +566,13 @@ impl Api {
         if !with_proof || !self.wants_short_proofs || is_old {
             return self.fetch(path, limit).await;
         }
+
         let start = Instant::now();
         let (status, body) = self.fetch(&format!("{path}&views=false"), limit).await?;
         if status != 400 {
             return Ok((status, body));
         }
+
         let left = limit.saturating_sub(start.elapsed());
         let (status, body) = self.fetch(path, left).await?;
         if matches!(status, 200 | 404) {
@@ -606,12 +618,14 @@ impl Api {
         let Some(slot) = &self.slot else {
             return self.send_to(&self.pool, method, path, body, patience).await;
         };
+
         let start = Instant::now();
         loop {
             let session = slot.session().await?;
             let sent = self
                 .send_to(&session.api.pool, method, path, body.clone(), patience)
                 .await;
+
             let is_stale = sent.as_ref().is_err_and(denial::needs_new_session);
             let is_broken = matches!(sent, Err(AskError::Broken(_)));
             let is_gone = is_broken || matches!(sent, Ok(Reply::Failure(502 | 503, _)));
@@ -632,7 +646,8 @@ impl Api {
         body: Bytes,
         patience: Duration,
     ) -> Result<Reply, AskError> {
-        let (start, token) = (Instant::now(), pool.token());
+        let start = Instant::now();
+        let token = pool.token();
         loop {
             let bearer = token.and_then(Token::header);
             let response = pool.send(method, path, body.clone(), bearer.as_ref());
@@ -641,40 +656,46 @@ impl Api {
             if status == 200 {
                 return Ok(Reply::Success(response));
             }
+
             let retry_after = response.headers().get(RETRY_AFTER).cloned();
             let text = read_body(response).await?;
             let said = serde_json::from_slice::<Problem>(&text).ok();
-            let secret = bearer.as_ref().and_then(|it| it.to_str().ok());
-            let secret = secret.and_then(|it| it.strip_prefix("Bearer "));
+            let secret = bearer.as_ref().and_then(|header| header.to_str().ok());
+            let secret = secret.and_then(|header| header.strip_prefix("Bearer "));
+
             if let Some(mut denied) =
                 denial::of_response(pool.base(), status, said.as_ref(), secret)
             {
                 if pool.is_for_keys {
                     denial::advise_key(&mut denied);
                 }
-                if let Err(error) = token.map_or(Ok(()), Token::reload) {
+                if let Some(token) = token
+                    && let Err(error) = token.reload()
+                {
                     denied.message += &format!(" ({error})");
                 }
                 if token.and_then(Token::header) == bearer {
                     return Err(AskError::Problem(denied));
                 }
-            } else if status == 429 && said.as_ref().is_none_or(|it| it.code == RATE_LIMITED) {
+            } else if status == 429 && said.as_ref().is_none_or(|said| said.code == RATE_LIMITED) {
                 let (pause, problem) = rate_limit(said, retry_after);
                 if pause >= patience.saturating_sub(start.elapsed()) {
                     return Err(AskError::Problem(problem));
                 }
                 sleep(pause).await;
-            } else if let Some(said) = said.filter(|it| it.code == denial::PROOF_WITHHELD) {
+            } else if let Some(said) = said.filter(|said| said.code == denial::PROOF_WITHHELD) {
                 // Otherwise any member could make a client do without proofs.
-                return Err(if self.may_be_scoped() {
-                    let mut withheld = denial::withheld(pool.base(), &said, secret);
-                    if pool.is_for_keys {
-                        denial::advise_key(&mut withheld);
-                    }
-                    AskError::Problem(withheld)
-                } else {
-                    malformed("the member withheld a proof from a client without a narrow token")
-                });
+                if !self.may_be_scoped() {
+                    return Err(malformed(
+                        "the member withheld a proof from a client without a narrow token",
+                    ));
+                }
+
+                let mut withheld = denial::withheld(pool.base(), &said, secret);
+                if pool.is_for_keys {
+                    denial::advise_key(&mut withheld);
+                }
+                return Err(AskError::Problem(withheld));
             } else {
                 return Ok(Reply::Failure(status, text));
             }
@@ -695,10 +716,12 @@ fn rate_limit(said: Option<Problem>, retry_after: Option<HeaderValue>) -> (Durat
         let message = "the proxy in front of the member limits the rate of requests (HTTP 429)";
         Problem::new(429, RATE_LIMITED, message, "send fewer requests")
     });
-    let seconds = retry_after.and_then(|it| it.to_str().ok()?.parse().ok());
+
+    let seconds = retry_after.and_then(|header| header.to_str().ok()?.parse().ok());
     let asked = problem.retry_after_ms.map(Duration::from_millis);
     let pause = asked.or(seconds.map(Duration::from_secs));
     let pause = pause.unwrap_or(RATE_PAUSE).max(RATE_PAUSE_MIN);
+
     problem.status = 429;
     problem.retry_after_ms = Some(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
     (pause, problem)
@@ -714,6 +737,7 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, AskError> {
     let announced = usize::try_from(response.body().size_hint().lower()).unwrap_or(0);
     let mut body = Vec::with_capacity(announced.min(RESERVED_BYTES_MAX));
     let mut pieces = response.into_body().into_data_stream();
+
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| broken(&error))?;
         if body.len() + piece.len() > ANSWER_BYTES_MAX {

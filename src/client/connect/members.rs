@@ -14,7 +14,7 @@ use consortium_crypto::Digest;
 use super::discovery;
 use super::event_stream::EventStream;
 use super::hedge::Hedge;
-use crate::read::tail::{Source, Tail};
+use crate::read::tail::{EventSource, Tail};
 use crate::{Api, AskError, Asked, lock};
 
 /// A read-only client for several members of one ledger, with automatic failover.
@@ -63,6 +63,7 @@ impl Members {
         let mut seen = BTreeSet::new();
         let is_new = |api: &Api| seen.insert(api.base().to_owned());
         let list = List::new(apis.into_iter().filter(is_new).collect());
+
         Self {
             newest: Arc::new(Mutex::new(list.clone())),
             apis: list.apis,
@@ -78,6 +79,7 @@ impl Members {
         if let Some(apis) = discovery::successors(&newest.apis) {
             *newest = List::new(apis.into());
         }
+
         let List { apis, hedge } = newest.clone();
         Self {
             apis,
@@ -165,13 +167,14 @@ impl Members {
     ) -> Option<T> {
         let mut answers: Vec<T> = answers.into_iter().collect();
         answers.sort_by_key(|answer| std::cmp::Reverse(height(answer)));
+
         let liars = Sizes::of(self.current().apis.len().max(1)).f;
         let place = liars.min(answers.len().checked_sub(1)?);
         Some(answers.swap_remove(place))
     }
 }
 
-impl Source for Members {
+impl EventSource for Members {
     fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
         Box::pin(async move { self.apis[member].chosen_events(from, &filter).await })
     }
@@ -189,6 +192,6 @@ impl Source for Members {
     }
 
     fn successor(&self) -> Option<Members> {
-        Some(self.current()).filter(|it| !Arc::ptr_eq(&it.apis, &self.apis))
+        Some(self.current()).filter(|current| !Arc::ptr_eq(&current.apis, &self.apis))
     }
 }

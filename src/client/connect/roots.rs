@@ -40,7 +40,8 @@ impl Pinned {
     fn accepts(&self, leaf: &CertificateDer<'_>) -> bool {
         let fingerprint = sha256(&[leaf]).to_string();
         let is_served =
-            |path| std::fs::read_to_string(path).is_ok_and(|it| it.contains(&fingerprint));
+            |path| std::fs::read_to_string(path).is_ok_and(|text| text.contains(&fingerprint));
+
         self.first.as_ref() == Some(leaf)
             || read_certificates(&self.path).is_ok_and(|renewed| renewed[0] == *leaf)
             || self.served.as_ref().is_some_and(is_served)
@@ -87,7 +88,9 @@ impl Roots {
         Self {
             pinned: Some(Pinned {
                 path: path.to_owned(),
-                first: read_certificates(path).ok().map(|mut it| it.swap_remove(0)),
+                first: read_certificates(path)
+                    .ok()
+                    .map(|mut chain| chain.swap_remove(0)),
                 served: Some(served.to_owned()),
             }),
             ..Self::none()

@@ -194,7 +194,8 @@ impl Transport for HttpTransport {
         name: (PublicKey, u64),
         limit: Duration,
     ) -> Asked<'_, Transaction> {
-        let (api, (client, sequence)) = (&self.0[member], name);
+        let api = &self.0[member];
+        let (client, sequence) = name;
         Box::pin(async move { api.transaction((&client, sequence), true, limit).await })
     }
 
@@ -228,8 +229,8 @@ impl Transport for HttpTransport {
             let members = overlay
                 .members
                 .iter()
-                .filter(|it| gone.contains(&&*it.state));
-            Ok(members.map(|it| it.id).collect())
+                .filter(|member| gone.contains(&&*member.state));
+            Ok(members.map(|member| member.id).collect())
         })
     }
 

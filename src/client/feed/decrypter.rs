@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{Change, UNKNOWN_NAME, unreadable};
 use crate::confidential::{ConfidentialError, Fetched, Name, Opener, Pages};
 use crate::error::malformed;
-use crate::{AskError, Members, Page, Rules};
+use crate::{AskError, Members, Page, TrustRoot};
 
 /// The number of remembered hidden names at which the cache starts over.
 const NAMES_MAX: usize = 4096;
@@ -27,7 +27,7 @@ pub(super) struct Decrypter {
 /// Reads states that include the current event. An older one could lack its space or its epoch.
 struct RecentPages {
     members: Members,
-    rules: Rules,
+    rules: TrustRoot,
     floor: Height,
 }
 
@@ -35,7 +35,8 @@ impl Pages for RecentPages {
     type Error = AskError;
 
     async fn first(&self, query: Query) -> Result<Page, AskError> {
-        let (start, members) = (Instant::now(), &self.members);
+        let start = Instant::now();
+        let members = &self.members;
         while start.elapsed() < members.limit {
             let page = members.query_since(self.floor, query.clone(), &self.rules);
             let page = page.await?;
@@ -44,6 +45,7 @@ impl Pages for RecentPages {
             }
             sleep(RETRY).await;
         }
+
         Err(AskError::Silent)
     }
 
@@ -57,8 +59,9 @@ impl Pages for RecentPages {
 }
 
 impl Decrypter {
-    pub(super) fn new(members: Members, rules: Rules, secret: SecretKey) -> Self {
-        let (chain, floor) = (*rules.chain(), Height(0));
+    pub(super) fn new(members: Members, rules: TrustRoot, secret: SecretKey) -> Self {
+        let chain = *rules.chain();
+        let floor = Height(0);
         let pages = RecentPages {
             members,
             rules,
@@ -73,12 +76,17 @@ impl Decrypter {
     /// Decrypts a put or a deletion. Returns `None` for the deletion of a key that cannot exist.
     pub(super) async fn open(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
         self.opener.pages.floor = change.height;
-        let (stored_key, mut problem) = (change.stored_key.clone(), None);
+        let stored_key = change.stored_key.clone();
         self.opener.expire_below(&stored_key, change.height);
-        if let (Some(envelope), Some(client)) = (&change.value, &change.client) {
+
+        let mut problem = None;
+        if let Some(envelope) = &change.value
+            && let Some(client) = &change.client
+        {
             match self.opener.open(&stored_key, client, envelope).await {
                 Ok(opened) => {
-                    (change.key, change.value) = (opened.key.into(), Some(opened.value.into()));
+                    change.key = opened.key.into();
+                    change.value = Some(opened.value.into());
                     self.remember(&change);
                     return Ok(Some(change));
                 }
@@ -86,6 +94,7 @@ impl Decrypter {
                 Err(error) => return Err(failed(error)),
             }
         }
+
         let name = match self.names.get(&stored_key) {
             Some(name) => Name::Known(name.clone()),
             None => self.opener.name_of(&stored_key).await.map_err(failed)?,
@@ -98,6 +107,7 @@ impl Decrypter {
                 Bytes::new()
             }
         };
+
         Ok(Some(match problem {
             Some(problem) => unreadable(change, &problem),
             None => change,
@@ -108,6 +118,7 @@ impl Decrypter {
         if self.names.len() >= NAMES_MAX {
             self.names.clear();
         }
+
         if change.key != change.stored_key {
             // A slice would keep its whole transaction in memory.
             let stored_key = Bytes::copy_from_slice(&change.stored_key);

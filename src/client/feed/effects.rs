@@ -33,6 +33,7 @@ impl Interest {
         if event.result.code != 0 {
             return Vec::new();
         }
+
         let known = self.known_effects(event, base);
         known.unwrap_or_else(|| self.reload(base, Cause::Unknown, &self.prefix))
     }
@@ -48,10 +49,12 @@ impl Interest {
             None => Records::new().operation_from_json(json).ok()?,
         };
         let result = event.result.encoding.read(&event.result.value)?;
+
         if is_own(&bytes) {
             let reload = || base.reload(Cause::Vote, &self.prefix);
             return Some(Vec::from_iter(passes_ballot(&bytes, &result).then(reload)));
         }
+
         if let Ok(simple) = kv::Operation::from_bytes(&bytes) {
             let copy = Bytes::copy_from_slice;
             return Some(match simple {
@@ -63,6 +66,7 @@ impl Interest {
                 kv::Operation::Get { .. } | kv::Operation::Raw { .. } => Vec::new(),
             });
         }
+
         Some(match Operation::from_bytes(&bytes).ok()? {
             Operation::Transact(transaction) => writes(base, transaction),
             Operation::Forget(key) => vec![Change {
@@ -74,7 +78,7 @@ impl Interest {
                 let own = change
                     .grants
                     .iter()
-                    .filter(|it| Some(it.reader) == self.reader);
+                    .filter(|grant| Some(grant.reader) == self.reader);
                 // The grant for an epoch that starts here opens no earlier value.
                 if own.count() <= usize::from(change.check.is_some()) {
                     return Some(Vec::new());
@@ -82,7 +86,12 @@ impl Interest {
                 self.reload(base, Cause::Grant, &prefix)
             }
             step @ (Operation::Propose(_) | Operation::Accept(..) | Operation::Reject(_)) => {
-                let matches = |it: &Transaction| it.changes.iter().any(|it| self.may_match(&it.0));
+                let matches = |transaction: &Transaction| {
+                    transaction
+                        .changes
+                        .iter()
+                        .any(|(key, _)| self.may_match(key))
+                };
                 if !step.transaction().is_none_or(matches) {
                     return Some(Vec::new());
                 }
@@ -94,7 +103,8 @@ impl Interest {
 
     /// Returns a reload of the keys that are under both `prefix` and the follower's prefix, if any.
     fn reload(&self, base: &Change, cause: Cause, prefix: &Bytes) -> Vec<Change> {
-        let (outer, inner) = (prefix.min(&self.prefix), prefix.max(&self.prefix));
+        let outer = prefix.min(&self.prefix);
+        let inner = prefix.max(&self.prefix);
         Vec::from_iter(inner.starts_with(outer).then(|| base.reload(cause, inner)))
     }
 }
@@ -102,7 +112,7 @@ impl Interest {
 /// Returns what precedes the tag, if `stored_key` has the form of a hidden name.
 pub(super) fn before_tag(stored_key: &[u8]) -> Option<&[u8]> {
     let (space, tag) = stored_key.split_last_chunk::<TAG_DIGITS>()?;
-    let is_digit = |it: &u8| matches!(it, b'0'..=b'9' | b'a'..=b'f');
+    let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     (is_private(space) && tag.iter().all(is_digit)).then_some(space)
 }
 
@@ -118,7 +128,11 @@ fn passes_ballot(operation: &[u8], result: &[u8]) -> bool {
 
 fn write(base: &Change, key: Bytes, value: Option<Bytes>) -> Change {
     Change {
-        kind: value.as_ref().map_or(Kind::Delete, |_| Kind::Put),
+        kind: if value.is_some() {
+            Kind::Put
+        } else {
+            Kind::Delete
+        },
         stored_key: key.clone(),
         key,
         value,
@@ -132,7 +146,8 @@ fn writes(base: &Change, transaction: Transaction) -> Vec<Change> {
 }
 
 fn agreement(base: &Change, event: AgreementEvent) -> Vec<Change> {
-    let (mut step, mut all) = (base.clone(), Vec::new());
+    let mut step = base.clone();
+    let mut all = Vec::new();
     step.agreement = Some(event.id);
     step.kind = match event.step {
         AgreementStep::Proposed(proposal) => {
@@ -148,12 +163,14 @@ fn agreement(base: &Change, event: AgreementEvent) -> Vec<Change> {
             signers,
             transaction,
         } => {
-            (step.client, step.signers) = (Some(proposer), signers);
+            step.client = Some(proposer);
+            step.signers = signers;
             all = writes(&step, transaction);
             Kind::Executed
         }
         AgreementStep::Rejected => Kind::Rejected,
     };
+
     step.waiting_for.sort();
     all.push(step);
     all

@@ -32,7 +32,7 @@ pub use self::position::{ParsePositionError, Position};
 use crate::confidential::{Header, is_possible, is_private};
 use crate::error::{invalid, malformed};
 use crate::read::withheld::since;
-use crate::{Api, AskError, Client, ClientError, Members, Proved, Rules, Tail};
+use crate::{Api, AskError, Client, ClientError, Members, Proved, Tail, TrustRoot};
 
 const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";
 
@@ -56,7 +56,7 @@ const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";
 /// ```
 pub struct Feed {
     members: Members,
-    rules: Rules,
+    rules: TrustRoot,
     interest: Interest,
     #[cfg(feature = "confidential")]
     decrypter: Option<decrypter::Decrypter>,
@@ -80,7 +80,7 @@ impl Members {
         &self,
         prefix: impl Into<Bytes>,
         from: impl Into<Position>,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Feed, ClientError> {
         let Some(genesis) = rules.genesis() else {
             return Err(invalid("following changes needs the genesis file"));
@@ -94,11 +94,14 @@ impl Members {
                  that listing",
             ));
         };
-        let (prefix, reader) = (prefix.into(), None);
+
         Ok(Feed {
             members: self.clone(),
             rules: rules.clone(),
-            interest: Interest { prefix, reader },
+            interest: Interest {
+                prefix: prefix.into(),
+                reader: None,
+            },
             #[cfg(feature = "confidential")]
             decrypter: None,
             tail: all_events(self, position.sequence, rules),
@@ -134,7 +137,8 @@ impl Feed {
     #[cfg(feature = "confidential")]
     #[must_use]
     pub fn read_as(mut self, secret: consortium_crypto::SecretKey) -> Self {
-        let (members, rules) = (self.members.clone(), self.rules.clone());
+        let members = self.members.clone();
+        let rules = self.rules.clone();
         self.interest.reader = Some(secret.public());
         self.decrypter = Some(decrypter::Decrypter::new(members, rules, secret));
         self
@@ -171,8 +175,12 @@ impl Feed {
         if self.ready.is_empty() {
             Box::pin(self.advance()).await?;
         }
+
         let change = self.ready.pop_front();
-        Ok(change.inspect(|change| self.position = change.position))
+        if let Some(change) = &change {
+            self.position = change.position;
+        }
+        Ok(change)
     }
 
     /// Reads one event, and queues its changes.
@@ -186,16 +194,16 @@ impl Feed {
                 Err(error) => return Err(error),
             },
         };
-        let (event, time_us) = (
-            &detailed.event,
-            detailed.time.as_deref().and_then(time::read),
-        );
+
+        let event = &detailed.event;
+        let time_us = detailed.time.as_deref().and_then(time::read);
         let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
         let base = Change {
             client: Some(event.client),
             signers: Vec::from_iter(detailed.signer.clone()),
             ..Change::new(Kind::Put, event.sequence, event.height, time_us)
         };
+
         let effects = self.interest.effects(event, &base);
         self.queue(&base, effects, base.sequence + 1).await?;
         self.event = None;
@@ -206,10 +214,12 @@ impl Feed {
     async fn skip_pruned(&mut self, pruned: AskError) -> Result<(), AskError> {
         let rules = self.rules.clone().with_short_proofs();
         let any = self.members.certified_by(&[0], &rules).await?;
-        let (header, sequence) = (any.header(), self.position.sequence);
+        let header = any.header();
+        let sequence = self.position.sequence;
         if header.receipts.size <= sequence {
             return Err(pruned);
         }
+
         let base = Change::new(Kind::Reload, sequence, header.height, header.timestamp_us);
         let reload = base.reload(Cause::Pruned, &self.interest.prefix);
         self.queue(&base, vec![reload], header.receipts.size)
@@ -232,17 +242,20 @@ impl Feed {
             index: 0,
             ..before
         };
-        let (mut height, mut changes) = (self.removals_height, VecDeque::new());
-        let may_remove = |it: &Change| it.cause.is_some_and(|cause| cause != Cause::Grant);
+
+        let mut height = self.removals_height;
+        let mut changes = VecDeque::new();
+        let may_remove = |effect: &Change| effect.cause.is_some_and(|cause| cause != Cause::Grant);
         if effects.iter().any(may_remove) || before.is_removing && base.height > height {
             (after.is_removing, height) = removals(&self.members, &self.rules, base.height).await?;
             if before.is_removing && !after.is_removing {
                 let cause = effects
-                    .pop_if(|it| it.cause.is_some())
-                    .and_then(|it| it.cause);
+                    .pop_if(|effect| effect.cause.is_some())
+                    .and_then(|effect| effect.cause);
                 effects.push(base.reload(cause.unwrap_or(Cause::Removal), &self.interest.prefix));
             }
         }
+
         for (index, mut change) in (1..).zip(effects) {
             change.position = Position { index, ..before };
             // A reload is always the last change, so no position inside the transaction follows it.
@@ -253,11 +266,16 @@ impl Feed {
                 changes.extend(self.select(change).await?);
             }
         }
+
         match changes.back_mut() {
-            Some(last) => (last.is_last, last.position) = (true, after),
+            Some(last) => {
+                last.is_last = true;
+                last.position = after;
+            }
             None => self.position = after,
         }
-        (self.ready, self.removals_height) = (changes, height);
+        self.ready = changes;
+        self.removals_height = height;
         Ok(())
     }
 
@@ -266,31 +284,38 @@ impl Feed {
         if !change.key.is_empty() && !self.interest.may_match(&change.key) {
             return Ok(None);
         }
+
         // A forgettable value is not copied, and neither is its hidden name, which could therefore
         // be under any prefix.
         if change.kind == Kind::Forget {
             return Ok(Some(change));
         }
-        if let Some(value) = change.value.as_mut().filter(|_| is_private(&change.key)) {
+
+        if let Some(value) = &mut change.value
+            && is_private(&change.key)
+        {
             let stored_bytes = without_epoch(value).len();
             if stored_bytes < value.len() {
                 value.truncate(stored_bytes);
                 return Ok(Some(change));
             }
         }
+
         // Before format 3, a value under `_private/` can be plain.
         let is_sealed = is_private(&change.key)
             && change
                 .value
                 .as_ref()
-                .is_none_or(|it| Header::read(it).is_ok())
+                .is_none_or(|value| Header::read(value).is_ok())
             && is_possible(self.rules.genesis());
         let opened = if is_sealed {
             self.open(change).await?
         } else {
             Some(change)
         };
-        Ok(opened.filter(|it| it.key.is_empty() || it.key.starts_with(&self.interest.prefix)))
+        Ok(opened.filter(|change| {
+            change.key.is_empty() || change.key.starts_with(&self.interest.prefix)
+        }))
     }
 
     async fn open(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
@@ -298,6 +323,7 @@ impl Feed {
         if let Some(decrypter) = &mut self.decrypter {
             return decrypter.open(change).await;
         }
+
         if before_tag(&change.key).is_some() {
             change.key.clear();
         }
@@ -313,22 +339,23 @@ impl Feed {
 /// proof shows this, so f + 1 members must agree.
 async fn removals(
     members: &Members,
-    rules: &Rules,
+    rules: &TrustRoot,
     floor: Height,
 ) -> Result<(bool, Height), AskError> {
     let limit = members.limit;
     let ask = |api: Api| async move {
-        match since(floor, || api.usage(limit), |it: &Usage| it.height).await {
+        match since(floor, || api.usage(limit), |usage: &Usage| usage.height).await {
             // Releases without this route have no removals either.
             Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
-            usage => usage.map(|it| (it.removals > 0, it.height)),
+            usage => usage.map(|usage| (usage.removals > 0, usage.height)),
         }
     };
-    let agreed = members.agreed(rules.faults(), ask, |a, b| a.0 == b.0);
+
+    let agreed = members.agreed(rules.faults(), ask, |one, other| one.0 == other.0);
     agreed.await?.into_iter().min().ok_or(AskError::Silent)
 }
 
-fn all_events(members: &Members, from: u64, rules: &Rules) -> Tail {
+fn all_events(members: &Members, from: u64, rules: &TrustRoot) -> Tail {
     let mut all = EventFilter::default();
     all.has_hex_operations = true;
     members.events(from).only(all).verified(rules)

@@ -54,6 +54,7 @@ impl fmt::Display for Position {
         let Some(ledger) = self.ledger else {
             return Ok(());
         };
+
         let mark = if self.is_removing { "r" } else { "" };
         write!(f, ".{}{mark}@{}", self.index, hex::encode(ledger))
     }
@@ -75,6 +76,7 @@ impl FromStr for Position {
             };
             (position.to_string() == text).then_some(position)
         };
+
         let sequence = text.parse::<u64>().ok().map(Self::from);
         sequence.or_else(whole).ok_or(ParsePositionError)
     }

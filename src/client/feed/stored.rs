@@ -10,7 +10,7 @@ use consortium_crypto::PublicKey;
 use super::effects::Interest;
 use super::{Change, Kind, removals};
 use crate::error::malformed;
-use crate::{AskError, Members, Rules};
+use crate::{AskError, Members, TrustRoot};
 
 impl Change {
     /// Returns all changes of a verified event, with keys and values as its operation has them.
@@ -20,7 +20,7 @@ impl Change {
         detailed: &DetailedEvent,
         reader: Option<PublicKey>,
     ) -> Result<Vec<Self>, AskError> {
-        let (event, prefix) = (&detailed.event, Bytes::new());
+        let event = &detailed.event;
         let time_us = detailed.time.as_deref().and_then(time::read);
         let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
         let base = Self {
@@ -28,7 +28,12 @@ impl Change {
             signers: Vec::from_iter(detailed.signer.clone()),
             ..Self::new(Kind::Put, event.sequence, event.height, time_us)
         };
-        Ok(Interest { prefix, reader }.effects(event, &base))
+
+        let interest = Interest {
+            prefix: Bytes::new(),
+            reader,
+        };
+        Ok(interest.effects(event, &base))
     }
 }
 
@@ -38,7 +43,7 @@ impl Members {
     pub async fn is_removing(
         &self,
         floor: Height,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<(bool, Height), AskError> {
         removals(self, rules, floor).await
     }

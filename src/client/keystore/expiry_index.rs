@@ -39,6 +39,7 @@ pub(super) fn add(
     let number = usize::from(u16::from_le_bytes([low, high])) % BUCKETS;
     let bucket = index.join(number.to_string());
     make_private(&bucket)?;
+
     let files = fs::read_dir(&bucket).map_err(failed(&bucket))?;
     let entries = files.filter_map(|file| {
         let name = file.ok()?.file_name();
@@ -47,12 +48,14 @@ pub(super) fn add(
     });
     let mut entries: Vec<_> = entries.collect();
     entries.sort_unstable();
+
     let expired = entries.partition_point(|(expiry, _)| *expiry < height);
     if entries.len() - expired >= BUCKET_IDS_MAX {
         let reason = "this directory contains too many ids that have not expired; wait until some \
                       expire, or use another CONSORTIUM_HOME";
         return Err(bad_file(ids, reason));
     }
+
     let surplus = (entries.len() + 1).saturating_sub(BUCKET_IDS);
     for (expiry, digest) in &entries[..surplus.min(expired)] {
         // The entry may come from a process that lost the race to save this id, so check the file.
@@ -63,6 +66,7 @@ pub(super) fn add(
         }
         remove(&bucket.join(format!("{expiry}-{digest}")))?;
     }
+
     let entry = bucket.join(format!("{expiry}-{digest}"));
     File::create(&entry).map(drop).map_err(failed(&entry))
 }

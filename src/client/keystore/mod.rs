@@ -66,7 +66,10 @@ impl Keystore {
     pub fn from_environment() -> Result<Self, ClientError> {
         let given = std::env::var_os("CONSORTIUM_HOME").map(PathBuf::from);
         let usual = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".consortium"));
-        match given.filter(|p| !p.as_os_str().is_empty()).or_else(usual) {
+        match given
+            .filter(|path| !path.as_os_str().is_empty())
+            .or_else(usual)
+        {
             Some(folder) => Ok(Self { folder }),
             None => Err(ClientError::Home {
                 path: "~/.consortium".into(),
@@ -89,7 +92,7 @@ impl Keystore {
     /// [`ClientError::Home`] if the name is invalid, or the file is inaccessible, damaged or
     /// readable by other users.
     pub fn key(&self, name: &str) -> Result<SecretKey, ClientError> {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
         if name.is_empty()
             || name.len() > 64
             || name.starts_with('.')
@@ -101,6 +104,7 @@ impl Keystore {
             let path = name.into();
             return Err(ClientError::Home { path, reason });
         }
+
         make_private(&self.folder)?;
         let path = self.key_path(name);
         if !path.exists() {
@@ -110,6 +114,7 @@ impl Keystore {
             let text = protected::new_file(KEY_HEAD, &SecretKey::from_seed(*seed));
             create_if_absent(&path, text.map_err(failed(&path))?.as_bytes())?;
         }
+
         read_key(&path)
     }
 
@@ -153,6 +158,7 @@ impl Keystore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(&path)(error)),
         };
+
         let damaged = |error: serde_json::Error| ClientError::Home {
             path: path.clone(),
             reason: format!("the file is damaged: {error}"),
@@ -183,9 +189,11 @@ impl Keystore {
             .parent()
             .expect("the file of a saved transaction id must have a parent directory");
         make_private(folder)?;
+
         let index = self.folder.join("ids-by-expiry").join(chain.to_string());
         let digest = id_digest(client, &fresh.id);
         expiry_index::add(&index, folder, &digest, fresh.expiry, height)?;
+
         let text = serde_json::to_string_pretty(&fresh);
         let text = text.expect("a saved transaction should serialize to JSON") + "\n";
         create_if_absent(&path, text.as_bytes())?;
@@ -199,7 +207,8 @@ impl Keystore {
     pub fn directory(&self, kind: &str, chain: &Digest) -> Result<PathBuf, ClientError> {
         let directory = self.folder.join(kind).join(chain.to_string());
         make_private(&self.folder)?;
-        make_private(&directory).map(|()| directory)
+        make_private(&directory)?;
+        Ok(directory)
     }
 
     fn id_path(&self, chain: &Digest, client: &PublicKey, id: &str) -> PathBuf {
@@ -252,6 +261,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
         path: path.into(),
         reason: reason.into(),
     };
+
     let file = File::open(path).map_err(failed(path))?;
     let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
     if mode & !0o600 != 0 {
@@ -260,14 +270,17 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
             path.display()
         )));
     }
+
     let text = protected::read_text(file).map_err(failed(path))?;
     let mut lines = text.lines();
     if lines.next() != Some(KEY_HEAD) {
         return Err(damaged("not a client key file (unexpected first line)"));
     }
+
     if let Some(key) = protected::decrypt(&text).map_err(failed(path))? {
         return Ok(key);
     }
+
     let digits = lines.next().and_then(|line| line.strip_prefix("secret "));
     let mut seed = Zeroizing::new([0; 32]);
     match digits.map(|digits| hex::decode_to_slice(digits, &mut *seed)) {
@@ -289,6 +302,7 @@ fn create_if_absent(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
         let mut file = opened?;
         file.write_all(bytes)?;
         file.sync_all()?;
+
         // Unlike a rename, a link never replaces a file. If two processes race, one wins and both
         // then read its file.
         match fs::hard_link(&draft, path) {
@@ -296,6 +310,7 @@ fn create_if_absent(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
             Ok(()) | Err(_) => Ok(()),
         }
     };
+
     let written = write();
     let removed = fs::remove_file(&draft);
     let synced = written.and(removed).and_then(|()| sync_parent(path));
@@ -306,6 +321,7 @@ fn create_if_absent(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
 pub(super) fn make_private(folder: &Path) -> Result<(), ClientError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(failed(folder))?;
+
     let found = fs::metadata(folder).map_err(failed(folder))?;
     let mode = found.permissions().mode() & 0o777;
     if mode & !0o700 != 0 {

@@ -176,6 +176,7 @@ impl Link {
         if let Some(api) = self.transport.doors().get(member) {
             return api.is_ready(CONTACT_LIMIT).await;
         }
+
         self.transport.status(member).await.is_ok_and(|status| {
             let has_quorum = u64::from(status.views.reachable) >= status.order.quorum;
             has_quorum && status.views.condition == Condition::Live
@@ -196,9 +197,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`ClientError::Unproved`] if the client's [`Rules`](crate::Rules) have no genesis
-    /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request or
-    /// all deny access, and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
+    /// Returns [`ClientError::Unproved`] if the client's [`TrustRoot`] has no genesis file or no
+    /// proof is valid, [`ClientError::Refused`] if f + 1 members reject the request or all deny
+    /// access, and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let link = &self.shared.link();
         let prove = |member, limit| link.prover.certified(member, key, limit);
@@ -216,43 +217,48 @@ impl Client {
     ///
     /// Fails like [`Client::get`], at the first key that cannot be read.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<CertifiedValue>, ClientError> {
-        let (link, rules) = (&self.shared.link(), &self.shared.rules);
-        let (mut found, mut is_offered) = (Vec::with_capacity(keys.len()), true);
+        let link = &self.shared.link();
+        let rules = &self.shared.rules;
+        let mut found = Vec::with_capacity(keys.len());
+        let mut is_offered = true;
+
         while let keys @ [first, ..] = &keys[found.len()..] {
-            if is_offered {
-                let several =
-                    self.read_from(link, self.newest_state(), |member, limit| async move {
-                        let proofs = link.prover.proofs(member, keys, limit).await?;
-                        let value = |(proof, key): (_, &Bytes)| {
-                            let check = |proof: &Proof| rules.check_proof(proof);
-                            CertifiedValue::of(Some(Proof::State(proof)), key, check)
-                        };
-                        let values = proofs.each(keys).zip(keys).map(value);
-                        let values = values.collect::<Result<Vec<_>, _>>()?;
-                        let none = || malformed("it contains no proof");
-                        (!values.is_empty())
-                            .then_some(Several(values))
-                            .ok_or_else(none)
-                    });
-                match several.await {
-                    Ok(Several(several)) => {
-                        let mut several = several.into_iter();
-                        for keys in keys[..several.len()].chunks(CONFIRMED_AT_ONCE) {
-                            let mut reads = Vec::new();
-                            for (key, value) in keys.iter().zip(&mut several) {
-                                reads.push(self.confirmed(key, Ok(value)));
-                            }
-                            found.extend(try_join_all(reads).await?);
-                        }
-                    }
-                    Err(error) if error.is_closed_key() => found.push(self.get(first).await?),
-                    // Members of earlier releases can prove only one key per request.
-                    Err(_) => is_offered = false,
-                }
-            } else {
+            if !is_offered {
                 found.push(self.get(first).await?);
+                continue;
+            }
+
+            let prove = |member, limit| async move {
+                let proofs = link.prover.proofs(member, keys, limit).await?;
+                let value = |(proof, key): (_, &Bytes)| {
+                    let check = |proof: &Proof| rules.check_proof(proof);
+                    CertifiedValue::of(Some(Proof::State(proof)), key, check)
+                };
+                let values = proofs.each(keys).zip(keys).map(value);
+                let values = values.collect::<Result<Vec<_>, _>>()?;
+                if values.is_empty() {
+                    return Err(malformed("it contains no proof"));
+                }
+                Ok(Several(values))
+            };
+
+            match self.read_from(link, self.newest_state(), prove).await {
+                Ok(Several(several)) => {
+                    let mut several = several.into_iter();
+                    for keys in keys[..several.len()].chunks(CONFIRMED_AT_ONCE) {
+                        let mut reads = Vec::new();
+                        for (key, value) in keys.iter().zip(&mut several) {
+                            reads.push(self.confirmed(key, Ok(value)));
+                        }
+                        found.extend(try_join_all(reads).await?);
+                    }
+                }
+                Err(error) if error.is_closed_key() => found.push(self.get(first).await?),
+                // Members of earlier releases can prove only one key per request.
+                Err(_) => is_offered = false,
             }
         }
+
         Ok(found)
     }
 
@@ -270,14 +276,15 @@ impl Client {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let (shared, start) = (&self.shared, Instant::now());
-        let none = || {
-            unproved(
+        let shared = &self.shared;
+        let start = Instant::now();
+        if shared.rules.genesis().is_none() {
+            return Err(unproved(
                 "a verified read needs the genesis file; pass it to TrustRoot::of and create the \
                  client with the result",
-            )
-        };
-        shared.rules.genesis().ok_or_else(none)?;
+            ));
+        }
+
         let options = Read {
             hedge: &link.hedge,
             limit: shared.options.limit,
@@ -294,10 +301,12 @@ impl Client {
             }
             Err(errors) => errors,
         };
+
         // A rejection counts only if f + 1 members give the same code.
         for error in &errors {
             if let AskError::Problem(problem) = error {
-                let is_same = |it: &&AskError| it.is_rejection() && it.has_code(&problem.code);
+                let is_same =
+                    |other: &&AskError| other.is_rejection() && other.has_code(&problem.code);
                 let is_agreed = errors.iter().filter(is_same).count() > shared.rules.faults();
                 let is_final = error.is_proof_withheld() || error.has_code(CLOSED_CODE);
                 if is_agreed || error.is_access_denied() || is_final {
@@ -306,6 +315,7 @@ impl Client {
                 }
             }
         }
+
         let first = errors.into_iter().next().unwrap_or(AskError::Silent);
         if let AskError::Problem(problem) = first {
             return Err(timed_out(start.elapsed(), problem.message));

@@ -40,7 +40,8 @@ pub fn closing_query(query: &Query) -> Option<Query> {
 /// is the result of [`closing_query`].
 #[doc(hidden)]
 pub fn dropped_at<'a>(query: &Query, closings: &'a Page) -> Option<&'a Closing> {
-    let (key, closing) = (first_key(query)?, closings.answer.closings.first()?);
+    let key = first_key(query)?;
+    let closing = closings.answer.closings.first()?;
     (key.starts_with(&closing.prefix) && closing.phase >= Phase::Dropping).then_some(closing)
 }
 
@@ -71,29 +72,44 @@ where
     let current = |member, limit| {
         let page = prove(member, limit);
         async move {
-            let page = Some(page.await?).filter(|it| it.time_us >= since_us);
-            page.ok_or_else(|| malformed("its proof is from an old state"))
+            let page = page.await?;
+            if page.time_us < since_us {
+                return Err(malformed("its proof is from an old state"));
+            }
+            Ok(page)
         }
     };
-    Some(hedge.first(limit, current).await.ok()?.1)
+
+    let (_, page) = hedge.first(limit, current).await.ok()?;
+    Some(page)
 }
 
 impl CertifiedValue {
     /// Returns whether this is an absence that the ordered tree must confirm.
     pub(crate) fn may_be_closed(&self, rules: &TrustRoot) -> bool {
-        let application = rules.genesis().map(|it| it.parameters.application_name());
-        self.value.is_none() && application.is_some_and(|it| offers(it, Service::Queries))
+        let application = rules
+            .genesis()
+            .map(|genesis| genesis.parameters.application_name());
+        self.value.is_none() && application.is_some_and(|name| offers(name, Service::Queries))
     }
 
     /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
     /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
     fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
-        let value = page.answer.entries.pop().and_then(|it| it.version?.value);
-        let is_older = rules.genesis().is_some_and(|it| it.version < 4);
-        if let Some(mut absence) = absence.filter(|_| is_older && value.is_none()) {
+        let value = page
+            .answer
+            .entries
+            .pop()
+            .and_then(|entry| entry.version?.value);
+        let is_older = rules.genesis().is_some_and(|genesis| genesis.version < 4);
+        if let Some(mut absence) = absence
+            && is_older
+            && value.is_none()
+        {
             absence.stale_for = absence.stale_for.or(page.stale_for);
             return absence;
         }
+
         Self {
             value,
             height: page.height,
@@ -137,13 +153,17 @@ impl Client {
             Err(error) if error.is_closed_key() => error,
             next => return next,
         };
+
         let next = page.query.after(&page.answer);
         let Some((query, next)) = next.as_ref().and_then(closing_query).zip(next) else {
             return Err(error);
         };
+
         let closings = self.query(query).await?;
-        let skip = dropped_at(&next, &closings).and_then(|it| Some((it, page.skipping(it)?)));
+        let skip = dropped_at(&next, &closings)
+            .and_then(|closing| Some((closing, page.skipping(closing)?)));
         let (closing, before) = skip.ok_or(error)?;
+
         skipped.push(closing.clone());
         self.next_page(&before).await
     }
@@ -154,17 +174,16 @@ impl Client {
         key: &[u8],
         found: Result<CertifiedValue, ClientError>,
     ) -> Result<CertifiedValue, ClientError> {
-        let is_unsure = |it: &CertifiedValue| it.may_be_closed(&self.shared.rules);
-        if !found
-            .as_ref()
-            .map_or_else(ClientError::is_closed_key, is_unsure)
-        {
+        let is_unsure = match &found {
+            Ok(value) => value.may_be_closed(&self.shared.rules),
+            Err(error) => error.is_closed_key(),
+        };
+        if !is_unsure {
             return found;
         }
-        match self
-            .query(Query::Get(Bytes::copy_from_slice(key), None))
-            .await
-        {
+
+        let query = Query::Get(Bytes::copy_from_slice(key), None);
+        match self.query(query).await {
             Ok(page) => Ok(CertifiedValue::of_page(
                 page,
                 found.ok(),
@@ -201,6 +220,7 @@ impl Members {
             Err(error) if error.has_code(CLOSED_CODE) => Height(0),
             Ok(_) | Err(_) => return found,
         };
+
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query_since(height, query, rules).await {
             Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
@@ -216,16 +236,19 @@ impl Members {
         rules: &TrustRoot,
         check: impl Fn(StateProof) -> Result<T, String>,
     ) -> Result<T, AskError> {
-        let (members, check) = (self.current(), &check);
+        let members = self.current();
+        let check = &check;
         let prover = &Prover::of(&members.apis, rules.clone().with_complete_proofs());
         let path = &format!("/v1/book?prefix={}&certified=true", hex::encode(prefix));
+
         let ask = |member, limit| async move {
             match prover.records(member, path, limit).await? {
                 Some(Proof::State(anchor)) => check(anchor).map_err(malformed),
                 Some(Proof::Transaction(_)) | None => Err(malformed("it contains no anchor")),
             }
         };
-        Ok(members.hedge.first(self.limit, ask).await?.1)
+        let (_, checked) = members.hedge.first(self.limit, ask).await?;
+        Ok(checked)
     }
 
     /// Requests a batch of the pages of `prefix`, and returns the first one that `check` accepts.
@@ -236,13 +259,24 @@ impl Members {
         from: &[u8],
         check: impl Fn(Vec<Bytes>) -> Result<T, String>,
     ) -> Result<T, AskError> {
-        let (prefix, from, check) = (hex::encode(prefix), hex::encode(from), &check);
+        let prefix = hex::encode(prefix);
+        let from = hex::encode(from);
+        let check = &check;
         let path = &format!("/v1/book?prefix={prefix}&from={from}");
         let decode = |page: &serde_json::Value| const_hex::decode(page.as_str()?).ok();
+
         let asked = self.ask(|api, limit| async move {
             let response: Records = api.get(path, limit).await?;
-            let pages = response.page.get("pages").and_then(|it| it.as_array());
-            let pages = pages.and_then(|it| it.iter().map(|it| Some(decode(it)?.into())).collect());
+            let pages = response
+                .page
+                .get("pages")
+                .and_then(|pages| pages.as_array());
+            let pages = pages.and_then(|pages| {
+                pages
+                    .iter()
+                    .map(|page| Some(decode(page)?.into()))
+                    .collect()
+            });
             check(pages.ok_or_else(|| malformed("it contains no pages"))?).map_err(malformed)
         });
         asked.await
@@ -258,7 +292,7 @@ impl Members {
             let salt = const_hex::decode_to_array::<_, 32>(&given.salt).ok();
             let both = salt.zip(given.encoding.read(&given.value).map(Bytes::from));
             let both =
-                both.filter(|(salt, it)| digest_in(&stand_in(key, salt, it)) == Some(digest));
+                both.filter(|(salt, value)| digest_in(&stand_in(key, salt, value)) == Some(digest));
             both.ok_or_else(|| malformed("the value does not match its salted digest"))
         });
         asked.await

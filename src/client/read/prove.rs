@@ -44,6 +44,7 @@ impl Client {
             Some(genesis) if own.genesis() != Some(genesis) => TrustRoot::of(genesis)?,
             Some(_) | None => own.clone().with_complete_proofs(),
         };
+
         let link = self.shared.link();
         let prover = Prover::new(Arc::clone(&link.transport), rules);
         link.prove(&prover, submitted, genesis.is_some(), limit)
@@ -81,6 +82,7 @@ impl Link {
             retry_pause: Some(RETRY_PAUSE),
             limit,
         };
+
         let question = |member, limit| async move {
             let proof = prover.transaction(member, name, limit).await?;
             let none = || AskError::Broken("the response contains no proof".into());
@@ -94,7 +96,9 @@ impl Link {
                 Err(error) => Err(malformed(error)),
             }
         };
-        let (mut outcome, mut denials) = (Err(timed_out(limit, "no response")), Denials::default());
+
+        let mut outcome = Err(timed_out(limit, "no response"));
+        let mut denials = Denials::default();
         let rule = |response: Response<Proof>| {
             outcome = match response.result {
                 Ok(proof) => Ok(proof),
@@ -111,6 +115,7 @@ impl Link {
             Next::Ask(1, Patience::Full)
         };
         gather(plan, question, rule).await;
+
         if let Some(mut problem) = denials.of_all(listed) {
             let lead = "the transaction was accepted, but its proof was denied: ";
             problem.message.insert_str(0, lead);

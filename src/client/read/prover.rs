@@ -35,8 +35,10 @@ impl Prover {
     pub(crate) fn new(transport: Arc<dyn Transport>, rules: TrustRoot) -> Self {
         // Without a genesis file there are no verified steps with which to complete a proof.
         let needs_steps = !rules.is_checked() && !rules.has_short_proofs();
-        let short = transport.with_short_proofs().filter(|_| !needs_steps);
-        let transport = short.unwrap_or(transport);
+        let transport = match transport.with_short_proofs() {
+            Some(short) if !needs_steps => short,
+            Some(_) | None => transport,
+        };
         Self { transport, rules }
     }
 
@@ -130,9 +132,11 @@ impl Prover {
         if !self.rules.is_checked() || header.chain != *self.rules.chain() {
             return Ok(sent);
         }
+
         let goal = self.rules.goal(header.view);
         let reached = async {
-            let needed = usize::try_from(header.view.0).map_or(sent.len(), |it| it.min(sent.len()));
+            let needed =
+                usize::try_from(header.view.0).map_or(sent.len(), |view| view.min(sent.len()));
             // Verifying holds a lock that all requests share, so let them run in between.
             let firsts = (1..).step_by(STEPS_AT_ONCE).map(ViewId);
             for (steps, first) in sent[..needed].chunks(STEPS_AT_ONCE).zip(firsts) {
@@ -143,10 +147,12 @@ impl Prover {
             }
             reach(&self.rules, &*self.transport, member, goal).await
         };
+
         match start.checked_add(limit) {
             Some(end) => timeout_at(end, reached).await.or(Err(AskError::Silent))??,
             None => reached.await?,
         }
+
         let steps = self.rules.steps(goal);
         steps.ok_or_else(|| malformed("the committee of its proof is not known"))
     }
@@ -165,10 +171,13 @@ impl Members {
         if proof.views().len() as u64 == view.0 {
             return Ok(());
         }
+
         let members = self.current();
-        let (goal, transport) = (Goal::ChainTo(view), &HttpTransport(members.apis.to_vec()));
+        let goal = Goal::ChainTo(view);
+        let transport = &HttpTransport(members.apis.to_vec());
         let fetch = |member, _| reach(rules, transport, member, goal);
         members.hedge.first(self.limit, fetch).await?;
+
         let none = || malformed("completing a proof needs the genesis file");
         *proof.views_mut() = rules.steps(goal).ok_or_else(none)?;
         Ok(())
@@ -184,12 +193,15 @@ impl Members {
         is_wanted: impl Fn(crate::Shown) -> bool,
     ) -> Result<Proof, AskError> {
         let members = self.current();
-        let (prover, is_wanted) = (&Prover::of(&members.apis, rules.clone()), &is_wanted);
+        let prover = &Prover::of(&members.apis, rules.clone());
+        let is_wanted = &is_wanted;
         let prove = |member, limit| async move {
             let proof = prover.transaction(member, name, limit).await?;
             let proof = proof.filter(|proof| rules.check_proof(proof).is_ok_and(is_wanted));
             proof.ok_or_else(|| malformed("it does not prove this transaction"))
         };
-        Ok(members.hedge.first(self.limit, prove).await?.1)
+
+        let (_, proof) = members.hedge.first(self.limit, prove).await?;
+        Ok(proof)
     }
 }

@@ -19,7 +19,7 @@ use super::closed::{closing_query, current_since_us, frozen_page};
 use super::freshness::{Proved, State};
 use super::prover::Prover;
 use crate::error::{invalid, malformed, unproved};
-use crate::{AskError, Client, ClientError, Members, Rules};
+use crate::{AskError, Client, ClientError, Members, TrustRoot};
 
 /// One page of a query's result, with the proof that it was computed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Page {
     /// to date, follow the events from the first page's `sequence`.
     pub sequence: u64,
     /// The proof, which anyone who has the genesis file can verify offline, unless
-    /// [short proofs](Rules::with_short_proofs) were asked for.
+    /// [short proofs](TrustRoot::with_short_proofs) were asked for.
     pub proof: Proof,
     /// The age of the state if it may be out of date, see
     /// [`CertifiedValue::stale_for`](crate::CertifiedValue::stale_for).
@@ -51,13 +51,14 @@ impl Page {
     /// # Errors
     ///
     /// [`ClientError::Unproved`] if the proof is invalid or is not the proof of a query.
-    pub fn of(proof: Proof, rules: &Rules) -> Result<Self, ClientError> {
+    pub fn of(proof: Proof, rules: &TrustRoot) -> Result<Self, ClientError> {
         let state = match &proof {
             Proof::State(state) if state.key.is_empty() => state,
             Proof::State(_) | Proof::Transaction(_) => {
                 return Err(unproved("the response is not the proof of a query"));
             }
         };
+
         let header = &state.header;
         let root = if rules.is_checked() {
             rules.certified_root(state)?
@@ -65,11 +66,13 @@ impl Page {
             header.state.unwrap_or_default()
         };
         let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
+
         if query.height() > Some(header.height.0) {
             return Err(unproved(
                 "the query's height is above the proved state's height",
             ));
         }
+
         Ok(Self {
             query,
             answer,
@@ -85,14 +88,19 @@ impl Page {
     fn from_response(
         proof: Option<Proof>,
         request: &PageRequest,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Self, AskError> {
         let proof = proof.ok_or_else(|| malformed("it contains no proof"))?;
         let page = Self::of(proof, rules).map_err(malformed)?;
+
         let is_asked =
             page.query == request.query && request.state.is_none_or(|height| height == page.height);
-        let other = || malformed("the member responded, but its proof does not match the request");
-        is_asked.then_some(page).ok_or_else(other)
+        if !is_asked {
+            return Err(malformed(
+                "the member responded, but its proof does not match the request",
+            ));
+        }
+        Ok(page)
     }
 
     /// Returns two requests for the next page. The first reads the same state as this page. The
@@ -100,12 +108,14 @@ impl Page {
     /// uses each key's history to find the key's value at this page's height.
     fn after(&self) -> Option<[PageRequest; 2]> {
         let query = self.query.after(&self.answer)?;
+
         let mut later = query.clone();
         if let Query::List(_, at) | Query::Diff(_, _, at) = &mut later {
             let is_ahead = |at: &Moment| matches!(at, Moment::Time(time) if *time > self.time_us);
             let fixed = at.filter(|at| !is_ahead(at));
             *at = fixed.or(Some(Moment::Height(self.height.0)));
         }
+
         let state = Some(self.height);
         Some([PageRequest { query, state }, PageRequest::newest(later)])
     }
@@ -144,7 +154,10 @@ impl PageRequest {
     /// Returns which state to read: the height that the request specifies, or else the newest
     /// state. `known` is the greatest height that the client has seen.
     fn state(&self, known: Height) -> State {
-        self.state.map_or(State::Newest(known), |_| State::Pinned)
+        match self.state {
+            Some(_) => State::Pinned,
+            None => State::Newest(known),
+        }
     }
 
     /// Returns the URL path and query string of the request.
@@ -176,7 +189,7 @@ impl Members {
     /// # Errors
     ///
     /// Fails if no member responds, and with [`AskError::Malformed`] if no proof is valid.
-    pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
+    pub async fn query(&self, query: Query, rules: &TrustRoot) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }
 
@@ -186,7 +199,7 @@ impl Members {
         &self,
         known: Height,
         query: Query,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Page, AskError> {
         self.page(known, &PageRequest::newest(query), rules).await
     }
@@ -196,7 +209,11 @@ impl Members {
     /// # Errors
     ///
     /// Fails like [`Members::query`].
-    pub async fn next_page(&self, page: &Page, rules: &Rules) -> Result<Option<Page>, AskError> {
+    pub async fn next_page(
+        &self,
+        page: &Page,
+        rules: &TrustRoot,
+    ) -> Result<Option<Page>, AskError> {
         let Some([pinned, later]) = page.after() else {
             return Ok(None);
         };
@@ -210,7 +227,7 @@ impl Members {
         &self,
         known: Height,
         request: &PageRequest,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Page, AskError> {
         let members = self.current();
         let prover = &Prover::of(&members.apis, rules.clone());
@@ -218,14 +235,21 @@ impl Members {
         let found = members
             .read(rules.faults(), request.state(known), prove)
             .await;
-        let is_closed = found.as_ref().is_err_and(|it| it.has_code(CLOSED_CODE));
-        let Some(asked) = &request.for_closing().filter(|_| is_closed) else {
+
+        if !found
+            .as_ref()
+            .is_err_and(|error| error.has_code(CLOSED_CODE))
+        {
+            return found;
+        }
+        let Some(asked) = &request.for_closing() else {
             return found;
         };
+
         let prove_closing = |member, limit| prover.page(member, asked, limit);
         let closings = members.read(rules.faults(), asked.state(known), prove_closing);
         let closings = closings.await.ok();
-        let Some(since_us) = closings.and_then(|it| request.current_since_us(&it)) else {
+        let Some(since_us) = closings.and_then(|page| request.current_since_us(&page)) else {
             return found;
         };
         frozen_page(since_us, &members.hedge, self.limit, prove)
@@ -251,8 +275,12 @@ impl Client {
     ///
     /// Fails like [`Client::get`].
     pub async fn history(&self, key: impl Into<Bytes>) -> Result<Page, ClientError> {
-        let (key, from, limit) = (key.into(), None, LIMIT);
-        self.query(Query::History { key, from, limit }).await
+        let query = Query::History {
+            key: key.into(),
+            from: None,
+            limit: LIMIT,
+        };
+        self.query(query).await
     }
 
     /// Returns the business rules that the space with exactly this prefix has now, or had `at` an
@@ -377,7 +405,8 @@ impl Client {
     }
 
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
-        let (link, known) = (&self.shared.link(), self.shared.known_height());
+        let link = &self.shared.link();
+        let known = self.shared.known_height();
         let prove = |member, limit| link.prover.page(member, request, limit);
         let unknown = &std::sync::OnceLock::new();
         let noting = |member, limit| async move {
@@ -390,24 +419,30 @@ impl Client {
             page
         };
         let found = self.read_from(link, request.state(known), noting).await;
+
         // A client may list fewer than f + 1 members, all of which run a release without
         // signatures. It then treats everything as unsigned, which never passes in silence.
-        if let (Err(_), Query::Signatures(_), Some(problem)) =
-            (&found, &request.query, unknown.get())
+        if found.is_err()
+            && matches!(request.query, Query::Signatures(_))
+            && let Some(problem) = unknown.get()
         {
             let problem = problem.clone();
             return Err(ClientError::Refused { problem });
         }
-        let is_closed = found.as_ref().is_err_and(ClientError::is_closed_key);
-        let Some(asked) = &request.for_closing().filter(|_| is_closed) else {
+
+        if !found.as_ref().is_err_and(ClientError::is_closed_key) {
+            return found;
+        }
+        let Some(asked) = &request.for_closing() else {
             return found;
         };
+
         let prove_closing = |member, limit| link.prover.page(member, asked, limit);
         let closings = self
             .read_from(link, asked.state(known), prove_closing)
             .await
             .ok();
-        let Some(since_us) = closings.and_then(|it| request.current_since_us(&it)) else {
+        let Some(since_us) = closings.and_then(|page| request.current_since_us(&page)) else {
             return found;
         };
         let limit = self.shared.options.limit;

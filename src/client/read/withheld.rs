@@ -31,19 +31,27 @@ impl Members {
         is_same: impl Fn(&T, &T) -> bool,
     ) -> Result<Vec<T>, AskError> {
         let apis = self.current().apis;
-        let (start, listed) = (Instant::now(), apis.len());
+        let start = Instant::now();
+        let listed = apis.len();
         let needed = listed.min(faults.max(Sizes::of(listed.max(1)).f) + 1);
+
         loop {
             let limit = self.limit.saturating_sub(start.elapsed());
             let ask = |member: usize, _| question(apis[member].clone());
-            let (mut answers, mut denials, mut other) = (Vec::new(), Denials::default(), None);
+            let mut answers = Vec::new();
+            let mut denials = Denials::default();
+            let mut other = None;
             let mut is_agreed = false;
+
             let rule = |response: Response<T>| {
                 match response.result {
                     Ok(answer) => {
-                        let equal = answers.iter().filter(|it| is_same(it, &answer)).count();
+                        let equal = answers
+                            .iter()
+                            .filter(|earlier| is_same(earlier, &answer))
+                            .count();
                         is_agreed = equal + 1 >= needed;
-                        answers.retain(|it| !is_agreed || is_same(it, &answer));
+                        answers.retain(|earlier| !is_agreed || is_same(earlier, &answer));
                         answers.push(answer);
                     }
                     Err(error) if denials.note(&error) => {}
@@ -55,6 +63,7 @@ impl Members {
                 Next::AskAll(Patience::Full)
             };
             let pending = gather(Plan::all(0..listed, limit), ask, rule).await;
+
             if is_agreed {
                 return Ok(answers);
             }
@@ -64,11 +73,13 @@ impl Members {
                 return Err(AskError::Problem(problem));
             }
             if answers.len() < needed {
-                return Err(denials.conclude(listed, other.filter(|_| pending.is_empty())));
+                let other = if pending.is_empty() { other } else { None };
+                return Err(denials.conclude(listed, other));
             }
             if start.elapsed() > SETTLED_WITHIN {
                 return Err(malformed("it has no proof, and the members disagree"));
             }
+
             sleep(RETRY).await;
         }
     }
@@ -84,12 +95,18 @@ impl Members {
     ) -> Result<Option<Value>, AskError> {
         let limit = self.limit;
         let question = |api: Api| async move {
-            since(known, || api.value(key, false, limit), |it| it.height).await
+            since(
+                known,
+                || api.value(key, false, limit),
+                |response| response.height,
+            )
+            .await
         };
-        let is_same = |a: &Value, b: &Value| a.value.is_none() == b.value.is_none();
+        let is_same = |one: &Value, other: &Value| one.value.is_none() == other.value.is_none();
+
         let agreed = self.agreed(faults, question, is_same).await?;
-        let oldest = agreed.into_iter().min_by_key(|it| it.height);
-        Ok(oldest.filter(|it| it.value.is_none()))
+        let oldest = agreed.into_iter().min_by_key(|response| response.height);
+        Ok(oldest.filter(|response| response.value.is_none()))
     }
 }
 
@@ -108,7 +125,9 @@ impl Client {
             Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
             found => return Ok(found?.value),
         }
-        let (members, shared) = (self.members()?, &self.shared);
+
+        let members = self.members()?;
+        let shared = &self.shared;
         let absence = members.agreed_absence(key, shared.rules.faults(), shared.known_height());
         match absence.await.map_err(|error| self.failed(error))? {
             Some(_) => Ok(None),
@@ -132,6 +151,7 @@ pub(crate) async fn since<T, F: Future<Output = Result<T, AskError>>>(
         if height >= known {
             return Ok(answer);
         }
+
         if start.elapsed() > SETTLED_WITHIN {
             return Err(AskError::Broken(format!(
                 "a member is at height {height}, but this client has already seen height {known}"

@@ -60,10 +60,12 @@ pub(crate) async fn poll<F: Future<Output = Vote>>(
     patience: Duration,
     vote: impl Fn(usize) -> F,
 ) -> Tally {
-    let (mut tally, mut lagging) = (Tally::default(), BTreeSet::new());
+    let mut tally = Tally::default();
+    let mut lagging = BTreeSet::new();
     if needed == 0 {
         return tally;
     }
+
     // Ask up to `2 * needed + 1` members at once, so that f silent members do not delay the result.
     let in_flight = 2 * needed + 1;
     let plan = Plan {
@@ -71,12 +73,17 @@ pub(crate) async fn poll<F: Future<Output = Vote>>(
         retry_pause: Some(RETRY),
         ..Plan::all(members, patience)
     };
+
     let vote = &vote;
     let question = |member, _| async move {
         // A failure gives a member that lags another turn.
         let cast = vote(member).await;
-        (cast != Vote::Lags).then_some(cast).ok_or(AskError::Silent)
+        if cast == Vote::Lags {
+            return Err(AskError::Silent);
+        }
+        Ok(cast)
     };
+
     let rule = |response: Response<Vote>| {
         lagging.remove(&response.member);
         match response.result.unwrap_or(Vote::Lags) {
@@ -90,6 +97,7 @@ pub(crate) async fn poll<F: Future<Output = Vote>>(
         }
         Next::Ask(in_flight, Patience::Full)
     };
+
     gather(plan, question, rule).await;
     tally.lag = lagging.len();
     tally
@@ -111,12 +119,14 @@ impl Api {
             );
             return Err(AskError::Malformed(reason));
         }
+
         let mut later_bytes = 0;
         loop {
             let have = u32::try_from(block.transactions.len()).unwrap_or(u32::MAX);
             if have >= block.transactions_count {
                 return Ok(block);
             }
+
             let page = self.detailed_block(height, have, limit).await?;
             if page.transactions.is_empty() {
                 return Err(malformed("a page of the block's transactions is empty"));
@@ -134,7 +144,9 @@ impl Api {
 /// Returns the events of a whole block. A transaction that occurs twice in a block executes only
 /// once, so it yields one event.
 pub(crate) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
-    let (header, mut seen, mut events) = (&block.header, BTreeSet::new(), Vec::new());
+    let header = &block.header;
+    let mut seen = BTreeSet::new();
+    let mut events = Vec::new();
     for detailed in &block.transactions {
         let transaction = &detailed.transaction;
         if let Some(result) = &transaction.result
@@ -153,6 +165,7 @@ pub(crate) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
             events.push(DetailedEvent::new(event, header.timestamp_us, signer, &[]));
         }
     }
+
     let first = header.receipts.size.saturating_sub(events.len() as u64);
     for DetailedEvent { event, .. } in &mut events {
         event.sequence = first + u64::from(event.index);

@@ -203,7 +203,7 @@ impl Transport for Plain {
 async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
     for (acts, members) in [(Acts::Old, 2), (Acts::Lies(LIES[0].1), 3)] {
         let world = first_acts(acts, |_| {});
-        let rules = Rules::of(&world.genesis).expect("a view");
+        let rules = TrustRoot::of(&world.genesis).expect("a view");
         let secret = SecretKey::from_seed([9; 32]);
         let plain = Arc::new(Plain(Arc::clone(&world)));
         let parameters = &world.genesis.parameters;
@@ -226,7 +226,7 @@ async fn the_word_of_one_member_does_not_release_a_plain_value_under_private() {
             world.genesis.founders.truncate(founders);
             (world.views, world.listed) = (Builder::new(&world.genesis), founders);
         });
-        let rules = Rules::of(&world.genesis).expect("a view");
+        let rules = TrustRoot::of(&world.genesis).expect("a view");
         let secret = SecretKey::from_seed([9; 32]);
         let plain = Arc::new(Plain(Arc::clone(&world)));
         let parameters = &world.genesis.parameters;

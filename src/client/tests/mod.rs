@@ -135,7 +135,7 @@ impl World {
     }
 
     fn client(self: &Arc<Self>, options: Options) -> Client {
-        let rules = Rules::of(&self.genesis).expect("the document makes a view");
+        let rules = TrustRoot::of(&self.genesis).expect("the document makes a view");
         // The first byte of this key's public half decides who is asked first.
         let secret = SecretKey::from_seed([9; 32]);
         let world: Arc<dyn Transport> = Arc::clone(self) as Arc<dyn Transport>;
@@ -871,7 +871,7 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
 #[test]
 fn a_certificate_counts_between_the_first_and_the_last_block_of_its_view() {
     let world = World::rotated([Acts::Gone; 4], 2, |_| {});
-    let rules = Rules::of(&world.genesis).expect("a view");
+    let rules = TrustRoot::of(&world.genesis).expect("a view");
     let mut chain = ViewChain::of(&world.genesis).expect("a view");
     let verifier = consortium_crypto::Verifier::ed25519();
     chain.walk(&world.views.steps, &verifier).expect("it holds");
@@ -897,7 +897,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         sequence: 4,
         error: Problem::new(409, "conflict", "x", "y"),
     };
-    let rules = Rules::unchecked(Digest::ZERO, 1);
+    let rules = TrustRoot::unchecked(Digest::ZERO, 1);
     let submission = Submission {
         group: SignedGroup::sign(&Digest::ZERO, &secret, &[]),
         bytes: Bytes::new(),

@@ -25,12 +25,14 @@ impl VerifiedCache {
         digest: Digest,
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        if !lock(&self.0).contains(&digest) {
-            check()?;
-            let mut digests = lock(&self.0);
-            digests.push_front(digest);
-            digests.truncate(DIGESTS_MAX);
+        if lock(&self.0).contains(&digest) {
+            return Ok(());
         }
+
+        check()?;
+        let mut digests = lock(&self.0);
+        digests.push_front(digest);
+        digests.truncate(DIGESTS_MAX);
         Ok(())
     }
 }
@@ -41,7 +43,7 @@ mod tests {
     use consortium_blocks::proof::{Proof, StateProof};
     use consortium_crypto::Digest;
 
-    use crate::{Rules, check_proof};
+    use crate::{TrustRoot, check_proof};
 
     #[test]
     fn a_cached_proof_does_not_make_an_altered_one_pass() {
@@ -57,7 +59,7 @@ mod tests {
             |proof| proof.certificate.signatures[0].0[0] ^= 1,
             |proof| proof.map.clear(),
         ];
-        let rules = Rules::of(&genesis).unwrap();
+        let rules = TrustRoot::of(&genesis).unwrap();
         for (number, change) in changes.iter().enumerate().cycle().take(8) {
             let mut proof = proof.clone();
             change(&mut proof);

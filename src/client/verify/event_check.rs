@@ -24,7 +24,7 @@ use consortium_membership::register::is_own;
 use serde_json::Value;
 
 use crate::error::unproved;
-use crate::{ClientError, Rules};
+use crate::{ClientError, TrustRoot};
 
 /// What a certified header proves about one event.
 #[derive(Clone, Debug)]
@@ -56,30 +56,29 @@ pub struct CheckedEvent {
 
 /// Verifies events against one ledger's genesis file.
 pub struct EventChecker {
-    rules: Rules,
+    rules: TrustRoot,
     /// The ledger's application, if this program contains it.
     application: Option<Box<dyn Application>>,
 }
 
 impl EventChecker {
     /// Creates a checker. `rules` must come from a genesis document.
-    pub fn new(rules: Rules) -> Self {
+    pub fn new(rules: TrustRoot) -> Self {
         assert!(
             rules.is_checked(),
             "verifying events requires `Rules` that were created from a genesis file"
         );
+
         let application = rules.genesis().and_then(|genesis| {
             let registry = Registry::standard().ok()?;
-            Some((registry
-                .get(genesis.parameters.application_name())
-                .ok()?
-                .make)())
+            let plugin = registry.get(genesis.parameters.application_name()).ok()?;
+            Some((plugin.make)())
         });
         Self { rules, application }
     }
 
     /// Verifies `proof` and returns the proved facts about the events with the given sequence
-    /// numbers. A proof is allowed to cover only a prefix of those events. The [`Rules`] must
+    /// numbers. A proof is allowed to cover only a prefix of those events. The [`TrustRoot`] must
     /// already contain the committee that signed the proof's certificate.
     pub fn facts(&self, proof: &EventProof, sequences: &[u64]) -> Result<Vec<Fact>, ClientError> {
         let headers = &proof.headers;
@@ -93,15 +92,22 @@ impl EventChecker {
         }
         self.rules.certifies(&proof.certificate, certified.height)?;
 
-        let receipts = proof.receipts.iter().map(|it| Receipt::from_bytes(&it.0));
+        let receipts = proof
+            .receipts
+            .iter()
+            .map(|encoded| Receipt::from_bytes(&encoded.0));
         let receipts: Vec<Receipt> = receipts.collect::<Result<_, _>>().map_err(unproved)?;
-        let proved: Vec<u64> = receipts.iter().map(|it| it.sequence).collect();
+        let proved: Vec<u64> = receipts.iter().map(|receipt| receipt.sequence).collect();
         if !sequences.starts_with(&proved) {
             return Err(unproved(
                 "the proof covers different events from those requested",
             ));
         }
-        let leaves: Vec<_> = receipts.iter().map(|it| (it.sequence, it.leaf())).collect();
+
+        let leaves: Vec<_> = receipts
+            .iter()
+            .map(|receipt| (receipt.sequence, receipt.leaf()))
+            .collect();
         let log = &certified.receipts;
         if !verify_several(&log.root, log.size, &leaves, &proof.path) {
             return Err(unproved(
@@ -109,14 +115,17 @@ impl EventChecker {
             ));
         }
 
-        let mut groups: BTreeMap<Digest, Vec<Transaction>> =
-            receipts.iter().map(|it| (it.group, Vec::new())).collect();
+        let mut groups: BTreeMap<Digest, Vec<Transaction>> = receipts
+            .iter()
+            .map(|receipt| (receipt.group, Vec::new()))
+            .collect();
         for group in &proof.groups {
             // Decode only the signed transactions that a verified receipt refers to.
             if let Some(named) = groups.get_mut(&Digest::of(Domain::Group, &group.0)) {
                 *named = codec::decode(&group.0, codec::ENCODED_BYTES_MAX).map_err(unproved)?;
             }
         }
+
         let header_at = |height: u64| {
             let offset = height.checked_sub(headers[0].height.0)?;
             headers.get(usize::try_from(offset).ok()?)
@@ -149,16 +158,19 @@ impl EventChecker {
         fact: Fact,
         accepts_hex: bool,
     ) -> Result<CheckedEvent, ClientError> {
-        let (event, receipt) = (&claim.event, &fact.receipt);
+        let event = &claim.event;
+        let receipt = &fact.receipt;
         let differs = |field: &str| {
             let sequence = receipt.sequence;
             unproved(format!(
                 "the {field} of event {sequence} differs from the ledger"
             ))
         };
+
         let result = event.result.encoding.read(&event.result.value);
         let result = result.ok_or_else(|| differs("result"))?;
         let outcome = outcome_digest(event.result.code, &result);
+
         let is_placed = |first: u64| first.checked_add(event.index.into()) == Some(event.sequence);
         let is_timed = |text: &String| *text == time::write(fact.header.timestamp_us);
         let fields = [
@@ -193,6 +205,7 @@ impl EventChecker {
                 Some(_) | None => return Err(differs("operation")),
             }
         }
+
         let event = Event {
             operation: rendered.unwrap_or_else(|| event.operation.clone()),
             result: Outcome::new(event.result.code, &result),
@@ -218,7 +231,8 @@ impl EventChecker {
         accepts_hex: bool,
     ) -> Cow<'a, DetailedEvent> {
         let mut claim = Cow::Borrowed(claim);
-        if let Some(hex) = claim.event.operation.as_str().filter(|_| accepts_hex)
+        if accepts_hex
+            && let Some(hex) = claim.event.operation.as_str()
             && let Some(json) = hex::decode(hex).ok().and_then(|bytes| self.render(&bytes))
         {
             claim.to_mut().event.operation = json;
@@ -242,12 +256,15 @@ impl EventChecker {
     ) -> CheckedEvent {
         let application = self.application.as_deref();
         let operation = operation.unwrap_or_default();
-        let keys = application.map(|it| operation_keys(operation, |bytes| ordered_keys(it, bytes)));
-        let (signer, named) = (claim.signer.clone(), keys.as_deref().unwrap_or_default());
+        let keys = application
+            .map(|application| operation_keys(operation, |bytes| ordered_keys(application, bytes)));
+        let signer = claim.signer.clone();
+        let named = keys.as_deref().unwrap_or_default();
         let mut event = DetailedEvent::new(event, header.timestamp_us, signer, named);
         if keys.is_none() {
             event.subject.clone_from(&claim.subject);
         }
+
         CheckedEvent {
             event,
             header,
@@ -259,7 +276,7 @@ impl EventChecker {
     /// Returns the bytes of the operation that `json` describes, if this program can tell.
     fn operation_bytes(&self, json: &Value) -> Option<Vec<u8>> {
         let application = self.application.as_ref();
-        let parsed = application.and_then(|it| it.operation_from_json(json).ok());
+        let parsed = application.and_then(|application| application.operation_from_json(json).ok());
         let own = json.get("ledger").and(json.get("bytes"));
         parsed.or_else(|| hex::decode(own.unwrap_or(json).as_str()?).ok())
     }

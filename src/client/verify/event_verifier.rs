@@ -34,7 +34,7 @@ use crate::read::freshness::first_proof;
 use crate::read::prover::Prover;
 use crate::read::witnesses::{Tally, Vote, contains, events_of, poll};
 use crate::verify::views;
-use crate::{Api, AskError, ClientError, Members, Rules, Shown};
+use crate::{Api, AskError, ClientError, Members, Shown, TrustRoot};
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ pub(crate) struct EventVerifier {
     apis: Arc<[Api]>,
     /// Chooses the member that is asked for a proof.
     hedge: Hedge,
-    rules: Rules,
+    rules: TrustRoot,
     checker: EventChecker,
     prover: Prover,
     memory: Mutex<Memory>,
@@ -105,7 +105,7 @@ struct Name {
 }
 
 impl EventVerifier {
-    pub(crate) fn new(apis: Arc<[Api]>, rules: Rules) -> Self {
+    pub(crate) fn new(apis: Arc<[Api]>, rules: TrustRoot) -> Self {
         let rules = rules.with_short_proofs();
         Self {
             prover: Prover::of(&apis, rules.clone()),
@@ -136,11 +136,12 @@ impl EventVerifier {
             self.confirm_passed(member, last).await?;
             return Ok(std::mem::take(claims));
         }
-        let mut verified = VecDeque::new();
-        for checked in self
+
+        let checked_events = self
             .events(member, &events, filter.has_hex_operations)
-            .await?
-        {
+            .await?;
+        let mut verified = VecDeque::new();
+        for checked in checked_events {
             // The member's filter may have skipped events before this one. The skipped events must
             // exist, because this later event has been verified.
             while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
@@ -167,6 +168,7 @@ impl EventVerifier {
                 if let Some(agreed) = self.agreement(claims, accepts_hex).await? {
                     return Ok(agreed);
                 }
+
                 let fact = self.offline_proof(member, claims[0]).await;
                 let rejected = |error| match refusal {
                     // The client knows only one member, so the invalid proof came from the member
@@ -180,6 +182,7 @@ impl EventVerifier {
                 vec![fact.map_err(rejected)?]
             }
         };
+
         let mut checked = Vec::new();
         for (claim, fact) in claims.iter().zip(facts) {
             match self.checker.compare_as(claim, fact, accepts_hex) {
@@ -189,9 +192,10 @@ impl EventVerifier {
                 Err(_) => break,
             }
         }
+
         let mut rest = &checked[..];
         while let Some(first) = rest.first() {
-            let count = rest.partition_point(|it| it.header.height == first.header.height);
+            let count = rest.partition_point(|event| event.header.height == first.header.height);
             self.confirm_unproved(member, &rest[..count], accepts_hex)
                 .await?;
             rest = &rest[count..];
@@ -205,7 +209,12 @@ impl EventVerifier {
             let goal = Goal::View(proof.certificate.ballot.view);
             views::reach(&self.rules, &*self.prover.transport, member, goal).await?;
             let facts = self.checker.facts(&proof, sequences).map_err(malformed)?;
-            self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
+            self.note_events_count(
+                proof
+                    .headers
+                    .last()
+                    .map_or(0, |header| header.receipts.size),
+            );
             Ok(facts)
         };
         first_proof(&self.hedge, EVIDENCE_LIMIT, self.faults(), prove).await
@@ -218,22 +227,29 @@ impl EventVerifier {
         claims: &[&DetailedEvent],
         accepts_hex: bool,
     ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
-        let (listed, needed) = (self.apis.len(), self.faults() + 1);
+        let listed = self.apis.len();
+        let needed = self.faults() + 1;
         if listed < needed {
             return Ok(None);
         }
+
         let height = claims[0].event.height;
-        let claims = claims.iter().take_while(|it| it.event.height == height);
+        let claims = claims
+            .iter()
+            .take_while(|claim| claim.event.height == height);
         let claims: &Vec<_> = &claims
-            .map(|it| self.checker.as_in_block(it, accepts_hex))
+            .map(|claim| self.checker.as_in_block(claim, accepts_hex))
             .collect();
+
         // The members must also agree on the header, so collect the header that each one returns.
         let headers = &Mutex::new(Vec::new());
         let vote = |member: usize| async move {
             let block = self.apis[member].whole_block(height.0, EVIDENCE_LIMIT);
             Vote::on(block.await, |block| {
                 let agrees = block.header.chain == *self.rules.chain() && contains(&block, claims);
-                lock(headers).extend(agrees.then_some(block.header));
+                if agrees {
+                    lock(headers).push(block.header);
+                }
                 agrees
             })
         };
@@ -241,8 +257,10 @@ impl EventVerifier {
         if tally.contradict >= needed {
             return Err(contradicted(height.0));
         }
+
         let headers = lock(headers);
-        let is_common = |one: &&Header| headers.iter().filter(|it| it == one).count() >= needed;
+        let is_common =
+            |one: &&Header| headers.iter().filter(|other| other == one).count() >= needed;
         let agreed = |header: &Header| {
             let complete = |claim: &Cow<DetailedEvent>| self.checker.agreed(claim, header.clone());
             claims.iter().map(complete).collect()
@@ -257,10 +275,16 @@ impl EventVerifier {
             .transaction(member, name, EVIDENCE_LIMIT)
             .await?;
         let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
+
         let shown = self.rules.check_proof(&proof).map_err(malformed)?;
-        let (Proof::Transaction(proof), Shown::Transaction(proved)) = (proof, shown) else {
-            return Err(malformed("the proof is not a transaction proof"));
+        let other_kind = || malformed("the proof is not a transaction proof");
+        let Proof::Transaction(proof) = proof else {
+            return Err(other_kind());
         };
+        let Shown::Transaction(proved) = shown else {
+            return Err(other_kind());
+        };
+
         let receipt = Receipt::from_bytes(&proof.receipt).map_err(malformed)?;
         let parent_height = receipt.height.saturating_sub(1);
         {
@@ -268,6 +292,7 @@ impl EventVerifier {
             memory.headers = memory.headers.split_off(&parent_height);
             memory.headers.insert(proof.header.height.0, proof.header);
         }
+
         let header = self.header(member, receipt.height).await?;
         let parent = self.header(member, parent_height).await.ok();
         Ok(Fact {
@@ -294,6 +319,7 @@ impl EventVerifier {
                     header",
                 ));
             }
+
             header = parent.header;
             let mut memory = lock(&self.memory);
             memory.headers.insert(header.height.0, header.clone());
@@ -309,18 +335,24 @@ impl EventVerifier {
         events: &[CheckedEvent],
         accepts_hex: bool,
     ) -> Result<(), Rejected> {
-        let changes_names = |it: &CheckedEvent| it.event.event.operation.get("ledger").is_some();
+        let changes_names =
+            |checked: &CheckedEvent| checked.event.event.operation.get("ledger").is_some();
         let may_change_names = events.iter().any(changes_names);
         if may_change_names {
             lock(&self.memory).names.clear();
         }
-        if events.iter().all(|it| it.is_complete && self.is_named(it)) {
+
+        if events
+            .iter()
+            .all(|checked| checked.is_complete && self.is_named(checked))
+        {
             return Ok(());
         }
+
         let height = events[0].header.height.0;
         let claims = events
             .iter()
-            .map(|it| self.checker.as_in_block(&it.event, accepts_hex));
+            .map(|checked| self.checker.as_in_block(&checked.event, accepts_hex));
         let claims: &Vec<_> = &claims.collect();
         let vote = |other: usize| async move {
             let block = self.apis[other].whole_block(height, CONFIRM_LIMIT);
@@ -330,8 +362,13 @@ impl EventVerifier {
         if tally.agree < self.faults() && tally.contradict > 0 {
             return Err(self.disputed(height, tally));
         }
+
+        if may_change_names {
+            return Ok(());
+        }
+
         let names = &mut lock(&self.memory).names;
-        for CheckedEvent { event, header, .. } in events.iter().filter(|_| !may_change_names) {
+        for CheckedEvent { event, header, .. } in events {
             if names.len() >= NAMES_MAX {
                 names.clear();
             }
@@ -347,12 +384,20 @@ impl EventVerifier {
     /// Returns whether the event's signer name matches the genesis file or was confirmed recently.
     fn is_named(&self, checked: &CheckedEvent) -> bool {
         let CheckedEvent { event, header, .. } = checked;
-        let (client, signer) = (&event.event.client, &event.signer);
-        let mut founders = self.rules.genesis().into_iter().flat_map(|it| &it.founders);
-        let is_current = |it: &Name| it.signer == *signer && header.timestamp_us <= it.until_us;
+        let client = &event.event.client;
+        let signer = &event.signer;
+        let mut founders = self
+            .rules
+            .genesis()
+            .into_iter()
+            .flat_map(|genesis| &genesis.founders);
+        let is_current =
+            |name: &Name| name.signer == *signer && header.timestamp_us <= name.until_us;
         let is_confirmed = lock(&self.memory).names.get(client).is_some_and(is_current);
         is_confirmed
-            || founders.any(|it| it.identity == *client && Some(&it.name) == signer.as_ref())
+            || founders.any(|founder| {
+                founder.identity == *client && Some(&founder.name) == signer.as_ref()
+            })
     }
 
     /// Checks that an event with the sequence number `last` exists. `member` has reported that no
@@ -362,6 +407,7 @@ impl EventVerifier {
         if last < lock(&self.memory).events_count {
             return Ok(());
         }
+
         let vote = |other: usize| async move {
             match self.apis[other].status(CONFIRM_LIMIT).await {
                 Ok(status) if status.tip.sequence > last => Vote::Agrees,
@@ -373,9 +419,11 @@ impl EventVerifier {
         if tally.agree >= self.faults() {
             return Ok(());
         }
+
         let Err(refusal) = self.batch_proof(&[last]).await else {
             return Ok(());
         };
+
         // A member that runs an earlier release may be unable to prove that the event exists,
         // because it serves no batch proofs and possibly no state proofs. We believe such a member
         // unless another member lacks the event. The same goes for an event that the token may not
@@ -385,6 +433,7 @@ impl EventVerifier {
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
             return Ok(());
         }
+
         if let AskError::Problem(problem) = refusal
             && is_denial(&problem)
         {
@@ -409,30 +458,33 @@ impl EventVerifier {
     /// Verifies the events in a block from `member`, and compares the unproved fields with other
     /// members. Returns whether the header and every transaction were proved or confirmed.
     async fn block(&self, member: usize, block: &DetailedBlock) -> Result<bool, Rejected> {
-        let (height, events) = (block.header.height.0, events_of(block));
+        let height = block.header.height.0;
+        let events = events_of(block);
         let claims: Vec<&DetailedEvent> = events.iter().collect();
         let mut rest = &claims[..];
         while !rest.is_empty() {
             let checked = self.events(member, rest, false).await?;
-            if checked.iter().any(|it| it.header != block.header) {
+            if checked.iter().any(|event| event.header != block.header) {
                 let reason = format!("the header of block {height} differs from the ledger");
                 return Err(Rejected::False(reason));
             }
             rest = &rest[checked.len()..];
         }
+
         let vote = |other: usize| async move {
             let theirs = self.apis[other].whole_block(height, CONFIRM_LIMIT);
             // Do not compare the certificate's signers. Each member keeps the votes that it
             // received first, so correct members can list different signers.
-            Vote::on(theirs.await, |it| {
-                (it.digest, it.kind) == (block.digest, block.kind)
-                    && it.transactions == block.transactions
+            Vote::on(theirs.await, |theirs| {
+                (theirs.digest, theirs.kind) == (block.digest, block.kind)
+                    && theirs.transactions == block.transactions
             })
         };
         let tally = self.poll_others(member, vote).await;
         if tally.agree < self.faults() && (tally.contradict > 0 || tally.lag > self.faults()) {
             return Err(self.disputed(height, tally));
         }
+
         let is_proved = !events.is_empty() && events.len() == block.transactions.len();
         Ok(is_proved || tally.agree >= self.faults())
     }
@@ -496,7 +548,7 @@ impl Members {
     pub async fn verified_block(
         &self,
         height: u64,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<CheckedBlock, AskError> {
         let Self { apis, hedge, .. } = &self.current();
         let verifier = &EventVerifier::new(Arc::clone(apis), rules.clone());
@@ -508,7 +560,9 @@ impl Members {
             let is_verified = verifier.block(member, &block).await?;
             Ok(CheckedBlock { block, is_verified })
         };
-        Ok(hedge.first(self.limit, fetch).await?.1)
+
+        let (_, checked) = hedge.first(self.limit, fetch).await?;
+        Ok(checked)
     }
 }
 
@@ -517,14 +571,11 @@ impl Members {
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
     // The operations of agreements are always in hex.
-    let digits = event
-        .event
-        .operation
-        .as_str()
-        .filter(|_| filter.party.is_some());
-    let operation = digits
-        .and_then(|digits| hex::decode(digits).ok())
-        .unwrap_or_default();
+    let operation = match event.event.operation.as_str() {
+        Some(digits) if filter.party.is_some() => hex::decode(digits).unwrap_or_default(),
+        Some(_) | None => Vec::new(),
+    };
+
     let name = event.signer.as_deref();
     if filter.takes(&keys, &event.event.client, name) && filter.takes_agreement(&operation, name) {
         return Chosen::Event(Box::new(event));

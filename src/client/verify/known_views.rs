@@ -61,6 +61,7 @@ impl Stretch {
         let known = self.newest().next().0.saturating_sub(from.0);
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         let new = steps.get(known..).unwrap_or_default();
+
         self.chain.walk(new, &Verifier::ed25519())?;
         self.steps.extend_from_slice(new);
         Ok(())
@@ -88,12 +89,17 @@ impl KnownViews {
     /// Continues after consecutive `steps` that were verified earlier, and returns whether they are
     /// intact and newer than the known views.
     pub(crate) fn resume(&mut self, genesis: &Genesis, steps: Vec<Step>) -> bool {
-        let chain = steps.split_first().and_then(|(first, later)| {
-            let mut chain = ViewChain::resume(genesis, first)?;
-            chain.walk(later, &Verifier::ed25519()).ok()?;
-            Some(chain)
-        });
-        chain.is_some_and(|chain| self.skip_to(Stretch { chain, steps }))
+        let Some((first, later)) = steps.split_first() else {
+            return false;
+        };
+        let Some(mut chain) = ViewChain::resume(genesis, first) else {
+            return false;
+        };
+        if chain.walk(later, &Verifier::ed25519()).is_err() {
+            return false;
+        }
+
+        self.skip_to(Stretch { chain, steps })
     }
 
     /// Continues after `chain` if it is newer than the known views.
@@ -139,13 +145,13 @@ impl KnownViews {
         if self.chain().get(view).is_some() {
             return self.chain().certifier(view, height);
         }
+
         // The step that ended `view` may be unknown, but it is not later than the recent steps.
         let first_recent = self.latest().steps.first();
-        let is_ended = first_recent.is_some_and(|step| height > step.header.height);
-        self.whole
-            .chain
-            .certifier(view, height)
-            .filter(|_| !is_ended)
+        if first_recent.is_some_and(|step| height > step.header.height) {
+            return None;
+        }
+        self.whole.chain.certifier(view, height)
     }
 
     /// Returns the recent views if they meet `goal`, or can be extended to meet it.
@@ -154,7 +160,7 @@ impl KnownViews {
             return None;
         };
         let recent = self.recent.as_ref();
-        recent.filter(|it| view > it.newest() || it.step(view).is_some())
+        recent.filter(|stretch| view > stretch.newest() || stretch.step(view).is_some())
     }
 
     /// Returns the view of the first step that must be fetched for `goal`, if any.
@@ -190,14 +196,16 @@ impl KnownViews {
         if is_recent {
             return recent.extend(from, steps);
         }
+
         for step in steps {
             let view = step.body.next;
             let remembered = recent.chain.opened(view);
-            if remembered.is_some_and(|it| it.digest != step.header.digest()) {
+            if remembered.is_some_and(|opening| opening.digest != step.header.digest()) {
                 let why = StepError::OtherOpening;
                 return Err(ViewChainError { view, why });
             }
         }
+
         self.whole.extend(from, steps)?;
         if self.whole.newest() >= recent.newest() {
             self.recent = None;

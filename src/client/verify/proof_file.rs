@@ -58,9 +58,13 @@ impl ProofFile {
             genesis: genesis.clone(),
             rules: TrustRoot::of(genesis)?.with_short_proofs(),
             signatures: 0,
-            names: founders.map(|it| (it.identity, it.name.clone())).collect(),
+            names: founders
+                .map(|founder| (founder.identity, founder.name.clone()))
+                .collect(),
         };
-        let (mut text, mut has_steps) = (Vec::new(), false);
+
+        let mut text = Vec::new();
+        let mut has_steps = false;
         while let line @ [_, ..] = append_line(&mut reader, &mut text)? {
             if !has_steps && line.trim_ascii_start() == VIEWS_LINE {
                 let indent = line.len() - VIEWS_LINE.len() + 2;
@@ -68,6 +72,7 @@ impl ProofFile {
                 has_steps = true;
             }
         }
+
         // The parser reports invalid UTF-8 like any other malformed proof.
         file.text = String::from_utf8_lossy(&text).into_owned();
         Ok(file)
@@ -80,12 +85,14 @@ impl ProofFile {
         indent: usize,
     ) -> Result<Vec<u8>, ClientError> {
         let mut chain = ViewChain::of(&self.genesis).map_err(unproved)?;
-        let (mut steps, mut bytes) = (Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut bytes = 0;
         loop {
             let mut line = Vec::new();
             bytes += append_line(reader, &mut line)?.len();
             let is_last = !line.ends_with(b",\n");
             let step = parse_step(&line, indent, if is_last { "\n" } else { ",\n" })?;
+
             for listed in &step.body.members {
                 self.names.insert(listed.identity, listed.name.clone());
             }
@@ -93,6 +100,7 @@ impl ProofFile {
             if !is_last && bytes < BATCH_BYTES {
                 continue;
             }
+
             chain.walk(&steps, &Verifier::ed25519()).map_err(unproved)?;
             self.signatures += chain.signatures();
             let newest = steps.split_off(steps.len() - 1);
@@ -100,9 +108,11 @@ impl ProofFile {
                 self.rules.resume(newest);
                 return Ok(line);
             }
+
             chain =
                 ViewChain::resume(&self.genesis, &newest[0]).expect("a verified step is intact");
-            (steps, bytes) = (Vec::new(), 0);
+            steps = Vec::new();
+            bytes = 0;
         }
     }
 
@@ -162,6 +172,7 @@ fn parse_step(line: &[u8], indent: usize, end: &str) -> Result<Step, ClientError
         let reason = format!("a committee change: {error}");
         unproved(ProofError::Json { reason })
     })?;
+
     let canonical = format!(
         "{}\"{}\"{end}",
         " ".repeat(indent),
@@ -180,7 +191,8 @@ fn check_text(
 ) -> Result<(Proof, Shown), ClientError> {
     let (proof, stated) = Proof::from_json_with_chance(text).map_err(unproved)?;
     let shown = rules.check_proof(&proof)?;
-    if stated.is_some_and(|it| !is_guaranteed(it, genesis, proof.members_count(genesis))) {
+
+    if stated.is_some_and(|chance| !is_guaranteed(chance, genesis, proof.members_count(genesis))) {
         return Err(unproved(
             "the error probability stated in the proof differs from the one that the ledger's \
              consensus engine guarantees",
@@ -191,6 +203,7 @@ fn check_text(
             "the proof does not show that the key is absent, because the key may be closed",
         ));
     }
+
     Ok((proof, shown))
 }
 
@@ -198,7 +211,7 @@ fn check_text(
 /// closed key.
 #[doc(hidden)]
 pub fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
-    matches!(proof, Proof::State(it) if !it.key.is_empty())
+    matches!(proof, Proof::State(state) if !state.key.is_empty())
         && matches!(shown, Shown::State { value: None, .. })
         && offers(genesis.parameters.application_name(), Service::Queries)
 }

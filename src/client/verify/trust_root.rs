@@ -158,9 +158,11 @@ impl TrustRoot {
         let Some(mut views) = self.views() else {
             return Ok(());
         };
+
         let before = views.newest().view.id();
         let added = views.add(goal, from, steps);
         added.map_err(|error| malformed(self.blame(error)))?;
+
         if let Some(file) = &self.file
             && views.newest().view.id() > before
         {
@@ -172,12 +174,12 @@ impl TrustRoot {
     /// Describes a conflict with the verified committees. It names their file, because no member
     /// can satisfy a client that remembers views which the ledger has lost.
     fn blame(&self, error: impl Display) -> String {
-        match self.file.as_ref().filter(|_| self.is_resumed) {
-            Some(file) => format!(
+        match &self.file {
+            Some(file) if self.is_resumed => format!(
                 "{error} (if all members were reset to an earlier state, delete {})",
                 file.path().display()
             ),
-            None => error.to_string(),
+            Some(_) | None => error.to_string(),
         }
     }
 
@@ -254,6 +256,7 @@ impl TrustRoot {
         let Trust::Proved(views) = &self.trust else {
             return Ok(());
         };
+
         let checks = {
             let views = lock(views);
             if !views.has(ballot.view) {
@@ -265,6 +268,7 @@ impl TrustRoot {
             let view = self.certifier(&views, ballot.view, ballot.height)?;
             certificate.checks(view).map_err(unproved)?
         };
+
         self.checked.once(certificate.digest(), || {
             if Verifier::ed25519().all_valid(&checks) {
                 Ok(())
@@ -290,9 +294,13 @@ impl TrustRoot {
     /// Returns the committee that must have certified `header`, if `steps` are the ones that have
     /// been verified for it. Otherwise the proof has to be verified from genesis.
     fn committee(&self, header: &Header, steps: &[Step]) -> Result<Option<View>, ClientError> {
-        let Some(views) = self.views().filter(|_| header.chain == self.chain) else {
+        if header.chain != self.chain {
+            return Ok(None);
+        }
+        let Some(views) = self.views() else {
             return Ok(None);
         };
+
         let view = header.view;
         let is_known = match steps {
             [last] if self.has_short_proofs => {
@@ -301,16 +309,17 @@ impl TrustRoot {
                     return Err(unproved(ProofError::OtherView { view, shown }));
                 }
                 // Two members may have different certificates for the same block.
-                let is_same = |it: &Step| it.header == last.header && it.body == last.body;
+                let is_same = |step: &Step| step.header == last.header && step.body == last.body;
                 views
                     .steps(Goal::View(view))
-                    .is_some_and(|it| it.iter().any(is_same))
+                    .is_some_and(|known| known.iter().any(is_same))
             }
             _ => views.steps(Goal::ChainTo(view)) == Some(steps),
         };
         if !is_known {
             return Ok(None);
         }
+
         Ok(Some(self.certifier(&views, view, header.height)?.clone()))
     }
 
@@ -329,13 +338,13 @@ impl TrustRoot {
     ///
     /// [`ClientError::Unproved`] if the proof is invalid or these rules have no genesis file.
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
-        let none = || {
-            unproved(
+        let Some(genesis) = self.genesis() else {
+            return Err(unproved(
                 "verifying a proof needs the genesis file; pass it to TrustRoot::of and create the \
                  client with the result",
-            )
+            ));
         };
-        shown(proof, self.genesis().ok_or_else(none)?, self)
+        shown(proof, genesis, self)
     }
 
     /// Verifies the certificate of `proof`, and returns the state root in its header.
@@ -343,8 +352,10 @@ impl TrustRoot {
         let genesis = self
             .genesis()
             .ok_or_else(|| unproved("no genesis document"))?;
-        let (header, verifier) = (&proof.header, Verifier::ed25519());
+        let header = &proof.header;
+        let verifier = Verifier::ed25519();
         let committee = self.committee(header, &proof.views)?;
+
         let unverified = committee.is_none().then_some(&proof.views);
         let name = codec::encode(&(header, &proof.certificate, unverified));
         self.checked.once(Digest::of(Domain::Audit, &name), || {
@@ -355,6 +366,7 @@ impl TrustRoot {
             verified.map_err(|error| self.rejected(error))?;
             check_view_start(header, &proof.views, genesis)
         })?;
+
         header.state.ok_or_else(|| unproved(ProofError::NoState))
     }
 
@@ -366,7 +378,8 @@ impl TrustRoot {
         submission: &Submission,
         response: &Submitted,
     ) -> Result<Submitted, ClientError> {
-        let (header, certificate) = (&proof.header, &proof.certificate);
+        let header = &proof.header;
+        let certificate = &proof.certificate;
         let block = header.digest();
         if certificate.ballot.digest != block || certificate.ballot.height != header.height {
             return Err(unproved(
@@ -374,13 +387,16 @@ impl TrustRoot {
             ));
         }
         self.certifies(certificate, response.height)?;
+
         let receipt = Receipt::from_bytes(&proof.receipt).map_err(unproved)?;
-        let (log, leaf) = (&header.receipts, receipt.leaf());
+        let log = &header.receipts;
+        let leaf = receipt.leaf();
         if !verify_inclusion(&log.root, log.size, receipt.sequence, &leaf, &proof.path) {
             return Err(unproved(
                 "the transaction's receipt is not in the certified log",
             ));
         }
+
         let theirs = proof
             .group
             .transactions(&submission.bounds)
@@ -397,18 +413,19 @@ impl TrustRoot {
             theirs.sequence == ours.sequence && theirs.operation == ours.operation
         });
         let names = (receipt.client, receipt.client_sequence, receipt.height);
+        let expected = (
+            submission.group.client,
+            response.sequence,
+            response.height.0,
+        );
         if !is_ours
-            || names
-                != (
-                    submission.group.client,
-                    response.sequence,
-                    response.height.0,
-                )
+            || names != expected
             || receipt.group != proof.group.digest()
             || receipt.outcome != proof.outcome.digest()
         {
             return Err(unproved("its proof does not match the request"));
         }
+
         Ok(Submitted {
             // The proof contains only the header of the certified block. If the transaction
             // executed in an earlier block, that block's digest is not proved.
@@ -449,6 +466,7 @@ impl TrustRoot {
                 "the member's result is not the one that it signed",
             ));
         }
+
         let statement = (submitted.height, index, outcome);
         let claim = |who, is_signed| Claim {
             who,
@@ -467,6 +485,7 @@ impl TrustRoot {
                 Err(unsigned())
             };
         };
+
         let identity = {
             let views = lock(views);
             let view = views.newest().view.id();
@@ -474,6 +493,7 @@ impl TrustRoot {
             let identity = views.newest().identity(&reply.member);
             identity.ok_or_else(none)?
         };
+
         let named = (&submitted.client, submitted.sequence);
         let position = (submitted.height, index);
         let signed = reply_statement(&self.chain, named, position, &outcome);
@@ -555,11 +575,13 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
             Ok(Shown::Transaction(proved.into_inner()))
         }
         Proof::State(proof) => {
-            let (header, root) = (&proof.header, trust.certified_root(proof)?);
+            let header = &proof.header;
+            let root = trust.certified_root(proof)?;
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(genesis.parameters.application_name());
             let plugin = plugin.map_err(unproved)?;
             let application = (plugin.make)();
+
             let mut key = proof.key.clone();
             let mut value = application
                 .verify(&root, &proof.key, &proof.map)
@@ -576,9 +598,14 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
                     && genesis.version >= 4
                 {
                     key = read;
-                    value = page.answer.entries.pop().and_then(|it| it.version?.value);
+                    value = page
+                        .answer
+                        .entries
+                        .pop()
+                        .and_then(|entry| entry.version?.value);
                 }
             }
+
             Ok(Shown::State {
                 key,
                 value,

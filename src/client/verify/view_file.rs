@@ -43,8 +43,10 @@ impl ViewFile {
     }
 
     pub(crate) fn load(&self) -> Option<Vec<Step>> {
-        let (file, mut text) = (File::open(&self.path).ok()?, Vec::new());
+        let file = File::open(&self.path).ok()?;
         make_private(&self.keystore).ok()?;
+
+        let mut text = Vec::new();
         file.take(FILE_BYTES_MAX).read_to_end(&mut text).ok()?;
         serde_json::from_slice(&text).ok()
     }
@@ -52,11 +54,18 @@ impl ViewFile {
     /// Stores `steps`, unless another process has stored a newer view.
     pub(crate) fn save(&self, steps: &[Step]) {
         let newest = |steps: &[Step]| steps.last().map(|step| step.body.next);
-        let is_outdated = self.load().is_some_and(|it| newest(&it) > newest(steps));
+        let is_outdated = self
+            .load()
+            .is_some_and(|stored| newest(&stored) > newest(steps));
         let folders = [&self.keystore, self.path.parent().unwrap_or(&self.keystore)];
-        if is_outdated || folders.into_iter().any(|it| make_private(it).is_err()) {
+        if is_outdated
+            || folders
+                .into_iter()
+                .any(|folder| make_private(folder).is_err())
+        {
             return;
         }
+
         let text = serde_json::to_vec(steps).expect("steps should serialize to JSON");
         let number = DRAFTS.fetch_add(1, Ordering::Relaxed);
         let draft = format!("{}.{number}.tmp", std::process::id());

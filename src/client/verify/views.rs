@@ -122,6 +122,7 @@ pub(crate) fn is_ahead(rules: &TrustRoot, answers: &ProvedAnswers) -> bool {
     let mut replies = settled.clone().filter_map(|one| one.reply.as_ref());
     let certificates = settled.filter_map(|one| one.certificate.as_ref());
     let mut certificates = certificates.chain(&answers.certificate);
-    certificates.any(|it| rules.is_behind(it.ballot.view))
+
+    certificates.any(|certificate| rules.is_behind(certificate.ballot.view))
         || replies.any(|reply| !rules.is_on_committee(&reply.member))
 }

@@ -54,10 +54,15 @@ impl AgreementEvent {
         reason = "the other operations concern no agreement"
     )]
     pub fn of(event: &Event) -> Option<Self> {
-        let result = Some(&event.result).filter(|result| result.code == 0)?;
+        let result = &event.result;
+        if result.code != 0 {
+            return None;
+        }
+
         let operation = hex::decode(event.operation.as_str()?).ok()?;
         let result = String::from_utf8(result.encoding.read(&result.value)?).ok()?;
         let names = |names: &str| Vec::from_iter(names.split(',').map(str::to_owned));
+
         let (id, step) = match Operation::from_bytes(&operation).ok()? {
             Operation::Propose(proposal) => {
                 (result.parse().ok()?, AgreementStep::Proposed(proposal))
@@ -114,6 +119,7 @@ impl Client {
                  Keyring::accept, which decrypts it first",
             ));
         }
+
         self.accept_unopened(agreement).await
     }
 
@@ -158,6 +164,7 @@ impl Keyring {
         let opened = self.open_transaction(&agreement.transaction, proposer);
         self.check_spaces(&opened.await?).await?;
         self.secure_values(agreement).await?;
+
         let submitted = self.client().accept_unopened(agreement).await;
         submitted.map_err(ConfidentialError::Client)
     }

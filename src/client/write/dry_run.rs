@@ -48,16 +48,22 @@ impl Client {
     /// Tries an operation that contains no secret.
     pub(crate) async fn dry_run_unchecked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         let request = &DryRunRequest::new(self.public(), operation);
-        let (members, shared) = (self.members()?, &self.shared);
-        let (known, limit) = (shared.known_height(), shared.options.limit);
+        let members = self.members()?;
+        let shared = &self.shared;
+        let known = shared.known_height();
+        let limit = shared.options.limit;
+
         let ask = |api: Api| async move {
-            match since(known, || api.dry_run(request, limit), |it| it.height).await {
-                Err(AskError::Problem(it)) if !it.passes() && !is_denial(&it) => Ok(Err(it)),
+            match since(known, || api.dry_run(request, limit), |tried| tried.height).await {
+                Err(AskError::Problem(problem)) if !problem.passes() && !is_denial(&problem) => {
+                    Ok(Err(problem))
+                }
                 answer => answer.map(Ok),
             }
         };
         let agreed = members.agreed(shared.rules.faults(), ask, is_same_verdict);
         let verdicts = agreed.await.map_err(|error| self.failed(error))?;
+
         let answers: Result<Vec<_>, _> = verdicts.into_iter().collect();
         let answers = answers.map_err(|problem| self.failed(AskError::Problem(problem)))?;
         let common = answers.into_iter().reduce(|mut common, other| {
@@ -72,10 +78,10 @@ impl Client {
 }
 
 /// The failed key is not part of the verdict, because members of earlier releases omit it.
-fn is_same_verdict(a: &Result<DryRun, Problem>, b: &Result<DryRun, Problem>) -> bool {
-    match (a, b) {
-        (Ok(a), Ok(b)) => a.result == b.result,
-        (Err(a), Err(b)) => a.code == b.code,
+fn is_same_verdict(one: &Result<DryRun, Problem>, other: &Result<DryRun, Problem>) -> bool {
+    match (one, other) {
+        (Ok(one), Ok(other)) => one.result == other.result,
+        (Err(one), Err(other)) => one.code == other.code,
         (Ok(_), Err(_)) | (Err(_), Ok(_)) => false,
     }
 }

@@ -28,16 +28,19 @@ impl Client {
     /// advice without a proof. Returns `None` if no single key is at fault, or if the dry run does
     /// not reproduce the result.
     pub async fn failed_key(&self, operation: &[u8], submitted: &Submitted) -> Option<Bytes> {
-        let (operation, result) = (Operation::from_bytes(operation).ok()?, &submitted.result);
+        let operation = Operation::from_bytes(operation).ok()?;
+        let result = &submitted.result;
         let suspects = suspects(operation.transaction()?, result.as_ref()?);
+
         let mut tried = None;
         if suspects.len() > 1 && matches!(operation, Operation::Transact(_)) {
             let again = tokio::time::timeout(SEARCH_LIMIT, Box::pin(self.try_again(submitted)));
             tried = again
                 .await
                 .ok()?
-                .filter(|it| Some(&it.result) == result.as_ref());
+                .filter(|tried| Some(&tried.result) == result.as_ref());
         }
+
         choose(operation.transaction()?, &suspects, tried.as_ref())
     }
 
@@ -46,8 +49,11 @@ impl Client {
         let Proof::Transaction(proof) = proof.await.ok()? else {
             return None;
         };
+
         let group = proof.group.transactions(&self.shared.bounds).ok()?;
-        let sent = group.iter().find(|it| it.sequence == submitted.sequence)?;
+        let sent = group
+            .iter()
+            .find(|sent| sent.sequence == submitted.sequence)?;
         self.dry_run_unchecked(&sent.operation).await.ok()
     }
 }
@@ -70,6 +76,7 @@ fn choose(transaction: &Transaction, suspects: &[&Bytes], tried: Option<&DryRun>
     if let [only] = suspects {
         return Some(Bytes::clone(only));
     }
+
     let conditions = transaction.conditions.iter().map(|(key, _)| key);
     let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
     let named = keys.nth(tried?.failed.as_ref()?.index);
@@ -84,23 +91,30 @@ fn suspects<'a>(transaction: &'a Transaction, result: &Outcome) -> Vec<&'a Bytes
     } = transaction;
     let reason = result.encoding.read(&result.value).unwrap_or_default();
     let code = Code::try_from(result.code).ok();
+
     if code == Some(Code::Unmet) {
         let number = result
             .value
             .split(' ')
             .nth(1)
-            .and_then(|it| it.parse().ok());
+            .and_then(|word| word.parse().ok());
         let found = number.and_then(|index: usize| Some(&conditions.get(index)?.0));
         return Vec::from_iter(found);
     }
+
     let changes = changes.iter().map(|(key, _)| key);
-    let Some(named) = reason.strip_prefix(b"space ").filter(|_| code.is_some()) else {
-        let is_about_a_key = matches!(
+    let named = match reason.strip_prefix(b"space ") {
+        Some(named) if code.is_some() => named,
+        _ if matches!(
             code,
             Some(Code::Reserved | Code::NoSpace | Code::Confidential)
-        );
-        return changes.filter(|_| is_about_a_key).collect();
+        ) =>
+        {
+            return changes.collect();
+        }
+        _ => return Vec::new(),
     };
+
     // The text continues with `PREFIX of OWNER`, and the prefix may itself contain " of ".
     let ends = (1..named.len().min(KEY_BYTES_MAX + 1)).rev();
     for end in ends.filter(|end| named[*end..].starts_with(b" of ")) {

@@ -75,6 +75,7 @@ impl Members {
                  forgettable (erasable) value",
             )
         })?;
+
         let path = &format!("{}&digest={digest}", path(key));
         let asked = self.ask(|api, limit| async move {
             let given: ForgettableValue = api.get(path, limit).await?;
@@ -86,6 +87,7 @@ impl Members {
                 malformed("the value does not match its salted digest on the ledger")
             })
         });
+
         match asked.await {
             Ok((salt, value)) => Ok(Some((salt, value.into()))),
             Err(error) if error.has_code("forgotten") => Ok(None),
@@ -147,12 +149,13 @@ impl Client {
         let page = self.query(Query::Get(Bytes::copy_from_slice(key), None));
         let entry = page.await?.answer.entries.pop();
         let version = entry.and_then(|entry| entry.version);
-        let stored = match version.map(|it| (it.value, it.is_forgotten)) {
+        let stored = match version.map(|version| (version.value, version.is_forgotten)) {
             Some((Some(_), true)) => return Ok(Forgettable::Forgotten),
             Some((Some(stored), false)) if digest_in(&stored).is_some() => stored,
             Some((Some(_), false)) => return Err(invalid(NO_SPACE)),
             Some((None, _)) | None => return Ok(Forgettable::Absent),
         };
+
         let value = self.members()?.forgettable(key, &stored).await;
         let value = value.map_err(|error| self.failed(error))?;
         Ok(value.map_or(Forgettable::Forgotten, Forgettable::Value))
@@ -179,14 +182,20 @@ impl Client {
         let put = |value| kv::Operation::Put { key, value }.to_bytes();
         let plain = put(value).map_err(invalid)?;
         let client = self.for_plain_values(&plain).await?;
+
         self.expire_spaces();
         // The empty value counts as plain even if `value` has the form of a salted digest.
         let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
         let space = spaces.first().ok_or_else(|| invalid(NO_SPACE))?;
+
         let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
         let stored = salted.stand_in.clone();
         let operation = put(&stored).map_err(invalid)?;
-        let sized = with_size_class(&operation, value.len()).filter(|_| space.has_size_classes);
+        let sized = if space.has_size_classes {
+            with_size_class(&operation, value.len())
+        } else {
+            None
+        };
         client
             .submit_with(named, operation.into(), sized, &[salted])
             .await
@@ -210,7 +219,11 @@ impl Client {
             submitted = self.submit_as(named, operation, Wait::Durable).await;
         }
         let submitted = submitted?;
-        let is_done = submitted.result.as_ref().is_none_or(|it| it.code == 0);
+
+        let is_done = submitted
+            .result
+            .as_ref()
+            .is_none_or(|result| result.code == 0);
         for salted in values {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
@@ -230,16 +243,20 @@ impl Client {
         height: Height,
         is_proposed: bool,
     ) -> Result<(), ClientError> {
-        let (shared, limit) = (&self.shared, self.shared.options.limit);
+        let shared = &self.shared;
+        let limit = self.shared.options.limit;
         let _permit = shared.uploads.acquire().await;
         let link = shared.link();
         let apis = link.transport.doors();
         let needed = apis.len().min(shared.rules.faults() + 1);
+
         let is_enough = watch::Sender::new(false);
         let upload = |member: usize, _| {
             upload_until_stored(&apis[member], salted, limit, is_enough.subscribe())
         };
-        let (mut holders, mut last) = (0, AskError::Silent);
+
+        let mut holders = 0;
+        let mut last = AskError::Silent;
         let rule = |response: Response<()>| {
             match response.result {
                 Ok(()) => holders += 1,
@@ -253,6 +270,7 @@ impl Client {
         };
         // Each upload ends by itself after `limit`, and then reports why it failed.
         let gathered = gather(Plan::all(0..apis.len(), limit + GRACE), upload, rule);
+
         // During the upload, a later write may push this version out of the key's history, or the
         // owner may erase the value. Members would then reject the upload forever, so stop trying.
         let unwanted = async {
@@ -264,10 +282,12 @@ impl Client {
                 }
             }
         };
+
         tokio::select! {
             _pending = gathered => {}
             () = unwanted => return Ok(()),
         }
+
         if holders >= needed {
             return Ok(());
         }
@@ -284,7 +304,7 @@ impl Client {
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
         let (versions, is_whole) = self.versions(&salted.key, height).await?;
         let mut versions = versions.iter();
-        let found = versions.find(|it| it.value.as_ref() == Some(&salted.stand_in));
+        let found = versions.find(|version| version.value.as_ref() == Some(&salted.stand_in));
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 
@@ -295,13 +315,21 @@ impl Client {
         key: &Bytes,
         known: Height,
     ) -> Result<(Vec<Version>, bool), ClientError> {
-        let (key, from, limit) = (key.clone(), None, LIMIT_MAX);
-        let (members, query) = (self.members()?, Query::History { key, from, limit });
+        let members = self.members()?;
+        let query = Query::History {
+            key: key.clone(),
+            from: None,
+            limit: LIMIT_MAX,
+        };
         let page = members.query_since(known, query, &self.shared.rules).await;
         let page = page.map_err(|error| self.failed(error))?;
+
         let is_whole = page.answer.next.is_none() && page.height >= known;
         let entries = page.answer.entries.into_iter();
-        Ok((entries.filter_map(|it| it.version).collect(), is_whole))
+        Ok((
+            entries.filter_map(|entry| entry.version).collect(),
+            is_whole,
+        ))
     }
 
     pub(crate) fn members(&self) -> Result<Members, ClientError> {
@@ -334,24 +362,27 @@ async fn upload_until_stored(
 ) -> Result<(), AskError> {
     let body = Bytes::from([&salted.salt[..], &salted.value].concat());
     let path = path(&salted.key);
-    let (mut backoff, mut last) = (UPLOAD_BACKOFF, AskError::Silent);
+    let mut backoff = UPLOAD_BACKOFF;
+    let mut last = AskError::Silent;
+
     let uploads = async {
         while let Err(error) = api.upload(Method::PUT, &path, body.clone(), limit).await {
             last = error;
             if last.is_access_denied() {
                 return false;
             }
-            if timeout(backoff.next_delay(), is_enough.changed())
-                .await
-                .is_ok()
-            {
+            let pause = timeout(backoff.next_delay(), is_enough.changed());
+            if pause.await.is_ok() {
                 return false;
             }
         }
         true
     };
-    let is_stored = timeout(limit, uploads).await == Ok(true);
-    is_stored.then_some(()).ok_or(last)
+
+    if timeout(limit, uploads).await != Ok(true) {
+        return Err(last);
+    }
+    Ok(())
 }
 
 fn path(key: &[u8]) -> String {

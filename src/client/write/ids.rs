@@ -56,7 +56,8 @@ impl Shared {
     /// Returns the expiry for a new transaction with an id. A lifetime below one step is a deadline
     /// that rounding would more than double, so it stays unmarked.
     fn expiry_with_id(&self) -> Height {
-        let (blocks, step) = (self.options.expiry_blocks, self.expiry_step_blocks);
+        let blocks = self.options.expiry_blocks;
+        let step = self.expiry_step_blocks;
         let earliest = self.known_height().plus(blocks);
         if step == 1 || blocks < step {
             self.warn("with such a short expiry, an id protects a retry only until it expires");
@@ -68,6 +69,7 @@ impl Shared {
                  the ledger has forgotten its id",
             );
         }
+
         let rounded = earliest.0.checked_next_multiple_of(step);
         rounded.map_or(earliest, Height)
     }
@@ -88,7 +90,9 @@ impl Shared {
                 most: ID_BYTES_MAX,
             });
         }
-        let (chain, client) = (self.rules.chain(), self.secret.public());
+
+        let chain = self.rules.chain();
+        let client = self.secret.public();
         let digest = Digest::of(Domain::Operation, &operation);
         let earlier = keystore.kept(chain, &client, id)?;
         let is_repeated = earlier.is_some();
@@ -102,6 +106,7 @@ impl Shared {
         if kept.operation != digest || kept.group.client != client {
             return Err(ClientError::Conflict);
         }
+
         let mut submission = self.submission(kept.group, wait, start);
         submission.id_expiry = Some(kept.expiry);
         let mut results = self.send(&submission, [kept.sequence]).await;
@@ -120,11 +125,13 @@ impl Shared {
     ) -> Result<Kept, ClientError> {
         // A cached height could be lower than the one that another machine's attempt has used.
         self.ask_current_height().await?;
+
         let transaction = Transaction {
             sequence: sequence_of(&self.secret.public(), id),
             expiry: self.expiry_with_id(),
             operation,
         };
+
         let transactions = std::slice::from_ref(&transaction);
         let group = SignedGroup::sign(self.rules.chain(), &self.secret, transactions);
         Ok(Kept::new(id, &transaction, group))
@@ -144,8 +151,9 @@ impl Shared {
         let client = self.secret.public();
         if let Some(kept) = keystore.kept(self.rules.chain(), &client, id)? {
             let mut transactions = kept.group.transactions(&self.bounds).into_iter().flatten();
-            return Ok(transactions.next().map(|it| it.operation));
+            return Ok(transactions.next().map(|transaction| transaction.operation));
         }
+
         let name = (client, sequence_of(&client, id));
         let link = &self.link();
         let prover = &link.prover.short();
@@ -159,6 +167,7 @@ impl Shared {
             }
             Err(malformed("it has no valid proof of the transaction"))
         };
+
         let found = link.hedge.first(self.options.limit, look_up).await;
         Ok(found.ok().map(|(_, operation)| operation))
     }

@@ -65,6 +65,7 @@ impl Survey {
         if let Some(problem) = self.denials.of_all(self.listed) {
             return ClientError::Refused { problem };
         }
+
         let reason = match self.last {
             Some(ClientError::Unreachable { reason }) => reason,
             Some(error) => return error,
@@ -80,7 +81,9 @@ impl Shared {
     /// Updates the known height from requests that are sent after this call has begun. Concurrent
     /// calls share these requests.
     pub(crate) async fn ask_current_height(self: &Arc<Self>) -> Result<(), ClientError> {
-        let (shared, start) = (Arc::clone(self), Instant::now());
+        let shared = Arc::clone(self);
+        let start = Instant::now();
+
         // A separate task holds the lock, so that a caller that is not polled cannot block others.
         let task = tokio::spawn(async move {
             let mut surveyed_at = shared.surveyed_at.lock().await;
@@ -103,10 +106,12 @@ impl Shared {
             if survey.heights.is_empty() {
                 return Err(survey.into_error());
             }
+
             if let Some(height) = self.choose_height(&link, &survey, start).await {
                 self.note_height(height);
                 return Ok(());
             }
+
             sleep(RETRY_PAUSE.min(self.time_left(start))).await;
             if self.time_left(start) < RETRY_PAUSE {
                 let reason = format!(
@@ -127,6 +132,7 @@ impl Shared {
         if let Some(height) = survey.confirmed() {
             return Some(height);
         }
+
         let proved = self.proved_height(link, survey, start).await;
         // A client that lists too few members and gets no proof has to rely on their word.
         let unconfirmed = survey.may_be_complete().then_some(lowest);
@@ -135,13 +141,17 @@ impl Shared {
 
     /// Returns the greatest height that is proved by a member that claims to be ahead.
     async fn proved_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
-        self.rules.genesis()?;
+        if !self.rules.is_checked() {
+            return None;
+        }
+
         let mut ahead = survey.heights.clone();
         ahead.retain(|(height, _)| Some(*height) > survey.reached());
         let limit = self.time_left(start).min(PROOF_LIMIT);
         let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
         let prover = link.prover.short();
         let prove = |member, limit| prover.certified(member, ANY_KEY, limit);
+
         let mut greatest = None;
         let rule = |response: Response<CertifiedValue>| {
             greatest = greatest.max(response.result.ok().map(|value| value.height));
@@ -167,6 +177,7 @@ impl Shared {
             }
             Ok(status)
         };
+
         let mut survey = Survey {
             listed,
             ..Survey::default()
@@ -189,14 +200,15 @@ impl Shared {
     ) -> Result<Status, AskError> {
         loop {
             let status = link.transport.status(member).await;
-            if let Err(AskError::Problem(problem)) = &status
-                && problem.code == RATE_LIMITED
-                && let Some(pause) = problem.retry_after_ms.map(Duration::from_millis)
-                && pause < self.time_left(start)
-            {
-                sleep(pause).await;
-            } else {
+            let Err(AskError::Problem(problem)) = &status else {
                 return status;
+            };
+
+            match problem.retry_after_ms.map(Duration::from_millis) {
+                Some(pause) if problem.code == RATE_LIMITED && pause < self.time_left(start) => {
+                    sleep(pause).await;
+                }
+                Some(_) | None => return status,
             }
         }
     }
@@ -223,12 +235,14 @@ impl Shared {
                 survey.last = Some(ClientError::Unreachable { reason });
             }
         }
+
         // The response may have revealed a larger committee.
         survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
         let first = link.stats.member_order().preferred();
         if survey.heights.len() > 2 * survey.faults && survey.responsive.contains(&first) {
             return Next::Done;
         }
+
         Next::AskAll(match survey.confirmed() {
             Some(_) => Patience::For(link.stats.liveness().patience()),
             None if survey.heights.is_empty() => Patience::Full,

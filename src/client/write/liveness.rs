@@ -91,7 +91,9 @@ impl Probe {
         } else {
             PAUSE_MIN
         };
-        (self.asked, self.is_pending) = (Some(now), true);
+
+        self.asked = Some(now);
+        self.is_pending = true;
     }
 }
 
@@ -115,6 +117,7 @@ impl Liveness {
         let mut probes = self.probes();
         let is_due = |member: &usize| probes.members[*member].is_due(now);
         let due: Vec<usize> = members.iter().copied().filter(is_due).collect();
+
         // We probe a second member for comparison. If that one hangs too, we need to probe yet
         // another.
         let is_unmatched = members.iter().any(|member| probes.is_unmatched(*member));
@@ -125,6 +128,7 @@ impl Liveness {
                 !probes.members[*other].is_pending
             }
         });
+
         for member in due.into_iter().chain(other) {
             probes.members[member].ask(now);
             let liveness = self.clone();
@@ -144,19 +148,19 @@ impl Liveness {
         if self.silent().is_empty() {
             sleep(self.patience() / 2).await;
         }
+
         let now = Instant::now();
         {
             let mut probes = self.probes();
             let is_needed = probes.members.iter().any(|probe| probe.is_pending);
-            if !is_needed
-                || probes
-                    .suspects_fetched_at
-                    .is_some_and(|at| now < at + SUSPECTS_LIFETIME)
-            {
+            let fetched_at = probes.suspects_fetched_at;
+            let is_recent = fetched_at.is_some_and(|at| now < at + SUSPECTS_LIFETIME);
+            if !is_needed || is_recent {
                 return;
             }
             probes.suspects_fetched_at = Some(now);
         }
+
         let suspects = self.transport.suspects(member).await.unwrap_or_default();
         for probe in &mut self.probes().members {
             let is_suspected = probe.id.is_some_and(|id| suspects.contains(&id));
@@ -183,10 +187,12 @@ impl Liveness {
         })
     }
 
-    fn members_where(&self, is: impl Fn(&Probe) -> bool) -> Vec<usize> {
+    fn members_where(&self, is_wanted: impl Fn(&Probe) -> bool) -> Vec<usize> {
         let probes = self.probes();
         let members = 0..probes.members.len();
-        members.filter(|n| is(&probes.members[*n])).collect()
+        members
+            .filter(|member| is_wanted(&probes.members[*member]))
+            .collect()
     }
 
     /// Records the result of a probe that was sent to `member` at the time `asked`.
@@ -197,10 +203,14 @@ impl Liveness {
         if status.is_ok() {
             probes.usual = (probes.usual * 3 + (now - asked)) / 4;
         }
+
         let probe = &mut probes.members[member];
-        (probe.asked, probe.is_pending) = (Some(asked), false);
+        probe.asked = Some(asked);
+        probe.is_pending = false;
         probe.is_unhealthy = !is_healthy;
-        probe.id = status.as_ref().map_or(probe.id, |it| Some(it.member.id));
+        if let Ok(status) = status {
+            probe.id = Some(status.member.id);
+        }
         if is_healthy {
             probe.healthy_at = Some(now);
         }
@@ -220,6 +230,7 @@ impl Liveness {
         let Some(asked) = probe.asked else {
             return false;
         };
+
         let is_late = probe.is_pending && asked.elapsed() >= patience;
         let is_responsive =
             |other: &Probe| !other.is_unhealthy && other.healthy_at.is_some_and(|at| at >= asked);

@@ -66,7 +66,7 @@ impl MemberOrder {
         let order = (0..count).map(|step| (self.preferred + step) % count);
         order
             .filter(|member| !busy.contains(member))
-            .find(|member| self.members[*member].retry_at.is_none_or(|t| t <= now))
+            .find(|member| self.members[*member].retry_at.is_none_or(|at| at <= now))
     }
 
     /// Returns the earliest time at which any member's backoff ends, ignoring the members in
@@ -103,6 +103,7 @@ impl MemberOrder {
         let own = self.members[member].backoff.next_delay();
         let delay = asked_ms.map_or(own, Duration::from_millis).min(BACKOFF_MAX);
         let jitter = Duration::from_millis(self.random_below(delay.as_millis() as u64 / 2));
+
         self.members[member].retry_at = Some(now + delay + jitter);
         self.pass_over(member);
     }

@@ -37,14 +37,14 @@ pub(crate) struct AnswersWithProofs {
 
 /// Looks up one client's transactions on one member, until a deadline.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
+pub(crate) struct Lookup<'a> {
     pub(crate) transport: &'a dyn Transport,
     pub(crate) member: usize,
     pub(crate) client: PublicKey,
     pub(crate) deadline: Instant,
 }
 
-impl Source<'_> {
+impl Lookup<'_> {
     async fn transaction(&self, sequence: u64) -> Result<Transaction, AskError> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         let name = (self.client, sequence);
@@ -63,6 +63,7 @@ impl Source<'_> {
         if !rules.is_checked() || can_agree && unproved.len() > RECALLED_MAX {
             unproved.clear();
         }
+
         let proofs = stream::iter(unproved).map(async |(at, sequence)| {
             let found = self.transaction(sequence).await.ok()?;
             proof_of(found).map(|proof| (at, proof))
@@ -88,6 +89,7 @@ impl Source<'_> {
                 Err(_) => return None,
             }
         }
+
         let settled = found.iter().map(|found| found.submitted.clone());
         let settled = settled.map(|submitted| Settled::Done(Box::new(submitted)));
         let answers = ProvedAnswers {
@@ -95,6 +97,7 @@ impl Source<'_> {
             transactions: settled.collect(),
             proof: None,
         };
+
         let proofs = found.into_iter().map(proof_of).enumerate();
         let singles = proofs.filter_map(|(at, proof)| Some((at, proof?)));
         Some(AnswersWithProofs {
@@ -115,7 +118,9 @@ fn proof_of(found: Transaction) -> Option<TransactionProof> {
 /// position and sequence number of each.
 fn unproved(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
     let others = answers.proof.as_ref().map(|proof| &proof.others[..]);
-    let is_proved = |at: usize| others.is_some_and(|all| all.iter().all(|o| *o as usize != at));
+    let is_proved =
+        |at: usize| others.is_some_and(|all| all.iter().all(|other| *other as usize != at));
+
     let mut unproved = Vec::new();
     for (at, settled) in answers.transactions.iter().enumerate() {
         if let Settled::Done(submitted) = settled

@@ -77,9 +77,11 @@ impl ResendTimer {
 
     /// Takes the tokens for one resend to another member, and returns whether there were enough.
     pub(crate) fn may_repeat(&mut self) -> bool {
-        let rest = self.tokens.checked_sub(10);
-        self.tokens = rest.unwrap_or(self.tokens);
-        rest.is_some()
+        let Some(rest) = self.tokens.checked_sub(10) else {
+            return false;
+        };
+        self.tokens = rest;
+        true
     }
 
     /// Records that a resent submission got a response before the original. This adds the tokens

@@ -143,7 +143,8 @@ impl<'a> ResultQuorum<'a> {
 
     /// Returns whether `member` has rejected every transaction that has no outcome yet.
     pub(crate) fn is_rejected_by(&self, member: usize) -> bool {
-        let is_done = |it: &Pending| it.outcome.is_some() || it.refused.contains_key(&member);
+        let is_done =
+            |pending: &Pending| pending.outcome.is_some() || pending.refused.contains_key(&member);
         self.pending.iter().all(is_done)
     }
 
@@ -172,17 +173,16 @@ impl<'a> ResultQuorum<'a> {
     /// a result from at least one member. We can then look up the transactions on other members,
     /// instead of submitting the transactions again.
     pub(crate) fn probably_executed(&self) -> Option<Vec<u64>> {
-        let mut pending = self
-            .pending
-            .iter()
-            .filter(|pending| pending.outcome.is_none());
-        let is_known = pending.all(|pending| !pending.reports.is_empty());
-        is_known.then(|| {
+        let is_known = |pending: &Pending| pending.outcome.is_some() || !pending.reports.is_empty();
+        if !self.pending.iter().all(is_known) {
+            return None;
+        }
+        Some(
             self.pending
                 .iter()
                 .map(|pending| pending.sequence)
-                .collect()
-        })
+                .collect(),
+        )
     }
 
     /// Returns the outcome of each transaction, in the order in which they were signed. Undecided
@@ -210,6 +210,7 @@ impl<'a> ResultQuorum<'a> {
             Ok(proved) => proved,
             Err(error) => return Assessment::Invalid(error),
         };
+
         let mut others = Vec::new();
         for (index, settled) in answers.transactions.into_iter().enumerate() {
             match settled {
@@ -223,6 +224,7 @@ impl<'a> ResultQuorum<'a> {
                 Settled::Done(_) | Settled::Refused(_) => others.push((index, settled)),
             }
         }
+
         let mut assessment = Assessment::Counted;
         // One certificate covers many transactions, so verify it only once.
         let mut verified: Option<&Certificate> = None;
@@ -249,13 +251,17 @@ impl<'a> ResultQuorum<'a> {
                 assessment = result;
             }
         }
+
         assessment
     }
 
     /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
     /// positions of the results that it proves, in ascending order.
     fn proved_positions(&self, answers: &ProvedAnswers) -> Result<Vec<usize>, ClientError> {
-        let (Some(proof), Some(certificate)) = (&answers.proof, &answers.certificate) else {
+        let Some(proof) = &answers.proof else {
+            return Ok(Vec::new());
+        };
+        let Some(certificate) = &answers.certificate else {
             return Ok(Vec::new());
         };
         if !self.rules.is_checked() {
@@ -267,13 +273,15 @@ impl<'a> ResultQuorum<'a> {
                  transactions",
             ));
         }
+
         let mut stated = Vec::with_capacity(self.pending.len());
         let mut blocks = Vec::with_capacity(self.pending.len());
         // Most transactions of a group have the same result, which is hashed only once.
         let mut previous = None;
         for ((place, settled), pending) in (0..).zip(&answers.transactions).zip(&self.pending) {
             if let Settled::Done(submitted) = settled
-                && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
+                && let Some(index) = submitted.index
+                && let Some(result) = &submitted.result
                 && !proof.others.contains(&place)
             {
                 let cut = || unproved("the response's result is not in the stated encoding");
@@ -292,10 +300,12 @@ impl<'a> ResultQuorum<'a> {
                 blocks.push(submitted.block);
             }
         }
+
         let Some(highest) = stated.iter().map(|one| one.height).max() else {
             return Ok(Vec::new());
         };
         self.rules.certifies(certificate, highest)?;
+
         let group = (&self.submission.group.client, &self.group);
         let proved = proof.check(group, &stated, &certificate.ballot.digest);
         let proved = proved.map_err(unproved)?;
@@ -304,6 +314,7 @@ impl<'a> ResultQuorum<'a> {
                 "the response and its proof name different blocks for the same result",
             ));
         }
+
         Ok(stated.iter().map(|one| one.place as usize).collect())
     }
 
@@ -320,10 +331,13 @@ impl<'a> ResultQuorum<'a> {
         if problem.passes() {
             return Assessment::Deferred(problem.retry_after_ms, problem.message.clone());
         }
+
         let need = self.members_needed();
         let pending = &mut self.pending[index];
         pending.refused.insert(member, problem.clone());
-        let is_alike = |it: &&Problem| it.code == problem.code && it.status == problem.status;
+
+        let is_alike =
+            |other: &&Problem| other.code == problem.code && other.status == problem.status;
         let alike = pending.refused.values().filter(is_alike);
         if alike.count() >= need && pending.outcome.is_none() {
             pending.outcome = Some(Err(if problem.status == 409 {
@@ -335,6 +349,7 @@ impl<'a> ResultQuorum<'a> {
             }));
             return Assessment::Counted;
         }
+
         Assessment::Deferred(None, problem.message.clone())
     }
 
@@ -356,8 +371,11 @@ impl<'a> ResultQuorum<'a> {
         if !self.is_about(index, answer.submitted) {
             return Assessment::Invalid(other_transaction());
         }
+
         let submitted = answer.submitted;
-        if let Some(proof) = answer.proof.filter(|_| self.rules.is_checked()) {
+        if let Some(proof) = answer.proof
+            && self.rules.is_checked()
+        {
             return match self
                 .rules
                 .check_transaction(proof, self.submission, submitted)
@@ -369,10 +387,16 @@ impl<'a> ResultQuorum<'a> {
                 Err(error) => Assessment::Invalid(error),
             };
         }
+
         if self.submission.wait == Wait::Ordered {
             return self.accept(index, answer.member, ordered(submitted), None);
         }
-        let certificate = answer.certificate.filter(|_| submitted.result.is_some());
+
+        let certificate = if submitted.result.is_some() {
+            answer.certificate
+        } else {
+            None
+        };
         match certificate {
             Some(certificate) if *verified != Some(certificate) => {
                 if let Err(error) = self.rules.certifies(certificate, submitted.height) {
@@ -391,14 +415,17 @@ impl<'a> ResultQuorum<'a> {
             }
             Some(_) | None => {}
         }
+
         self.count_report(index, answer, certificate)
     }
 
     /// Returns the expiry of the attempt that executed, according to a verified `proof`.
     fn expiry_in(&self, proof: &TransactionProof, sequence: u64) -> Option<Height> {
         let transactions = proof.group.transactions(&self.submission.bounds).ok()?;
-        let attempts = transactions.iter().filter(|it| it.sequence == sequence);
-        attempts.map(|it| it.expiry).min()
+        let attempts = transactions
+            .iter()
+            .filter(|attempt| attempt.sequence == sequence);
+        attempts.map(|attempt| attempt.expiry).min()
     }
 
     /// Accepts the result that one member gave, unless the ledger could forget the transaction
@@ -416,11 +443,15 @@ impl<'a> ResultQuorum<'a> {
             pending.outcome = Some(Ok(Box::new(result)));
             return Assessment::Counted;
         }
+
         pending.receivers.insert(member, result);
         if pending.receivers.len() >= need {
             // A faulty member can prove an earlier use of the id, which the ledger has forgotten.
-            let newest = pending.receivers.values().max_by_key(|it| it.height);
-            pending.outcome = newest.map(|it| Ok(Box::new(it.clone())));
+            let newest = pending
+                .receivers
+                .values()
+                .max_by_key(|submitted| submitted.height);
+            pending.outcome = newest.map(|submitted| Ok(Box::new(submitted.clone())));
         }
         Assessment::Counted
     }
@@ -439,7 +470,9 @@ impl<'a> ResultQuorum<'a> {
             Ok(claim) => claim,
             Err(error) => return Assessment::Invalid(error),
         };
-        let (rules, need) = (self.rules, self.faults_and_one());
+
+        let rules = self.rules;
+        let need = self.faults_and_one();
         let pending = &mut self.pending[index];
         // Keep only the newest claim per address and per member, so that no member is counted
         // twice.
@@ -451,6 +484,7 @@ impl<'a> ResultQuorum<'a> {
             certificate: certificate.cloned(),
             submitted: answer.submitted.clone(),
         });
+
         // Do not count the reply of a member that has left the committee in the meantime.
         let counts = |report: &&Report| {
             report.claim.statement == claim.statement
@@ -463,6 +497,7 @@ impl<'a> ResultQuorum<'a> {
             }
             pending.outcome = Some(Ok(Box::new(result)));
         }
+
         Assessment::Counted
     }
 }
@@ -476,6 +511,7 @@ fn agreed(reports: &[&Report], need: usize, is_checked: bool) -> Option<Submitte
     if reports.len() < need {
         return None;
     }
+
     let is_agreed = |is_same: &dyn Fn(&Submitted) -> bool| {
         let agreeing = reports.iter().filter(|report| is_same(&report.submitted));
         agreeing.count() >= need
@@ -486,20 +522,23 @@ fn agreed(reports: &[&Report], need: usize, is_checked: bool) -> Option<Submitte
         report.claim.is_whole || is_agreed(&|other| other.result == report.submitted.result)
     };
     let best = reports.iter().find(is_confirmed)?;
+
     let block = best.submitted.block;
+    let is_block_agreed = block.is_some() && is_agreed(&|other| other.block == block);
     let certified = reports.iter().filter(|report| report.certificate.is_some());
     let is_durable = certified.clone().count() >= if is_checked { 1 } else { need };
     let certificate = certified
         .filter_map(|report| report.certificate.clone())
         .next();
+
     Some(Submitted {
-        block: block.filter(|_| is_agreed(&|other| other.block == block)),
+        block: if is_block_agreed { block } else { None },
         persistence: if is_durable {
             Wait::Durable
         } else {
             Wait::Executed
         },
-        certificate: certificate.filter(|_| is_durable),
+        certificate: if is_durable { certificate } else { None },
         ..best.submitted.clone()
     })
 }

@@ -12,9 +12,11 @@ impl Client {
         let Ok(members) = self.members() else {
             return false;
         };
+
         let logs = members.ask_most(|api, limit| async move { api.ballots(true, limit).await });
         let logs: Vec<Ballots> = logs.await.into_iter().flatten().collect();
+
         let key = self.public();
-        2 * logs.iter().filter(|it| it.shows_revoked(&key)).count() > logs.len()
+        2 * logs.iter().filter(|log| log.shows_revoked(&key)).count() > logs.len()
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::liveness::Liveness;
 use super::member_order::MemberOrder;
-use super::missing_proofs::{AnswersWithProofs, RECALLED_MAX, Source};
+use super::missing_proofs::{AnswersWithProofs, Lookup, RECALLED_MAX};
 use super::resend_timer::ResendTimer;
 use super::result_quorum::{Assessment, ResultQuorum, TransactionResult};
 use crate::ClientError;
@@ -102,15 +102,18 @@ pub(crate) async fn route(
     submission: &Submission,
     result_quorum: ResultQuorum<'_>,
 ) -> Vec<TransactionResult> {
-    let (rules, start) = (result_quorum.rules(), Instant::now());
+    let rules = result_quorum.rules();
+    let start = Instant::now();
     let deadline = start + submission.limit;
     let mut routing = Routing::new(stats, result_quorum);
     let mut asks = FuturesUnordered::new();
+
     stats.resend_timer().sent();
     let mut pause = stats.resend_timer().timeout();
     let mut timeout_at = start + pause;
     let mut probe_at = start + stats.resend_timer().usual();
     let mut retry_at = routing.next_round_at();
+
     loop {
         while let Some(request) = routing.next_request() {
             let member = request.member;
@@ -120,6 +123,7 @@ pub(crate) async fn route(
                 (member, asked, result)
             });
         }
+
         tokio::select! {
             biased;
             Some((member, asked, result)) = asks.next(), if !asks.is_empty() => {
@@ -145,6 +149,7 @@ pub(crate) async fn route(
             }
         }
     }
+
     drop(asks);
     let fallback_error = routing.fallback_error(start.elapsed().min(submission.limit));
     routing.result_quorum.into_results(&fallback_error)
@@ -165,26 +170,29 @@ async fn ask(
     deadline: Instant,
 ) -> Result<AnswersWithProofs, AskError> {
     let member = request.member;
-    let source = Source {
+    let lookup = Lookup {
         transport,
         member,
         client: submission.group.client,
         deadline,
     };
+
     // With an id, a response must show that the member has received this very attempt.
     if let Some(sequences) = &request.lookups
         && submission.id_expiry.is_none()
-        && let Some(evidence) = source.recall(sequences).await
+        && let Some(evidence) = lookup.recall(sequences).await
     {
         return Ok(evidence);
     }
+
     let limit = deadline.saturating_duration_since(Instant::now());
     let sent = transport.submit_proved(member, submission.bytes.clone(), request.wait, limit);
     let answers = sent.await?;
+
     if is_ahead(rules, &answers) {
         follow(rules, transport, member).await?;
     }
-    Ok(source.complete(rules, answers).await)
+    Ok(lookup.complete(rules, answers).await)
 }
 
 struct Routing<'a> {
@@ -246,6 +254,7 @@ impl<'a> Routing<'a> {
         if self.busy.len() >= self.in_flight_max() || asked >= self.allowed {
             return None;
         }
+
         let others = [
             &self.busy,
             &self.failed,
@@ -257,6 +266,7 @@ impl<'a> Routing<'a> {
         let member = self.stats.member_order().pick(Instant::now(), &others)?;
         self.busy.push(member);
         self.first.get_or_insert(member);
+
         let executed = self.result_quorum.probably_executed();
         Some(MemberRequest {
             member,
@@ -309,6 +319,7 @@ impl<'a> Routing<'a> {
         self.busy.retain(|other| *other != member);
         self.abandoned.retain(|other| *other != member);
         self.unreachable.retain(|other| *other != member);
+
         if let Err(error) = &result
             && error.is_access_denied()
         {
@@ -322,7 +333,10 @@ impl<'a> Routing<'a> {
             self.stats.member_order().pass_over(member);
             return;
         }
-        self.may_be_accepted |= !matches!(&result, Err(AskError::Problem(it)) if it.status == 429);
+
+        let is_rate_limited =
+            matches!(&result, Err(AskError::Problem(problem)) if problem.status == 429);
+        self.may_be_accepted |= !is_rate_limited;
         let assessment = match result {
             Ok(evidence) => self.result_quorum.on_response(member, evidence),
             Err(AskError::Problem(problem)) => self.result_quorum.on_problem(member, &problem),
@@ -340,14 +354,16 @@ impl<'a> Routing<'a> {
                     .member_order()
                     .failed(member, Instant::now(), None);
                 self.failed.push(member);
-                self.unreachable
-                    .extend((!self.denied.contains(&member)).then_some(member));
+                if !self.denied.contains(&member) {
+                    self.unreachable.push(member);
+                }
                 return;
             }
             Err(AskError::Malformed(reason)) => {
                 Assessment::Invalid(ClientError::Unproved { reason })
             }
         };
+
         match assessment {
             Assessment::Counted => self.counted.push(member),
             Assessment::Deferred(..) | Assessment::Invalid(_) => self.failed.push(member),
@@ -362,6 +378,7 @@ impl<'a> Routing<'a> {
                 if self.busy.is_empty() && self.counted.len() >= self.allowed {
                     self.allowed = self.counted.len() + 1;
                 }
+
                 let mut resend_timer = self.stats.resend_timer();
                 resend_timer.answered(asked.elapsed());
                 if self.timeouts > 0 && self.first != Some(member) {
@@ -384,11 +401,13 @@ impl<'a> Routing<'a> {
         let mut resend_timer = self.stats.resend_timer();
         resend_timer.on_timeout(waited);
         self.timeouts += 1;
+
         // Limit resends, because if all members are slow, resending only makes them slower.
         if !resend_timer.may_repeat() && self.timeouts < TIMEOUTS_MAX {
             return;
         }
         drop(resend_timer);
+
         if self.allowed < self.in_flight_max() + self.counted.len() {
             self.allowed += 1;
         } else if let [oldest, rest @ ..] = self.busy.as_slice()
@@ -398,10 +417,11 @@ impl<'a> Routing<'a> {
             // waiting for the oldest to make room for another.
             self.abandon(*oldest);
         }
+
         let mut member_order = self.stats.member_order();
-        self.busy
-            .iter()
-            .for_each(|member| member_order.pass_over(*member));
+        for member in &self.busy {
+            member_order.pass_over(*member);
+        }
     }
 
     /// Probes the members that have a request in flight, and stops waiting for those that hang
@@ -411,6 +431,7 @@ impl<'a> Routing<'a> {
         let taken = [self.busy.clone(), liveness.silent()].concat();
         let other = self.stats.member_order().pick(Instant::now(), &taken);
         liveness.probe_due(&self.busy, other);
+
         for member in self.busy.clone() {
             if liveness.is_hung(member) {
                 self.abandon(member);
@@ -437,6 +458,7 @@ impl<'a> Routing<'a> {
             Some(problem) => return ClientError::Refused { problem },
             None => {}
         }
+
         let lacks_witnesses = self.result_quorum.probably_executed().is_some()
             && self.stats.member_order().len() < self.result_quorum.faults_and_one();
         let last = match &self.last {

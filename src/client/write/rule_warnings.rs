@@ -11,13 +11,13 @@ use consortium_committee::Sizes;
 use consortium_confidential::{Names, PRIVATE};
 use consortium_rules::RuleSet;
 
-use crate::{Api, AskError, Members, Rules, Shared, printable};
+use crate::{Api, AskError, Members, Shared, TrustRoot, printable};
 
 impl Shared {
     /// Reports the warnings about the rules that `operation` sets, if it sets any.
     pub(crate) async fn warn_of_rules(&self, members: &Members, operation: &Operation) {
         let (prefix, stored, hides_names) = if let Operation::CreateSpaceWith(new) = operation {
-            let names = new.confidential.as_ref().map(|it| it.names);
+            let names = new.confidential.as_ref().map(|space| space.names);
             (
                 &new.prefix,
                 new.rule_set.as_ref(),
@@ -34,8 +34,11 @@ impl Shared {
         let Some(set) = stored.and_then(|bytes| RuleSet::from_any_bytes(bytes)) else {
             return;
         };
+
         let found = members.rule_warnings(&set, prefix, hides_names, &self.rules);
-        found.await.iter().for_each(|warning| self.warn(warning));
+        for warning in found.await {
+            self.warn(&warning);
+        }
     }
 }
 
@@ -48,14 +51,15 @@ impl Members {
         set: &RuleSet,
         prefix: &[u8],
         hides_names: Option<bool>,
-        trust: &Rules,
+        trust: &TrustRoot,
     ) -> Vec<String> {
         let signers = self.unknown_signers(set).await;
         let names = self.hidden_names(set, prefix, hides_names, trust).await;
+
         let unchecked = |error| vec![format!("the rules could not be checked: {error}")];
         let all = [signers, names]
             .into_iter()
-            .flat_map(|it| it.unwrap_or_else(unchecked));
+            .flat_map(|found| found.unwrap_or_else(unchecked));
         let space = String::from_utf8_lossy(prefix);
         all.map(|warning| printable(&format!("space {space}: {warning}")))
             .collect()
@@ -68,13 +72,14 @@ impl Members {
             named.extend(
                 names
                     .into_iter()
-                    .filter(|it| !is_key(it))
-                    .map(|it| (rule.message(), it)),
+                    .filter(|name| !is_key(name))
+                    .map(|name| (rule.message(), name)),
             );
         }
         if named.is_empty() {
             return Ok(Vec::new());
         }
+
         let answers = self
             .ask_most(|api: Api, limit| async move { api.signers(limit).await })
             .await;
@@ -86,10 +91,12 @@ impl Members {
                 .find_map(Result::err)
                 .unwrap_or(AskError::Silent));
         }
+
         named.retain(|(_, name)| {
-            let has_it = |list: &&Signers| list.signers.iter().any(|it| it.name == *name);
-            answers.iter().flatten().filter(has_it).count() < needed
+            let has_name = |list: &&Signers| list.signers.iter().any(|signer| signer.name == *name);
+            answers.iter().flatten().filter(has_name).count() < needed
         });
+
         let warning = |(message, name)| {
             format!(
                 "rule \"{message}\" names the signer \"{name}\", but no member or client has that \
@@ -104,18 +111,20 @@ impl Members {
         set: &RuleSet,
         prefix: &[u8],
         hides_names: Option<bool>,
-        trust: &Rules,
+        trust: &TrustRoot,
     ) -> Result<Vec<String>, AskError> {
         // Without a prefix for `key`, `get(key)` counts as no read. It works with a hidden name.
-        let (reads, mut warnings) = (set.reads(b""), Vec::new());
+        let reads = set.reads(b"");
+        let mut warnings = Vec::new();
         for (index, rule) in set.rules().iter().enumerate() {
             let mut starts = Vec::from_iter(rule.uses_key_name().then_some(prefix));
             starts.extend(
                 reads
                     .iter()
-                    .filter(|it| it.rule == index)
-                    .map(|it| &it.prefix[..]),
+                    .filter(|read| read.rule == index)
+                    .map(|read| &read.prefix[..]),
             );
+
             for start in starts {
                 let is_hidden = match hides_names {
                     _ if !start.starts_with(prefix) => {
@@ -135,13 +144,15 @@ impl Members {
                 }
             }
         }
+
         Ok(warnings)
     }
 
-    async fn hides_names(&self, key: &[u8], trust: &Rules) -> Result<bool, AskError> {
+    async fn hides_names(&self, key: &[u8], trust: &TrustRoot) -> Result<bool, AskError> {
         if !key.starts_with(PRIVATE.as_bytes()) {
             return Ok(false);
         }
+
         let query = Query::Confidential {
             key: Bytes::copy_from_slice(key),
             reader: None,
@@ -149,7 +160,7 @@ impl Members {
             limit: 1,
         };
         let space = self.query(query, trust).await?.answer.confidential;
-        Ok(space.is_some_and(|it| it.names == Names::Hidden))
+        Ok(space.is_some_and(|space| space.names == Names::Hidden))
     }
 }
 

@@ -63,6 +63,7 @@ impl Client {
         if !needs_salt(spaces, &operation) {
             return self.submit_as(named, operation, wait).await;
         }
+
         let mut salting = Salting {
             client: self,
             spaces,
@@ -75,6 +76,7 @@ impl Client {
             !needs_salt(spaces, &salted),
             "forgettable values must be replaced with salted digests before signing"
         );
+
         let sized = salting.sized(&salted);
         self.submit_with(named, salted.into(), sized, &salting.values)
             .await
@@ -88,6 +90,7 @@ impl Client {
         if !needs_salt(&spaces, operation) {
             return Ok(operation.to_vec());
         }
+
         let mut salting = Salting {
             client: self,
             spaces: &spaces,
@@ -115,6 +118,7 @@ impl Client {
             values: Vec::new(),
             has_unknown_size: false,
         };
+
         let salted = salting.operation(operation).await?;
         let sized = salting.sized(&salted).unwrap_or(salted);
         Ok((sized.into(), salting.values))
@@ -158,6 +162,7 @@ impl Client {
             }
             None => random_bytes()?,
         };
+
         Ok(Salted {
             key: Bytes::copy_from_slice(key),
             salt,
@@ -172,8 +177,11 @@ impl<'a> Salting<'a> {
     /// Returns the `salted` operation with the size class of its values, if it can have one.
     fn sized(&self, salted: &[u8]) -> Option<Vec<u8>> {
         let has_classes = self.spaces.iter().any(|space| space.has_size_classes);
-        let longest = self.values.iter().map(|it| it.value.len()).max();
-        let longest = longest.filter(|_| has_classes && !self.has_unknown_size)?;
+        if !has_classes || self.has_unknown_size {
+            return None;
+        }
+
+        let longest = self.values.iter().map(|salted| salted.value.len()).max()?;
         with_size_class(salted, longest)
     }
 
@@ -189,8 +197,10 @@ impl<'a> Salting<'a> {
                     *value = self.expected(key, value).await?;
                 }
             }
+
             return Operation::Transact(transaction).to_bytes().map_err(invalid);
         }
+
         let bytes = match kv::Operation::from_bytes(operation).map_err(invalid)? {
             kv::Operation::Put { key, value } => {
                 let value = &self.written(key, value)?;
@@ -218,6 +228,7 @@ impl<'a> Salting<'a> {
             self.has_unknown_size |= value.starts_with(b"forgettable:");
             return Ok(Bytes::copy_from_slice(value));
         };
+
         let salted = self.client.salt(space, self.id, key, value)?;
         let stand_in = salted.stand_in.clone();
         self.values.push(salted);
@@ -229,10 +240,12 @@ impl<'a> Salting<'a> {
     /// returns a digest that matches nothing, so that the condition fails without revealing
     /// `value`.
     async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
-        let (client, key) = (self.client, Bytes::copy_from_slice(key));
+        let client = self.client;
+        let key = Bytes::copy_from_slice(key);
         let Some(space) = self.space(&key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
+
         let (versions, _) = client.versions(&key, client.shared.known_height()).await?;
         // A retry with the same id must produce the same operation. If the first attempt has
         // already overwritten the key, evaluate the condition against the value that the key had
@@ -240,15 +253,17 @@ impl<'a> Salting<'a> {
         let is_ours = |stored: &Bytes| self.values.iter().any(|ours| ours.stand_in == *stored);
         let ours = versions
             .iter()
-            .position(|it| it.value.as_ref().is_some_and(is_ours));
+            .position(|version| version.value.as_ref().is_some_and(is_ours));
         let before = versions.get(ours.map_or(0, |index| index + 1));
         let stored = before.and_then(|version| version.value.clone());
+
         if let Some(stored) = stored.filter(|stored| digest_in(stored).is_some()) {
             let present = client.members()?.forgettable(&key, &stored).await;
             if present.map_err(|error| client.failed(error))?.as_deref() == Some(value) {
                 return Ok(stored);
             }
         }
+
         let other = [b"expected\0", &key[..]].concat();
         Ok(client.salt(space, self.id, &other, value)?.stand_in)
     }
@@ -256,7 +271,10 @@ impl<'a> Salting<'a> {
     /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
     /// Returns `None` if there is none, or if `value` is already a salted digest.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a ForgettableSpace> {
-        space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
+        if digest_in(value).is_some() {
+            return None;
+        }
+        space_of(self.spaces, key)
     }
 }
 

@@ -50,6 +50,7 @@ pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Ve
     let Some(wait) = waiting.front().map(|job| job.wait) else {
         return Vec::new();
     };
+
     let mut bytes = GROUP_BYTES;
     let fits = |job: &&Job| {
         bytes += TRANSACTION_BYTES + job.operation.len();
@@ -57,6 +58,7 @@ pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Ve
     };
     let most = bounds.transactions_max.max(1);
     let count = waiting.iter().take(most).take_while(fits).count().max(1);
+
     waiting.drain(..count).collect()
 }
 
@@ -86,6 +88,7 @@ impl Session {
                 .min(consortium_blocks::GROUP_TRANSACTIONS_MAX),
             bytes_max: self.shared.bounds.group_bytes_max(),
         };
+
         let mut in_flight = FuturesUnordered::new();
         let mut is_open = true;
         loop {
@@ -96,6 +99,7 @@ impl Session {
             if !is_open && in_flight.is_empty() {
                 return;
             }
+
             tokio::select! {
                 Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
                 job = self.jobs.recv(), if is_open && self.waiting.len() < QUEUE_MAX => match job {
@@ -126,6 +130,7 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     if jobs.is_empty() {
         return;
     }
+
     let results = match sign(&shared, &mut jobs).await {
         Ok((group, sequences)) => {
             let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);
@@ -134,6 +139,7 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
         }
         Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };
+
     for (job, result) in jobs.into_iter().zip(results) {
         // The caller may have stopped waiting.
         let _gone = job.reply.send(result);
@@ -143,6 +149,7 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
 async fn sign(shared: &Shared, jobs: &mut [Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
     shared.refresh_height().await?;
     let expiry = shared.expiry_without_id();
+
     // The numbers are random, so that several processes can sign with one key without coordinating
     // their numbers.
     let mut random = ChaCha12Rng::from_seed(random_bytes()?);
@@ -152,6 +159,7 @@ async fn sign(shared: &Shared, jobs: &mut [Job]) -> Result<(SignedGroup, Vec<u64
         operation: std::mem::take(&mut job.operation),
     };
     let transactions: Vec<Transaction> = jobs.iter_mut().map(transaction).collect();
+
     let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &transactions);
     let sequences = transactions.iter().map(|transaction| transaction.sequence);
     Ok((group, sequences.collect()))

@@ -38,11 +38,12 @@ struct Hex(Digest);
 impl<'de> Deserialize<'de> for Hex {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = <&str>::deserialize(deserializer)?;
+
         // `const_hex` would accept the prefix `0x`, which `Digest` does not.
-        let bytes = const_hex::decode_to_array(text).ok();
-        let digest = bytes.filter(|_| text.len() == 64).map(Digest);
-        let invalid = || serde::de::Error::custom("expected 64 hex digits");
-        digest.map(Self).ok_or_else(invalid)
+        match const_hex::decode_to_array(text) {
+            Ok(bytes) if text.len() == 64 => Ok(Self(Digest(bytes))),
+            Ok(_) | Err(_) => Err(serde::de::Error::custom("expected 64 hex digits")),
+        }
     }
 }
 
@@ -53,6 +54,7 @@ pub(crate) fn parse(body: &[u8]) -> serde_json::Result<ProvedAnswers> {
     let Ok(response) = serde_json::from_str::<Response>(text) else {
         return serde_json::from_slice(body);
     };
+
     let settled = response.transactions.into_iter().map(|done| {
         Settled::Done(Box::new(Submitted {
             client: PublicKey(done.client.0),

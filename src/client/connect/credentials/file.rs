@@ -53,12 +53,15 @@ impl CredentialsFile {
         let document = serde_json::from_str::<Value>(&read_text(path, "credentials")?);
         let document =
             document.map_err(|error| bad_file(path, format!("invalid JSON: {error}")))?;
+
         let only_field = document.as_object().filter(|fields| fields.len() == 1);
         let listed = only_field.and_then(|fields| fields.get("members")?.as_array());
         let expected = r#"expected {"members": [{"url": …}, …]} and no other field"#;
         let listed = listed.filter(|listed| !listed.is_empty());
+        let listed = listed.ok_or_else(|| bad_file(path, expected))?;
+
         let mut members: Vec<Entry> = Vec::new();
-        for (number, entry) in (1..).zip(listed.ok_or_else(|| bad_file(path, expected))?) {
+        for (number, entry) in (1..).zip(listed) {
             let bad = |reason: String| bad_file(path, format!("member {number}: {reason}"));
             let entry = Entry::read(entry, path.parent().unwrap_or(Path::new(""))).map_err(bad)?;
             if members.iter().any(|other| other.base == entry.base) {
@@ -66,6 +69,7 @@ impl CredentialsFile {
             }
             members.push(entry);
         }
+
         Ok(Self { members })
     }
 
@@ -89,13 +93,16 @@ impl CredentialsFile {
     /// Returns the members' addresses, including any passwords in them.
     #[doc(hidden)]
     pub fn urls(&self) -> Vec<String> {
-        self.members.iter().map(|it| it.url.clone()).collect()
+        self.members.iter().map(|entry| entry.url.clone()).collect()
     }
 }
 
 impl fmt::Debug for CredentialsFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = self.members.iter().map(|it| (&it.base, &it.credentials));
+        let entries = self
+            .members
+            .iter()
+            .map(|entry| (&entry.base, &entry.credentials));
         f.debug_map().entries(entries).finish()
     }
 }
@@ -114,10 +121,12 @@ impl Entry {
                 return Err(format!("{name} must be a string"));
             }
         }
+
         let text = |name: &str| fields.get(name).and_then(Value::as_str);
         let path = |name: &str| text(name).map(|file| folder.join(file));
         let url = text("url").ok_or("url is missing")?;
         let (_, base) = parse_address(url).map_err(|reason| format!("invalid url: {reason}"))?;
+
         let none = Credentials::default();
         let mut credentials = match (text("token"), path("token_file")) {
             (Some(_), Some(_)) => return Err("give either token or token_file, not both".into()),
@@ -125,18 +134,21 @@ impl Entry {
             (None, Some(file)) => none.with_token_file(file),
             (None, None) => Ok(none),
         };
+
         if let Some(file) = path("ca") {
-            credentials = credentials.and_then(|it| Ok(it.with_roots(Roots::from_file(file)?)));
+            credentials =
+                credentials.and_then(|given| Ok(given.with_roots(Roots::from_file(file)?)));
         }
         let credentials = match (path("certificate"), path("key")) {
             (Some(certificate), Some(key)) => {
-                credentials.and_then(|it| it.with_client_certificate(certificate, key))
+                credentials.and_then(|given| given.with_client_certificate(certificate, key))
             }
             (None, None) => credentials,
             (Some(_), None) | (None, Some(_)) => {
                 return Err("certificate and key must be given together".into());
             }
         };
+
         Ok(Self {
             url: url.to_owned(),
             base,

@@ -82,12 +82,14 @@ impl Credentials {
     /// every scope, and its file may be created only later.
     #[doc(hidden)]
     pub fn with_operator_token_file(self, path: &Path) -> Result<Self, ClientError> {
+        let header = if path.exists() {
+            Some(read_operator_token(path)?)
+        } else {
+            None
+        };
+
         let token = Some(Arc::new(Token {
-            header: Mutex::new(
-                path.exists()
-                    .then(|| read_operator_token(path))
-                    .transpose()?,
-            ),
+            header: Mutex::new(header),
             file: Some(path.to_owned()),
             has_every_scope: true,
         }));
@@ -122,7 +124,8 @@ impl Credentials {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, ClientError> {
-        let (certificate, key) = (certificate.as_ref().to_owned(), key.as_ref().to_owned());
+        let certificate = certificate.as_ref().to_owned();
+        let key = key.as_ref().to_owned();
         let paths = vec![certificate.clone(), key.clone()];
         let identity = Renewed::new(paths, move || read_identity(&certificate, &key))?;
         let identity = Some(Arc::new(identity));
@@ -201,6 +204,7 @@ fn bearer(secret: &str) -> Result<HeaderValue, &'static str> {
     if secret.len() > TOKEN_BYTES_MAX || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err("a token must be a single word of ASCII characters, as `token add` prints it");
     }
+
     let header = HeaderValue::try_from(format!("Bearer {secret}"));
     let mut header = header.expect("visible ASCII characters should be valid in a header");
     header.set_sensitive(true);
@@ -214,13 +218,15 @@ fn read_token(path: &Path) -> Result<HeaderValue, ClientError> {
 /// Follows no link, because a member could otherwise make root send it another file as the token.
 fn read_operator_token(path: &Path) -> Result<HeaderValue, ClientError> {
     let text = File::open(path).and_then(|file| {
-        let (opened, named) = (file.metadata()?, path.symlink_metadata()?);
+        let opened = file.metadata()?;
+        let named = path.symlink_metadata()?;
         if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
             return Err(io::Error::other("the file must not be a symbolic link"));
         }
         protected::read_text(file)
     });
     let text = text.map_err(|why| bad_file(path, format!("cannot read the token: {why}")))?;
+
     bearer(&text).map_err(|reason| bad_file(path, reason))
 }
 
@@ -254,9 +260,12 @@ fn read_text(path: &Path, what: &str) -> Result<Zeroizing<String>, ClientError> 
 
 fn read_file(path: &Path, what: &str) -> Result<Zeroizing<Vec<u8>>, ClientError> {
     let bad = |why: &dyn fmt::Display| bad_file(path, format!("cannot read the {what}: {why}"));
+
     let mut bytes = Zeroizing::new(Vec::new());
-    let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| bad(&error))? as u64 > FILE_BYTES_MAX {
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read_bytes = read.map_err(|error| bad(&error))?;
+    if read_bytes as u64 > FILE_BYTES_MAX {
         return Err(bad(&"the file is too large"));
     }
     Ok(bytes)

@@ -121,8 +121,8 @@ impl Discovery {
         let listed = surveyor
             .listed
             .iter()
-            .filter_map(|it| survey.greeted.get(it));
-        let first = listed.map(|it| it.identity).collect();
+            .filter_map(|url| survey.greeted.get(url));
+        let first = listed.map(|session| session.identity).collect();
         Ok(slots::apis(surveyor, first))
     }
 
@@ -141,8 +141,9 @@ impl Discovery {
     pub async fn token(&self, url: &str, seconds: u64) -> Result<(String, Greeting), ClientError> {
         let (surveyor, survey) = self.survey(&[url]).await?;
         let session = survey.greeted.get(&surveyor.listed[0]);
-        let session = session.filter(|it| lock(&surveyor.known).is_seated(&it.identity));
+        let session = session.filter(|session| lock(&surveyor.known).is_seated(&session.identity));
         let session = session.ok_or_else(|| unproved("the server is not on the committee"))?;
+
         let expiry = session.greeting.iat.saturating_add(seconds);
         let token = KeyToken::new(session.identity, expiry);
         Ok((
@@ -152,10 +153,13 @@ impl Discovery {
     }
 
     async fn survey(&self, urls: &[impl AsRef<str>]) -> Result<(Surveyor, Survey), ClientError> {
-        let listed = urls.iter().map(|it| checked(it.as_ref()));
-        let trust = self.trust.clone();
-        let trust = trust.map_or_else(|| TrustRoot::of(&self.genesis), Ok)?;
+        let listed = urls.iter().map(|url| checked(url.as_ref()));
+        let trust = match &self.trust {
+            Some(trust) => trust.clone(),
+            None => TrustRoot::of(&self.genesis)?,
+        };
         let surveyor = Surveyor::new(self.clone(), trust, listed.collect::<Result<_, _>>()?);
+
         let start = Instant::now();
         let deadline = start + self.limit.min(LIMIT_MAX);
         loop {
@@ -166,6 +170,7 @@ impl Discovery {
             if Instant::now() >= deadline && !lacks_keys(&survey) {
                 return Err(timed_out(self.limit, "too few members responded"));
             }
+
             let may_pass = survey.is_admitted || survey.errors.values().any(is_temporary);
             let patience = if may_pass {
                 PATIENCE
@@ -177,6 +182,7 @@ impl Discovery {
             if start.elapsed() + PAUSE >= patience.min(self.limit / 2) {
                 return Err(failure(&survey));
             }
+
             sleep(PAUSE).await;
         }
     }
@@ -188,19 +194,21 @@ fn checked(url: &str) -> Result<String, ClientError> {
         Ok(_) => "access with a key needs an https:// address".into(),
         Err(reason) => reason,
     };
+
     let place = consortium_util::without_secrets(url);
     Err(ClientError::Malformed { place, reason })
 }
 
 /// Only a release without greetings responds to a request for one that it is bootstrapping.
 fn is_temporary(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(it) if it.passes() && it.code != BOOTSTRAPPING)
+    matches!(error, AskError::Problem(problem) if problem.passes() && problem.code != BOOTSTRAPPING)
 }
 
 /// Returns whether no server has greeted, and at least one has said that it does not accept keys.
 fn lacks_keys(survey: &Survey) -> bool {
-    let declines = |it: &AskError| {
-        it.is_access_denied() || matches!(it, AskError::Problem(it) if it.status == 404)
+    let declines = |error: &AskError| {
+        error.is_access_denied()
+            || matches!(error, AskError::Problem(problem) if problem.status == 404)
     };
     survey.greeted.is_empty() && survey.errors.values().any(declines)
 }
@@ -217,13 +225,15 @@ fn failure(survey: &Survey) -> ClientError {
         }
     });
     let mut causes = Vec::from_iter(causes);
-    let is_down = |it: &AskError| matches!(it, AskError::Broken(_) | AskError::Silent);
-    let is_decisive = |(url, it): &(&String, &AskError)| {
-        !is_down(it)
+
+    let is_down = |error: &AskError| matches!(error, AskError::Broken(_) | AskError::Silent);
+    let is_decisive = |(url, error): &(&String, &AskError)| {
+        !is_down(error)
             && (survey.greeted.contains_key(*url)
-                || (is_temporary(it) && !lacks_keys(survey))
-                || it.has_code(OTHER_LEDGER_CODE))
+                || (is_temporary(error) && !lacks_keys(survey))
+                || error.has_code(OTHER_LEDGER_CODE))
     };
+
     let problem = if survey.is_admitted {
         let Survey {
             confirmed, needed, ..
@@ -237,7 +247,11 @@ fn failure(survey: &Survey) -> ClientError {
         Problem::new(503, UNCONFIRMED_CODE, causes.join("; "), help)
     } else if let Some((_, error)) = survey.errors.iter().find(is_decisive) {
         return error.clone().into_client_error(Duration::ZERO);
-    } else if survey.errors.values().any(|it| it.has_code(FALSE_GREETING)) {
+    } else if survey
+        .errors
+        .values()
+        .any(|error| error.has_code(FALSE_GREETING))
+    {
         return unproved(causes.join("; "));
     } else if survey.errors.values().all(is_down) {
         let reason = causes.join("; ");
@@ -250,6 +264,7 @@ fn failure(survey: &Survey) -> ClientError {
         let help = "ask the member's operator to set api_ledger_keys = true, or for a token";
         Problem::new(404, KEYS_DISABLED_CODE, message, help)
     };
+
     ClientError::Refused { problem }
 }
 

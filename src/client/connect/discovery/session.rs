@@ -52,16 +52,18 @@ impl Session {
         let (identity, greeting) = greet(url, chain).await?;
         let token = KeyToken::new(identity, greeting.iat.saturating_add(TOKEN_SECONDS));
         let credentials = Credentials::default().with_token(&token.sign(key, chain));
+
         let tls = if greeting.certificates.is_empty() {
             roots.cloned().unwrap_or_else(Roots::system).config(None)
         } else {
             let decoded = greeting
                 .certificates
                 .iter()
-                .map(|it| BASE64_STANDARD.decode(it));
+                .map(|certificate| BASE64_STANDARD.decode(certificate));
             let signed = decoded.collect::<Result<_, _>>().map_err(malformed)?;
             client_config(Accept::Signed(signed), None)
         };
+
         let token = credentials.map_err(malformed)?.token;
         let pool = ConnectionPool::for_keys(&greeting.url, tls, token).map_err(malformed)?;
         Ok(Self {
@@ -86,11 +88,11 @@ async fn greet(url: &str, chain: &Digest) -> Result<(PublicKey, Greeting), AskEr
     let mut nonce = Digest::ZERO;
     let filled = SystemRandom::new().fill(&mut nonce.0);
     filled.map_err(|_| AskError::Broken("the system provides no randomness".into()))?;
-    let (api, path) = (
-        Api::of_pool(anonymous(url)?, None),
-        format!("/v1/identity?nonce={nonce}"),
-    );
+
+    let api = Api::of_pool(anonymous(url)?, None);
+    let path = format!("/v1/identity?nonce={nonce}");
     let SignedGreeting { greeting, .. } = api.get(&path, REQUEST_LIMIT).await?;
+
     let invalid = |error| {
         if error == StatementError::OtherChain {
             other_ledger()
@@ -100,12 +102,14 @@ async fn greet(url: &str, chain: &Digest) -> Result<(PublicKey, Greeting), AskEr
     };
     let parsed = Unverified::<Greeting>::parse(&greeting, chain).map_err(invalid)?;
     parsed.verify().map_err(invalid)?;
+
     if parsed.claims.nonce != nonce {
         return Err(false_greeting("answers another challenge"));
     }
     if host_of(&parsed.claims.url).is_none() {
         return Err(false_greeting("has no valid https:// address"));
     }
+
     Ok((parsed.issuer, parsed.claims))
 }
 
@@ -136,7 +140,7 @@ impl ServerCheck for Accept {
         _: UnixTime,
     ) -> Result<(), rustls::Error> {
         match self {
-            Self::Signed(all) if all.iter().all(|it| it[..] != leaf[..]) => {
+            Self::Signed(all) if all.iter().all(|signed| signed[..] != leaf[..]) => {
                 Err(CertificateError::ApplicationVerificationFailure.into())
             }
             Self::Signed(_) | Self::Any => Ok(()),

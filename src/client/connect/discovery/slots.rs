@@ -43,9 +43,11 @@ impl Holders {
     /// Gives `slot` to the one among `members` that has waited longest, if any may have it.
     fn pass_on(&mut self, slot: usize, members: impl Iterator<Item = PublicKey>, now: Instant) {
         self.former.retain(|_, (_, at)| now - *at < RESERVED_FOR);
-        let free = members.filter(|it| !self.current.contains(it));
-        let free = free.filter(|it| self.former.get(it).is_none_or(|(had, _)| *had == slot));
-        if let Some(next) = free.min_by_key(|it| self.former.get(it).copied()) {
+
+        let free = members.filter(|member| !self.current.contains(member));
+        let free =
+            free.filter(|member| self.former.get(member).is_none_or(|(had, _)| *had == slot));
+        if let Some(next) = free.min_by_key(|member| self.former.get(member).copied()) {
             let previous = std::mem::replace(&mut self.current[slot], next);
             self.former.insert(previous, (slot, now));
         }
@@ -103,10 +105,12 @@ pub(super) fn apis(surveyor: Surveyor, first: Vec<PublicKey>) -> Vec<Api> {
 /// Returns the list that replaces `apis`, if they are a whole list whose members have changed.
 pub(crate) fn successors(apis: &[Api]) -> Option<Vec<Api>> {
     let Slot { table, list, .. } = apis.first()?.slot.as_deref()?;
-    let is_in_list = |api: &Api| api.slot.iter().any(|it| Arc::ptr_eq(&it.list, list));
+    let is_in_list = |api: &Api| api.slot.iter().any(|slot| Arc::ptr_eq(&slot.list, list));
     let is_outdated = !Arc::ptr_eq(&list.roster, &lock(&table.confirmed));
-    (is_outdated && apis.len() == list.roster.len() && apis.iter().all(is_in_list))
-        .then(|| table.new_list())
+    if is_outdated && apis.len() == list.roster.len() && apis.iter().all(is_in_list) {
+        return Some(table.new_list());
+    }
+    None
 }
 
 impl Table {
@@ -115,6 +119,7 @@ impl Table {
         let pool = |(identity, url): (PublicKey, &String)| Some((identity, anonymous(url).ok()?));
         let mut members = Vec::from_iter(lock(&self.surveyor.known).reachable().filter_map(pool));
         members.sort_by_key(|(identity, _)| !self.first.contains(identity));
+
         let mut names = BTreeSet::new();
         for (index, (_, pool)) in members.iter_mut().enumerate() {
             // Callers drop duplicates, so a member could displace another by claiming its URL.
@@ -122,8 +127,10 @@ impl Table {
                 pool.distinguish(index);
             }
         }
+
         let mut confirmed = lock(&self.confirmed);
-        let is_same = (members.iter().map(|it| it.0)).eq(confirmed.iter().map(|it| it.0));
+        let identities = members.iter().map(|(identity, _)| identity);
+        let is_same = identities.eq(confirmed.iter().map(|(identity, _)| identity));
         if !is_same && !members.is_empty() {
             *confirmed = members.into();
         }
@@ -136,6 +143,7 @@ impl Table {
             ..Holders::default()
         });
         let list = Arc::new(List { roster, holders });
+
         let api = |(index, (_, pool)): (usize, &(PublicKey, ConnectionPool))| {
             let slot = Slot {
                 table: Arc::clone(self),
@@ -155,12 +163,14 @@ impl Slot {
     pub(crate) fn session(&self) -> Asked<'_, Arc<Session>> {
         Box::pin(async move {
             self.survey_after(SURVEY_EVERY);
+
             let _opening = self.opening.lock().await;
             let holder = self.holder();
             let opened = self.open(holder).await;
             if opened.is_ok() {
                 return opened;
             }
+
             self.pass_on();
             match self.holder() {
                 next if next == holder => opened,
@@ -173,7 +183,9 @@ impl Slot {
     /// the member may since have changed its certificate, its clock or its identity.
     pub(crate) fn discard(&self, session: &Arc<Session>, start: Instant) -> bool {
         let mut known = lock(&self.table.surveyor.known);
-        known.sessions.retain(|_, it| !Arc::ptr_eq(it, session));
+        known
+            .sessions
+            .retain(|_, other| !Arc::ptr_eq(other, session));
         session.opened < start
     }
 
@@ -192,11 +204,16 @@ impl Slot {
         let gone = || AskError::Broken("the member has moved, or has left the committee".into());
         let url = {
             let known = lock(&surveyor.known);
-            if let Some(session) = known.sessions.get(&identity).filter(|it| it.is_fresh()) {
+            if let Some(session) = known
+                .sessions
+                .get(&identity)
+                .filter(|session| session.is_fresh())
+            {
                 return Ok(Arc::clone(session));
             }
             known.url(&identity).cloned().ok_or_else(gone)?
         };
+
         // Nobody has been authenticated yet, so an error must not count as a member's rejection.
         let session = surveyor.open(&url).await;
         let session =
@@ -217,18 +234,22 @@ impl Slot {
 
     /// Starts a survey, unless one is running or has ended within `interval`.
     fn survey_after(&self, interval: Duration) {
-        let idle = Arc::clone(&self.table.surveyed).try_lock_owned().ok();
-        if let Some(mut surveyed) = idle.filter(|it| it.elapsed() >= interval) {
-            let table = Arc::clone(&self.table);
-            tokio::spawn(async move {
-                let deadline = Instant::now() + SURVEY_EVERY;
-                let survey = table.surveyor.survey(Extent::All, deadline).await;
-                if survey.is_complete() {
-                    table.confirm();
-                }
-                *surveyed = Instant::now();
-            });
+        let Ok(mut surveyed) = Arc::clone(&self.table.surveyed).try_lock_owned() else {
+            return;
+        };
+        if surveyed.elapsed() < interval {
+            return;
         }
+
+        let table = Arc::clone(&self.table);
+        tokio::spawn(async move {
+            let deadline = Instant::now() + SURVEY_EVERY;
+            let survey = table.surveyor.survey(Extent::All, deadline).await;
+            if survey.is_complete() {
+                table.confirm();
+            }
+            *surveyed = Instant::now();
+        });
     }
 }
 

@@ -47,7 +47,7 @@ impl Known {
             .newest()
             .members
             .iter()
-            .any(|(it, _)| it == identity)
+            .any(|(member, _)| member == identity)
     }
 
     pub(super) fn url(&self, identity: &PublicKey) -> Option<&String> {
@@ -57,14 +57,21 @@ impl Known {
     /// Returns the members that accept keys, with their URLs, in the order of their seats.
     pub(super) fn reachable(&self) -> impl Iterator<Item = (PublicKey, &String)> {
         let members = self.views.newest().members.iter();
-        members.filter_map(|(it, _)| Some((*it, self.url(it)?)))
+        members.filter_map(|(identity, _)| Some((*identity, self.url(identity)?)))
     }
 
     fn learn_views(&mut self, views: ViewChain) {
         if views.newest().view.id() > self.views.newest().view.id() {
-            let seated: BTreeSet<_> = views.newest().members.iter().map(|it| it.0).collect();
-            self.addresses.retain(|it, _| seated.contains(it));
-            self.sessions.retain(|it, _| seated.contains(it));
+            let seated: BTreeSet<_> = views
+                .newest()
+                .members
+                .iter()
+                .map(|(identity, _)| *identity)
+                .collect();
+            self.addresses
+                .retain(|identity, _| seated.contains(identity));
+            self.sessions
+                .retain(|identity, _| seated.contains(identity));
             self.views = views;
         }
     }
@@ -72,15 +79,11 @@ impl Known {
     pub(super) fn learn_address(&mut self, text: &str) -> Result<(), AskError> {
         let invalid = |error| malformed(format!("an address {error}"));
         let new = Unverified::<ApiAddress>::parse(text, self.views.chain()).map_err(invalid)?;
+
         let old = self.addresses.get(&new.issuer);
-        if self.is_seated(&new.issuer)
-            && old.is_none_or(|old| old.serial < new.claims.serial)
-            && new
-                .claims
-                .url
-                .as_ref()
-                .is_none_or(|it| host_of(it).is_some())
-        {
+        let is_newer = old.is_none_or(|old| old.serial < new.claims.serial);
+        let url = new.claims.url.as_ref();
+        if self.is_seated(&new.issuer) && is_newer && url.is_none_or(|url| host_of(url).is_some()) {
             new.verify().map_err(invalid)?;
             self.addresses.insert(new.issuer, new.claims);
         }
@@ -90,15 +93,19 @@ impl Known {
     /// Keeps `session` if it is with a member of the committee, and returns whether it is.
     pub(super) fn learn_session(&mut self, session: &Arc<Session>) -> bool {
         let identity = session.identity;
-        let is_seated = self.is_seated(&identity);
-        if is_seated {
-            let serial = self.addresses.get(&identity).map_or(0, |it| it.serial);
-            let url = Some(session.greeting.url.clone());
-            self.addresses
-                .insert(identity, ApiAddress::new(url, serial));
-            self.sessions.insert(identity, Arc::clone(session));
+        if !self.is_seated(&identity) {
+            return false;
         }
-        is_seated
+
+        let serial = self
+            .addresses
+            .get(&identity)
+            .map_or(0, |address| address.serial);
+        let url = Some(session.greeting.url.clone());
+        self.addresses
+            .insert(identity, ApiAddress::new(url, serial));
+        self.sessions.insert(identity, Arc::clone(session));
+        true
     }
 }
 
@@ -164,21 +171,29 @@ impl Surveyor {
 
     /// Visits the listed addresses and those that it learns, at most until `deadline`.
     pub(super) async fn survey(&self, extent: Extent, deadline: Instant) -> Survey {
-        let (mut survey, mut visited) = (Survey::default(), BTreeSet::new());
-        let (mut visits, is_fixed) = (FuturesUnordered::new(), self.options.is_only_listed);
+        let mut survey = Survey::default();
+        let mut visited = BTreeSet::new();
+        let mut visits = FuturesUnordered::new();
+        let is_fixed = self.options.is_only_listed;
         let mut tries = BTreeMap::<PublicKey, u8>::new();
-        let (mut urls, mut grace) = (self.listed.clone(), None::<Instant>);
+        let mut urls = self.listed.clone();
+        let mut grace: Option<Instant> = None;
+
         loop {
-            for (identity, url) in lock(&self.known).reachable().filter(|_| !is_fixed) {
-                // A member may have moved once, but it must not lead us from address to address.
-                let count = tries.entry(identity).or_default();
-                if *count < 2 && !visited.contains(url) {
-                    *count += 1;
-                    urls.push(url.clone());
+            if !is_fixed {
+                for (identity, url) in lock(&self.known).reachable() {
+                    // A member may have moved once, but it must not lead us from address to
+                    // address.
+                    let count = tries.entry(identity).or_default();
+                    if *count < 2 && !visited.contains(url) {
+                        *count += 1;
+                        urls.push(url.clone());
+                    }
                 }
             }
             let new = urls.drain(..).filter(|url| visited.insert(url.clone()));
             visits.extend(new.map(|url| self.visit(url)));
+
             let until = grace.unwrap_or(deadline).min(deadline);
             let Ok(Some((url, session, learned))) = timeout_at(until, visits.next()).await else {
                 visited.retain(|url| !survey.has_heard(url));
@@ -187,10 +202,16 @@ impl Surveyor {
                     .extend(visited.into_iter().map(|url| (url, AskError::Silent)));
                 return survey;
             };
+
             survey.is_admitted |= learned.is_ok();
-            survey.greeted.extend(session.map(|it| (url.clone(), it)));
-            survey.errors.extend(learned.err().map(|it| (url, it)));
+            survey
+                .greeted
+                .extend(session.map(|session| (url.clone(), session)));
+            survey
+                .errors
+                .extend(learned.err().map(|error| (url, error)));
             self.count(&mut survey);
+
             if survey.is_complete() && !is_fixed && extent == Extent::Enough {
                 if self.listed.iter().all(|url| survey.has_heard(url)) {
                     return survey;
@@ -205,17 +226,19 @@ impl Surveyor {
     fn count(&self, survey: &mut Survey) {
         let known = lock(&self.known);
         let view = &known.views.newest().view;
+
         // A member counts only if it has sent its addresses, or a faulty one could choose them all.
         let served = survey
             .greeted
             .iter()
             .filter(|(url, _)| !survey.errors.contains_key(*url));
         let current = served
-            .map(|(_, it)| it)
-            .filter(|it| it.greeting.view <= view.id());
+            .map(|(_, session)| session)
+            .filter(|session| session.greeting.view <= view.id());
         let seated = current
-            .map(|it| it.identity)
-            .filter(|it| known.is_seated(it));
+            .map(|session| session.identity)
+            .filter(|identity| known.is_seated(identity));
+
         survey.confirmed = seated.collect::<BTreeSet<_>>().len();
         survey.needed = if self.options.is_only_listed {
             1
@@ -241,21 +264,21 @@ impl Surveyor {
             lock(&self.known).learn_views(verified(&self.trust));
             walked?;
         }
+
         let directory = session.api.access(REQUEST_LIMIT).await?;
         let mut known = lock(&self.known);
-        let mut seen = BTreeSet::new();
-        for member in directory
-            .members
-            .iter()
-            .filter(|_| !self.options.is_only_listed)
-        {
-            if let Some(text) = &member.statement
-                && known.is_seated(&member.identity)
-                && seen.insert(member.identity)
-            {
-                known.learn_address(text)?;
+        if !self.options.is_only_listed {
+            let mut seen = BTreeSet::new();
+            for member in &directory.members {
+                if let Some(text) = &member.statement
+                    && known.is_seated(&member.identity)
+                    && seen.insert(member.identity)
+                {
+                    known.learn_address(text)?;
+                }
             }
         }
+
         known.learn_session(session);
         Ok(())
     }

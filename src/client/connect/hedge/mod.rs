@@ -72,8 +72,12 @@ impl Hedge {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let (mut found, mut best_error) = (None, None);
-        let (mut denials, mut rejections, mut closed) = (Denials::default(), 0, 0);
+        let mut found = None;
+        let mut best_error = None;
+        let mut denials = Denials::default();
+        let mut rejections = 0;
+        let mut closed = 0;
+
         let rule = |response: Response<T>| {
             match response.result {
                 Ok(answer) => {
@@ -90,6 +94,7 @@ impl Hedge {
                     }
                 }
             }
+
             let in_flight = if rejections == 0 { 1 } else { self.count };
             // However many members lack a closed key, the last one may be reading its archive.
             let patience = match rejections - closed {
@@ -98,6 +103,7 @@ impl Hedge {
             };
             Next::Ask(in_flight, patience)
         };
+
         gather(self.plan(1, limit), question, rule).await;
         found.ok_or_else(|| denials.conclude(self.count, best_error))
     }
@@ -127,17 +133,20 @@ impl Hedge {
     {
         let mut answers: Vec<_> = (0..self.count).map(|_| Err(AskError::Silent)).collect();
         let mut successes = 0;
+
         let rule = |response: Response<T>| {
             if response.result.is_ok() && successes == 0 {
                 self.answered(response.member, response.took);
             }
             successes += usize::from(response.result.is_ok());
             answers[response.member] = response.result;
+
             if successes >= enough {
                 return Next::Done;
             }
             Next::AskAll(self.patience_after(successes))
         };
+
         gather(Plan::all(0..self.count, limit), question, rule).await;
         answers
     }

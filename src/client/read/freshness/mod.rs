@@ -80,6 +80,7 @@ impl<T: Proved> Freshest<T> {
         if self.height() >= Some(answer.header().height) {
             return false;
         }
+
         let opening = answer.proof().views().last();
         let faults = |step: &Step| Sizes::of(step.body.seats.len().max(1)).f;
         self.view_faults = opening.map_or(self.view_faults, faults);
@@ -173,27 +174,38 @@ where
         let first = first_proof(options.hedge, options.limit, options.faults, prove);
         return first.await.map_err(|error| vec![error]);
     };
+
     let mut freshest = Freshest::new(options.hedge.count(), options.faults, known);
     let Gathered { member, mut errors } = collect(options, &mut freshest, prove).await;
     let is_confirmed = freshest.answers >= freshest.confirming();
     let could_be_confirmed = freshest.listed >= freshest.confirming();
+
     let mut denials = Denials::default();
     errors.retain(|error| !denials.note(error));
+
     // Members withhold the proof that a key is absent from a narrow token. If enough do, that
     // outweighs an unconfirmed proof, which may show the key before it was deleted.
-    let withheld: Vec<_> = errors.extract_if(.., |it| it.is_proof_withheld()).collect();
+    let withheld: Vec<_> = errors
+        .extract_if(.., |error| error.is_proof_withheld())
+        .collect();
     let serving = freshest.listed - denials.count();
     if !is_confirmed && !withheld.is_empty() && withheld.len() >= serving.min(freshest.faults() + 1)
     {
         return Err(withheld);
     }
+
     // Likewise, an unconfirmed proof may show a closed key before it got its last value.
     let is_closed = |error: &AskError| error.has_code(CLOSED_CODE);
-    let closed = errors.iter().filter(|it| is_closed(it)).count();
+    let closed = errors.iter().filter(|error| is_closed(error)).count();
     if !is_confirmed && closed >= serving.clamp(1, freshest.faults() + 1) {
         return Err(errors.into_iter().filter(is_closed).collect());
     }
-    errors.extend(withheld.iter().map(|it| AskError::Broken(it.to_string())));
+
+    errors.extend(
+        withheld
+            .iter()
+            .map(|error| AskError::Broken(error.to_string())),
+    );
     let Some(mut newest) = freshest.into_newest() else {
         errors.sort_by_key(|error| match error {
             AskError::Malformed(_) => 0,
@@ -206,6 +218,7 @@ where
         let first = denials.conclude(options.hedge.count(), errors.next());
         return Err([first].into_iter().chain(errors).collect());
     };
+
     if !is_confirmed && (could_be_confirmed || !is_in_contact(member).await) {
         let made = Duration::from_micros(newest.header().timestamp_us);
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -233,6 +246,7 @@ where
         })
     };
     let proved = hedge.first(limit, counted).await;
+
     let are_few = withholders.load(Ordering::Relaxed) < hedge.count().min(faults + 1);
     match proved {
         Err(error) if error.is_proof_withheld() && are_few => {
@@ -259,7 +273,10 @@ where
     F: Future<Output = Result<T, AskError>>,
 {
     let plan = hedge.plan(freshest.wanted(), limit);
-    let (mut newest_member, mut errors, mut rejections) = (0, Vec::new(), 0);
+    let mut newest_member = 0;
+    let mut errors = Vec::new();
+    let mut rejections = 0;
+
     let rule = |response: Response<T>| {
         match response.result {
             Ok(answer) => {
@@ -274,6 +291,7 @@ where
                 errors.push(error);
             }
         }
+
         let patience = match freshest.need() {
             Need::Nothing => return Next::Done,
             Need::Desired => Patience::Brief,
@@ -283,11 +301,13 @@ where
         };
         Next::Ask(freshest.wanted() - freshest.answers, patience)
     };
+
     let pending = gather(plan, prove, rule).await;
     if let Some(slowest) = pending.first() {
         hedge.ask_last(*slowest);
         errors.push(AskError::Silent);
     }
+
     Gathered {
         member: newest_member,
         errors,

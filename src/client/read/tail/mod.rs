@@ -22,7 +22,7 @@ use consortium_util::Backoff;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::Rules;
+use crate::TrustRoot;
 use crate::connect::denial::is_denial;
 use crate::connect::event_stream::EventStream;
 use crate::connect::hedge::Hedge;
@@ -54,7 +54,7 @@ const BATCH_BYTES_MAX: u64 = 4 << 20;
 pub const OTHER_LEDGER_CODE: &str = "other_ledger";
 
 /// The members that stream events. Tests replace them.
-pub(crate) trait Source: Send + Sync {
+pub(crate) trait EventSource: Send + Sync {
     /// Opens the stream of `member` at sequence `from`.
     fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream>;
 
@@ -75,7 +75,7 @@ pub(crate) trait Source: Send + Sync {
 
 /// Executed transactions in ledger order, see [`Members::events`](crate::Members::events).
 pub struct Tail {
-    source: Arc<dyn Source>,
+    source: Arc<dyn EventSource>,
     hedge: Arc<Hedge>,
     limit: Duration,
     filter: EventFilter,
@@ -148,7 +148,7 @@ enum Waited {
 
 impl Tail {
     pub(crate) fn new(
-        source: Arc<dyn Source>,
+        source: Arc<dyn EventSource>,
         hedge: Arc<Hedge>,
         from: u64,
         limit: Duration,
@@ -193,9 +193,9 @@ impl Tail {
     ///
     /// Two things have no proof, and are instead compared with what other members report. One is
     /// [`signer`](consortium_api::DetailedEvent::signer). The other is the operation's JSON form,
-    /// if this program was built without the ledger's application. With [`Rules::unchecked`], only
-    /// the chain id is checked.
-    pub fn verified(self, rules: &Rules) -> Self {
+    /// if this program was built without the ledger's application. With [`TrustRoot::unchecked`],
+    /// only the chain id is checked.
+    pub fn verified(self, rules: &TrustRoot) -> Self {
         let verifier = || Arc::new(EventVerifier::new(self.source.apis().into(), rules.clone()));
         Self {
             chain: Some(*rules.chain()),
@@ -241,17 +241,24 @@ impl Tail {
         loop {
             if let Some(step) = self.ready.pop_front() {
                 self.next = step.last() + 1;
-                (self.stuck_since, self.failures, self.trouble) = (None, 0, None);
+                self.stuck_since = None;
+                self.failures = 0;
+                self.trouble = None;
                 self.unproved.fill(false);
                 return Ok(step);
             }
+
             if let Err(error) = self.advance().await {
                 let mut lies = self.liars.iter().flatten();
                 let lie = lies.find(|lie| !lie.is_access_denied()).cloned();
                 self.liars.fill(None);
                 self.unproved.fill(false);
+
                 let is_clear = error.is_rejection() || error.is_access_denied();
-                return Err(lie.filter(|_| !is_clear).unwrap_or(error));
+                return Err(match lie {
+                    Some(lie) if !is_clear => lie,
+                    Some(_) | None => error,
+                });
             }
         }
     }
@@ -262,6 +269,7 @@ impl Tail {
         let Some(current) = &mut self.current else {
             return self.open().await;
         };
+
         if let Some(verifier) = &self.verifier
             && let Some(verdict) = current.verify(verifier, &self.filter).await
         {
@@ -274,6 +282,7 @@ impl Tail {
             }
             return Ok(());
         }
+
         let watch = StreamWatch {
             source: &*self.source,
             liars: &self.liars,
@@ -304,19 +313,27 @@ impl Tail {
         let Some(members) = self.source.successor() else {
             return;
         };
+
         let count = members.apis.len();
-        (self.liars, self.unproved) = (vec![None; count], vec![false; count]);
-        (self.current, self.last_checked, self.failures) = (None, 0, 0);
+        self.liars = vec![None; count];
+        self.unproved = vec![false; count];
+        self.current = None;
+        self.last_checked = 0;
+        self.failures = 0;
+
         if let Some(verifier) = &mut self.verifier {
             *verifier = Arc::new(verifier.with_apis(Arc::clone(&members.apis)));
         }
+
         self.hedge = Arc::clone(&members.hedge);
         self.source = Arc::new(members);
     }
 
     /// Opens a stream at the first member that provides one.
     async fn open(&mut self) -> Result<(), AskError> {
-        let (opener, liars, refusals) = (self.opener(), &self.liars, &AtomicUsize::new(0));
+        let opener = self.opener();
+        let liars = &self.liars;
+        let refusals = &AtomicUsize::new(0);
         let open = |member: usize, _| async move {
             if let Some(lie) = &liars[member] {
                 return Err(lie.clone());
@@ -324,18 +341,21 @@ impl Tail {
             let opened = opener.open(member).await;
             let is_refused = opened
                 .as_ref()
-                .is_err_and(|it| it.is_rejection() || it.is_access_denied());
+                .is_err_and(|error| error.is_rejection() || error.is_access_denied());
             refusals.fetch_add(is_refused.into(), Ordering::Relaxed);
             opened
         };
+
         let error = match self.hedge.first(self.limit, open).await {
             Ok((member, (chain, stream))) => {
-                (self.has_begun, self.chain) = (true, Some(chain));
+                self.has_begun = true;
+                self.chain = Some(chain);
                 self.current = Some(Current::new(member, stream, false));
                 return Ok(());
             }
             Err(error) => error,
         };
+
         // A rejection is final only if enough members agree on it. Otherwise one faulty member
         // could end the stream by rejecting the request faster than the others respond.
         let is_final = if error.is_rejection() {
@@ -346,6 +366,7 @@ impl Tail {
         if is_final {
             return Err(error);
         }
+
         self.failures = self.hedge.count();
         self.fail(error).await
     }
@@ -354,14 +375,21 @@ impl Tail {
     /// number of members that the client has addresses for, whichever is lower.
     fn enough_members(&self) -> usize {
         let listed = self.hedge.count();
-        let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
+        let faults = self
+            .verifier
+            .as_ref()
+            .map_or(1, |verifier| verifier.faults());
         listed.min(faults.max(Sizes::of(listed).f) + 1)
     }
 
     /// Returns whether so many members have offered the next event without a proof that the ledger
     /// cannot be idle.
     fn is_stalled(&self) -> bool {
-        self.unproved.iter().filter(|it| **it).count() >= self.enough_members()
+        self.unproved
+            .iter()
+            .filter(|is_unproved| **is_unproved)
+            .count()
+            >= self.enough_members()
     }
 
     /// Drops the current stream, because the events that `member` sent on it failed verification.
@@ -369,6 +397,7 @@ impl Tail {
         if matches!(rejected, Rejected::False(_)) {
             self.liars[member] = Some(rejected.clone().into());
         }
+
         let was_stalled = self.is_stalled();
         self.unproved[member] = true;
         // One faulty member can stream an event that the token may not read, whose proof the
@@ -401,15 +430,20 @@ impl Tail {
             // was due.
             since = (has_worked && !self.is_stalled()).then(Instant::now);
         }
+
         // Do not time out while a member is starting up. Startup can take a long time, but the
         // member will serve events afterwards.
-        let stuck_since = since.or(self.stuck_since.filter(|_| !error.has_code(BOOTSTRAPPING)));
-        let stuck_since = stuck_since.unwrap_or_else(Instant::now);
+        let stuck_since = match (since, self.stuck_since) {
+            (Some(restarted), _) => restarted,
+            (None, Some(earlier)) if !error.has_code(BOOTSTRAPPING) => earlier,
+            (None, _) => Instant::now(),
+        };
         self.stuck_since = Some(stuck_since);
         if stuck_since.elapsed() > self.limit || self.liars.iter().all(Option::is_some) {
             self.stuck_since = None;
             return Err(error);
         }
+
         self.trouble = Some(error);
         if self.failures >= self.hedge.count() {
             self.failures = 0;
@@ -439,7 +473,7 @@ impl Tail {
 /// Opens a member's event stream at the next sequence number that a [`Tail`] needs.
 #[derive(Clone, Copy)]
 struct Opener<'a> {
-    source: &'a dyn Source,
+    source: &'a dyn EventSource,
     filter: &'a EventFilter,
     chain: Option<Digest>,
     from: u64,
@@ -454,6 +488,7 @@ impl Opener<'_> {
         if self.chain.is_some_and(|expected| expected != chain) {
             return Err(other_ledger());
         }
+
         let stream = self.source.open(member, self.from, self.filter.clone());
         Ok((chain, stream.await?))
     }
@@ -523,18 +558,22 @@ impl Current {
             }
             self.batch = Batch::verifying(verifier, self.member, filter, mem::take(claims));
         }
+
         let Batch::Verifying(verdict) = &mut self.batch else {
             return None;
         };
         let verdict = verdict.await;
         self.batch = Batch::Empty;
-        Some(verdict.map(|Verified { steps, rest }| {
-            self.unverified_since = None;
-            if !rest.is_empty() {
-                self.batch = Batch::verifying(verifier, self.member, filter, rest);
-            }
-            steps
-        }))
+
+        let Verified { steps, rest } = match verdict {
+            Ok(verified) => verified,
+            Err(rejected) => return Some(Err(rejected)),
+        };
+        self.unverified_since = None;
+        if !rest.is_empty() {
+            self.batch = Batch::verifying(verifier, self.member, filter, rest);
+        }
+        Some(Ok(steps))
     }
 }
 
@@ -545,7 +584,8 @@ impl Batch {
         filter: &EventFilter,
         mut rest: VecDeque<Chosen>,
     ) -> Self {
-        let (verifier, filter) = (Arc::clone(verifier), filter.clone());
+        let verifier = Arc::clone(verifier);
+        let filter = filter.clone();
         Self::Verifying(Box::pin(async move {
             let steps = verifier.verify(member, &filter, &mut rest).await?;
             Ok(Verified { steps, rest })
@@ -555,7 +595,7 @@ impl Batch {
 
 /// Reads a stream while asking the members in turn whether they have newer events.
 struct StreamWatch<'a> {
-    source: &'a dyn Source,
+    source: &'a dyn EventSource,
     liars: &'a [Option<AskError>],
     next: u64,
     last_checked: &'a mut usize,
@@ -572,6 +612,7 @@ impl StreamWatch<'_> {
         if let Some(error) = current.ended.take() {
             return Waited::Failed(error);
         }
+
         let mut silences = Backoff::new(SILENCE_MIN, SILENCE_MAX);
         loop {
             // Ask every member for newer events, including the one that we stream from. That member
@@ -592,6 +633,7 @@ impl StreamWatch<'_> {
                 }
                 ahead = check => ahead,
             };
+
             if let Some(member) = ahead {
                 return Waited::Ahead(member);
             }

@@ -85,7 +85,7 @@ impl World {
 
     fn tail(self: &Arc<Self>, from: u64) -> Tail {
         let hedge = Arc::new(Hedge::new(self.acts.lock().expect("no panic").len()));
-        let source = Arc::clone(self) as Arc<dyn Source>;
+        let source = Arc::clone(self) as Arc<dyn EventSource>;
         Tail::new(source, hedge, from, Duration::from_secs(30))
     }
 
@@ -102,7 +102,7 @@ impl World {
     }
 }
 
-impl Source for World {
+impl EventSource for World {
     fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
         let Acts { has, then } = self.acts(member);
         Box::pin(async move {
@@ -308,7 +308,7 @@ async fn one_member_that_refuses_does_not_end_a_tail() {
             let world = World::new(&[(0, refusal), (0, Freezes), (0, Ends), (0, Ends)][..listed]);
             let mut tail = world
                 .tail(0)
-                .verified(&Rules::unchecked(Digest::ZERO, listed));
+                .verified(&TrustRoot::unchecked(Digest::ZERO, listed));
             let waiting = timeout(Duration::from_secs(10), tail.next()).await;
             assert!(waiting.is_err(), "{listed} listed: {waiting:?}");
             world.change(1, 3, Waits);

@@ -10,18 +10,23 @@ use crate::confidential::is_private;
 
 impl Checker<'_> {
     pub(super) async fn agreement(&mut self, operation: &Operation) -> Result<(), AskError> {
-        let all = operation.transaction();
-        let Some(all) = all.filter(|_| !matches!(operation, Operation::Transact(_))) else {
+        if matches!(operation, Operation::Transact(_)) {
+            return Ok(());
+        }
+        let Some(all) = operation.transaction() else {
             return Ok(());
         };
+
         let read = all.conditions.iter().map(|(key, _)| key);
         let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
         let is_confidential = keys.any(|key| is_private(key));
         let mut conditions = all.conditions.iter();
-        let has_version = conditions.any(|(_, it)| matches!(it, Condition::Version(1..)));
+        let has_version =
+            conditions.any(|(_, condition)| matches!(condition, Condition::Version(1..)));
         if !(is_confidential || has_version) || self.has(Feature::SpaceSerials).await? {
             return Ok(());
         }
+
         if is_confidential {
             self.shared.warn(
                 "an agreement can execute even if its confidential space is replaced while it is \
@@ -29,11 +34,13 @@ impl Checker<'_> {
                  never had an entry, and a vote can replace any",
             );
         }
+
         let mut proposed_us = None;
-        for (key, condition) in all.conditions.iter().filter(|it| !is_private(&it.0)) {
+        for (key, condition) in all.conditions.iter().filter(|(key, _)| !is_private(key)) {
             let Condition::Version(number @ 1..) = *condition else {
                 continue;
             };
+
             let mut is_safe = self.spaces.covering(key).await?.is_some();
             if self.spaces.is_scoped() {
                 is_safe = self.spaces.source.has_spaces(key).await?;
@@ -42,13 +49,15 @@ impl Checker<'_> {
                 let ledger = &mut self.spaces.source;
                 if proposed_us.is_none() {
                     let agreement = ledger.query(Query::Agreement(*id)).await?.agreements.pop();
-                    proposed_us = agreement.map(|it| it.proposer.time_us);
+                    proposed_us = agreement.map(|agreement| agreement.proposer.time_us);
                 }
                 let mut answer = ledger.query(Query::Get(key.clone(), None)).await?;
                 let newest = answer.entries.pop().and_then(|entry| entry.version);
-                is_safe =
-                    newest.is_some_and(|it| it.number > number || Some(it.time_us) <= proposed_us);
+                is_safe = newest.is_some_and(|version| {
+                    version.number > number || Some(version.time_us) <= proposed_us
+                });
             }
+
             if !is_safe {
                 self.shared.warn(&format!(
                     "version {number} of {} may not be the value that the proposer saw, because \
@@ -58,6 +67,7 @@ impl Checker<'_> {
                 ));
             }
         }
+
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ use consortium_confidential::{Header, Names, PRIVATE};
 use tokio::time::Instant;
 
 use super::near_miss::{Match, NEAR_MISS_CODE, as_private, looks_private, matches, search};
-use super::source::Ledger;
+use super::source::MemberAnswers;
 use super::spaces::{Space, Spaces};
 use super::{Check, quoted};
 use crate::confidential::is_private;
@@ -36,14 +36,13 @@ pub(super) struct Creations(VecDeque<(Bytes, Instant)>);
 impl Creations {
     /// Returns whether `operation` has a plain value for one of the spaces.
     pub(super) fn concerns(&mut self, operation: &[u8]) -> bool {
-        while self
-            .0
-            .back()
-            .is_some_and(|it| it.1.elapsed() > CREATION_AGE)
+        while let Some((_, asked_at)) = self.0.back()
+            && asked_at.elapsed() > CREATION_AGE
         {
             self.0.pop_back();
         }
-        !self.0.is_empty() && plain_keys(operation).iter().any(|it| self.covers(it))
+
+        !self.0.is_empty() && plain_keys(operation).iter().any(|key| self.covers(key))
     }
 
     fn covers(&self, key: &[u8]) -> bool {
@@ -72,16 +71,20 @@ type Step<'a> = (&'a [u8], Option<&'a [u8]>);
 
 fn steps<'a>(operation: &'a [u8], decoded: Option<&'a Operation>) -> Vec<Step<'a>> {
     if let Some(all) = decoded.and_then(Operation::transaction) {
-        let conditions = all.conditions.iter().map(|(key, it)| match it {
-            Condition::Value(value) => (&key[..], Some(&value[..])),
-            Condition::Absent | Condition::Version(_) | _ => (&key[..], None),
-        });
+        let conditions = all
+            .conditions
+            .iter()
+            .map(|(key, condition)| match condition {
+                Condition::Value(value) => (&key[..], Some(&value[..])),
+                Condition::Absent | Condition::Version(_) | _ => (&key[..], None),
+            });
         let changes = all
             .changes
             .iter()
-            .map(|(key, it)| (&key[..], it.as_deref()));
+            .map(|(key, value)| (&key[..], value.as_deref()));
         return conditions.chain(changes).collect();
     }
+
     match kv::Operation::from_bytes(operation) {
         Ok(kv::Operation::Put { key, value }) => vec![(key, Some(value))],
         Ok(kv::Operation::CompareAndSet { key, old, new }) => {
@@ -94,7 +97,11 @@ fn steps<'a>(operation: &'a [u8], decoded: Option<&'a Operation>) -> Vec<Step<'a
 }
 
 /// Returns whether `operation` is a write that earlier checks show to pass, without any warning.
-pub(super) fn is_known_to_pass(operation: &[u8], check: &Check, spaces: &Spaces<Ledger>) -> bool {
+pub(super) fn is_known_to_pass(
+    operation: &[u8],
+    check: &Check,
+    spaces: &Spaces<MemberAnswers>,
+) -> bool {
     let decoded = Operation::from_bytes(operation).ok();
     let passes = |(key, value): Step<'_>| {
         if looks_private(key) {
@@ -103,6 +110,7 @@ pub(super) fn is_known_to_pass(operation: &[u8], check: &Check, spaces: &Spaces<
             value.is_none() || spaces.is_public(key)
         }
     };
+
     matches!(decoded, None | Some(Operation::Transact(_)))
         && steps(operation, decoded.as_ref()).into_iter().all(passes)
 }
@@ -111,7 +119,7 @@ pub(super) fn is_known_to_pass(operation: &[u8], check: &Check, spaces: &Spaces<
 pub(super) struct Checker<'a> {
     pub(super) shared: &'a Shared,
     pub(super) check: Check,
-    pub(super) spaces: &'a mut Spaces<Ledger>,
+    pub(super) spaces: &'a mut Spaces<MemberAnswers>,
     pub(super) creations: &'a mut Creations,
 }
 
@@ -126,12 +134,14 @@ impl Checker<'_> {
         // An acceptance repeats keys that its proposal has already published.
         let is_published = matches!(decoded, Some(Operation::Accept(..)));
         let mut forgettable = BTreeMap::new();
+
         for (key, value) in steps(operation, decoded.as_ref()) {
-            let is_plain = value.is_some_and(|it| self.stays_plain(key, it));
+            let is_plain = value.is_some_and(|value| self.stays_plain(key, value));
             let names_key = !is_private(key) || !self.check.will_be_sealed && value.is_none();
             if !(is_plain || names_key && looks_private(key)) {
                 continue;
             }
+
             let space = self.spaces.covering(key).await?;
             if !is_published {
                 self.near_miss(key, space.as_ref()).await?;
@@ -139,6 +149,7 @@ impl Checker<'_> {
                     self.private_key(key, space.as_ref()).await?;
                 }
             }
+
             match space {
                 Some(space) if is_plain => {
                     self.creations.remove(key);
@@ -152,15 +163,14 @@ impl Checker<'_> {
                 Some(_) | None => {}
             }
         }
+
         if let Some(decoded) = &decoded {
             Box::pin(self.space_operation(decoded)).await?;
             Box::pin(self.agreement(decoded)).await?;
-            Box::pin(
-                self.shared
-                    .warn_of_rules(&self.spaces.source.members, decoded),
-            )
-            .await;
+            let members = &self.spaces.source.members;
+            Box::pin(self.shared.warn_of_rules(members, decoded)).await;
         }
+
         let has_size_classes = !forgettable.is_empty() && self.has(Feature::SizeClasses).await?;
         let space = |(prefix, is_once)| ForgettableSpace {
             prefix,
@@ -195,16 +205,18 @@ impl Checker<'_> {
         } else if let Operation::RemoveSpace(prefix) = operation {
             self.creations.remove(prefix);
         }
+
         if operation.transaction().is_some() {
             return Ok(());
         }
         let Some(key) = operation.keys().pop().filter(|key| looks_private(key)) else {
             return Ok(());
         };
+
         let space = self.spaces.covering(&key).await?;
         if matches!(operation, Operation::Forget(_)) {
             self.near_miss(&key, space.as_ref()).await?;
-            if is_private(&key) && !space.as_ref().is_some_and(|it| it.is_forgettable) {
+            if is_private(&key) && !space.as_ref().is_some_and(|space| space.is_forgettable) {
                 let what = format!("{} is not in a forgettable space", quoted(&key));
                 let help = "the values of this space cannot be erased, but you can delete the key";
                 return Err(refusal("no_space", &what, help));
@@ -212,7 +224,7 @@ impl Checker<'_> {
             if is_private(&key) {
                 self.private_key(&key, space.as_ref()).await?;
             }
-        } else if space.as_ref().is_none_or(|it| it.prefix != key) {
+        } else if space.as_ref().is_none_or(|space| space.prefix != key) {
             let is_new = matches!(
                 operation,
                 Operation::CreateSpace(..)
@@ -226,6 +238,7 @@ impl Checker<'_> {
                 self.private_key(&key, space.as_ref()).await?;
             }
         }
+
         Ok(())
     }
 
@@ -242,10 +255,12 @@ impl Checker<'_> {
                 &key[key.len().saturating_sub(TAG_DIGITS)..],
             ),
         };
+
         let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         if !may_be_hidden || name.len() == TAG_DIGITS && name.iter().all(is_digit) {
             return Ok(());
         }
+
         let what = format!("{} may contain a hidden name", quoted(key));
         let help = "name a space by its exact prefix. In a program, pass keys through a Keyring";
         Err(refusal("hidden_name", &what, help))
@@ -256,13 +271,19 @@ impl Checker<'_> {
         if self.check.allows_near_misses || own.is_some() && is_private(key) {
             return Ok(());
         }
+
         // Any member could create the space `/_private/` to collect mistyped secrets. Other keys
         // that have a space get at most a warning, which is not worth further requests.
-        let all = match own.filter(|_| !looks_private(key)) {
-            Some(own) if own.is_forgettable => return Ok(()),
-            Some(_) => search(self.spaces, key, 0).await?,
-            None => matches(self.spaces, key).await?,
+        let all = match own {
+            Some(own) if !looks_private(key) => {
+                if own.is_forgettable {
+                    return Ok(());
+                }
+                search(self.spaces, key, 0).await?
+            }
+            Some(_) | None => matches(self.spaces, key).await?,
         };
+
         for found in all {
             let space = &found.space;
             let is_confidential = self.spaces.source.names(space).await?.is_some();
@@ -273,6 +294,7 @@ impl Checker<'_> {
             } else {
                 continue;
             };
+
             let near = format!("nearly matches the {kind} space {}", quoted(&space.prefix));
             let typed = &key[..found.typed_bytes];
             if !is_confidential && (own.is_some() || self.is_in_use(key, &found).await?) {
@@ -283,22 +305,26 @@ impl Checker<'_> {
             }
             return Err(mistyped(key, &near, &found.corrected(key)));
         }
+
         // The rest of the key may be mistyped too, and a narrow token sees no confidential space.
         if (self.spaces.is_scoped() || self.spaces.continues(PRIVATE.as_bytes()))
             && let Some(meant) = as_private(key)
         {
             return Err(mistyped(key, "nearly matches '_private/'", &meant));
         }
+
         Ok(())
     }
 
     /// Returns whether the owner of the space could not have taken the prefix as typed. It
     /// must not be able to block that prefix with a look-alike either.
     async fn is_in_use(&mut self, key: &[u8], found: &Match) -> Result<bool, AskError> {
-        let (ledger, typed) = (&mut self.spaces.source, &key[..found.typed_bytes]);
+        let ledger = &mut self.spaces.source;
+        let typed = &key[..found.typed_bytes];
         let is_slash = |byte: &u8| *byte == b'/';
         let name = key.split(is_slash).next().unwrap_or_default();
         let is_foreign = found.space.prefix.split(is_slash).next() != Some(name);
+
         Ok(ledger.has_entries(typed).await?
             || ledger.has_spaces(typed).await?
             || is_foreign && ledger.is_member(name).await?)

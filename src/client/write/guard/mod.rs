@@ -31,7 +31,7 @@ use tokio::time::Instant;
 pub use self::checks::new_forgettable_space;
 use self::checks::{Checker, Creations, is_known_to_pass};
 pub use self::near_miss::NEAR_MISS_CODE;
-use self::source::Ledger;
+use self::source::MemberAnswers;
 use self::spaces::Spaces;
 #[cfg(feature = "confidential")]
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
@@ -77,7 +77,7 @@ pub(crate) struct Guard {
 
 #[derive(Default)]
 struct State {
-    spaces: Option<Spaces<Ledger>>,
+    spaces: Option<Spaces<MemberAnswers>>,
     creations: Creations,
 }
 
@@ -139,14 +139,19 @@ impl Client {
         if self.shared.passes_at_once(operation, &check) {
             return Ok(Vec::new());
         }
-        let (shared, operation) = (Arc::clone(&self.shared), operation.clone());
+
+        let shared = Arc::clone(&self.shared);
+        let operation = operation.clone();
         let mut checked = Box::pin(async move {
             shared.refresh_height().await?;
             shared.inspect(&operation, check).await
         });
+
         match (&mut checked).now_or_never() {
             Some(result) => result,
-            None => (tokio::spawn(checked).await).unwrap_or(Err(ClientError::Closed)),
+            None => tokio::spawn(checked)
+                .await
+                .unwrap_or(Err(ClientError::Closed)),
         }
     }
 
@@ -162,17 +167,20 @@ impl Client {
     /// Begins to check an operation for the queue, and returns what [`screen`] needs to finish.
     pub(crate) async fn begin_check(&self, operation: &[u8]) -> Result<Option<Check>, ClientError> {
         self.refuse_unsealed(operation).await?;
-        Ok((!self.policy.skips_lookups).then(|| self.conditions(false)))
+        if self.policy.skips_lookups {
+            return Ok(None);
+        }
+        Ok(Some(self.conditions(false)))
     }
 
     /// Returns the error for `key` if it nearly matches a space.
     #[cfg(feature = "confidential")]
     pub(crate) async fn near_miss(&self, key: &[u8]) -> Option<ClientError> {
         let read = consortium_application::kv::Operation::Get { key }.to_bytes();
-        let error = self.inspect_as(&read.ok()?.into(), false).await.err();
-        error.filter(
-            |it| matches!(it, ClientError::Refused { problem } if problem.code == NEAR_MISS_CODE),
-        )
+        let error = self.inspect_as(&read.ok()?.into(), false).await.err()?;
+        let is_near_miss =
+            matches!(&error, ClientError::Refused { problem } if problem.code == NEAR_MISS_CODE);
+        is_near_miss.then_some(error)
     }
 
     fn conditions(&self, will_be_sealed: bool) -> Check {
@@ -190,23 +198,26 @@ pub(crate) async fn screen(shared: &Shared, jobs: Vec<Job>) -> Vec<Job> {
     if jobs.iter().all(|job| job.check.is_none()) {
         return jobs;
     }
+
     let refreshed = shared.refresh_height().await;
     let mut passed = Vec::with_capacity(jobs.len());
     for job in jobs {
         let check = job
             .check
-            .filter(|it| !shared.passes_at_once(&job.operation, it));
+            .filter(|check| !shared.passes_at_once(&job.operation, check));
         let inspected = match (&refreshed, check) {
             (Err(error), _) => Err(error.clone()),
             (Ok(()), Some(check)) => Box::pin(shared.inspect(&job.operation, check)).await,
             (Ok(()), None) => Ok(Vec::new()),
         };
+
         match inspected.and_then(|spaces| refuse_plain_values(&spaces)) {
             Ok(()) => passed.push(job),
             // The caller may have stopped waiting.
             Err(error) => drop(job.reply.send(Err(error))),
         }
     }
+
     passed
 }
 
@@ -221,6 +232,7 @@ impl Shared {
             return;
         }
         drop(warned);
+
         let handler = lock(&self.guard.on_warning).clone();
         match handler {
             Some(handler) => handler(warning),
@@ -240,6 +252,7 @@ impl Shared {
                 && !creations.concerns(operation)
                 && is_known_to_pass(operation, check, spaces);
         }
+
         // A custom transport has no HTTP addresses, so it cannot look up spaces.
         self.link().transport.doors().is_empty() || !is_possible(self.rules.genesis())
     }
@@ -251,12 +264,19 @@ impl Shared {
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
         let mut state = self.guard.state.lock().await;
         let State { spaces, creations } = &mut *state;
-        let new = |members| Spaces::new(Ledger::new(members, &self.rules, self.known_height()));
+        let new = |members| {
+            Spaces::new(MemberAnswers::new(
+                members,
+                &self.rules,
+                self.known_height(),
+            ))
+        };
         let apis = || self.link().transport.doors().to_vec();
         let spaces = spaces.get_or_insert_with(|| new(Members::new(apis(), self.options.limit)));
         if !spaces.source.serves(&check) || creations.concerns(operation) {
             *spaces = new(spaces.source.members.clone());
         }
+
         let checker = Checker {
             shared: self,
             check,
@@ -269,13 +289,14 @@ impl Shared {
 }
 
 fn refuse_plain_values(spaces: &[ForgettableSpace]) -> Result<(), ClientError> {
-    spaces.first().map_or(Ok(()), |space| {
-        Err(invalid(format!(
-            "the transaction has a plain value for the forgettable space {}, so nothing was sent; \
+    let Some(space) = spaces.first() else {
+        return Ok(());
+    };
+    Err(invalid(format!(
+        "the transaction has a plain value for the forgettable space {}, so nothing was sent; \
              write the value with put_forgettable",
-            quoted(&space.prefix)
-        )))
-    })
+        quoted(&space.prefix)
+    )))
 }
 
 fn quoted(key: &[u8]) -> String {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::spaces::{Source, Space, Spaces};
+use super::spaces::{Space, SpaceSource, Spaces};
 use crate::AskError;
 use crate::invisible::is_invisible;
 
@@ -45,18 +45,18 @@ struct Branch {
 fn visible(key: &[u8]) -> impl Iterator<Item = (usize, char)> {
     let text = key.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let shown = text.char_indices();
-    let shown = shown.filter(|(_, it)| *it != ' ' && !is_invisible(*it));
-    shown.skip_while(|(_, it)| *it == '/')
+    let shown = shown.filter(|(_, character)| *character != ' ' && !is_invisible(*character));
+    shown.skip_while(|(_, character)| *character == '/')
 }
 
 fn letters(key: &[u8]) -> impl Iterator<Item = (usize, char)> {
-    visible(key).filter(|(_, it)| *it != '_')
+    visible(key).filter(|(_, character)| *character != '_')
 }
 
 /// Returns whether `key` begins with `_private/` or with a near miss of it.
 pub(super) fn looks_private(key: &[u8]) -> bool {
     let start = letters(key).take(PRIVATE_LETTERS.len());
-    let start = start.map(|(_, it)| it.to_ascii_lowercase());
+    let start = start.map(|(_, letter)| letter.to_ascii_lowercase());
     start.eq(PRIVATE_LETTERS.chars())
 }
 
@@ -68,31 +68,38 @@ pub(super) fn as_private(key: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the spaces of any kind that `key` nearly matches.
-pub(super) async fn matches<S: Source>(
+pub(super) async fn matches<S: SpaceSource>(
     spaces: &mut Spaces<S>,
     key: &[u8],
 ) -> Result<Vec<Match>, AskError> {
     // The usual spellings have no bound on pages, so that no flood of spaces can hide them.
-    let mut usual = String::from_iter(visible(key).map(|(_, it)| it));
-    if let Some((_, rest)) = usual.split_once('/').filter(|_| looks_private(key)) {
+    let mut usual = String::from_iter(visible(key).map(|(_, character)| character));
+    if looks_private(key)
+        && let Some((_, rest)) = usual.split_once('/')
+    {
         usual = format!("_{PRIVATE_LETTERS}{rest}");
     }
     spaces.covering(usual.as_bytes()).await?;
     spaces.covering(usual.to_lowercase().as_bytes()).await?;
+
     let pages = if spaces.is_scoped() { 0 } else { PAGES_MAX };
     search(spaces, key, pages).await
 }
 
 /// Like [`matches()`], among the spaces that have been read and on `pages_left` further pages.
-pub(super) async fn search<S: Source>(
+pub(super) async fn search<S: SpaceSource>(
     spaces: &mut Spaces<S>,
     key: &[u8],
     mut pages_left: usize,
 ) -> Result<Vec<Match>, AskError> {
     let letters = Vec::from_iter(letters(key));
-    let (mut branches, mut found) = (vec![Branch::default()], Vec::new());
-    // The number of letters on which the result depends, and whether no page was left out.
-    let (mut depth, mut is_complete) = (1, true);
+    let mut branches = vec![Branch::default()];
+    let mut found = Vec::new();
+    // The number of letters on which the result depends.
+    let mut depth = 1;
+    // Whether no page was left out.
+    let mut is_complete = true;
+
     while let Some(branch) = branches.pop() {
         let start = branch.start.as_bytes();
         if pages_left > 0 && !spaces.has_read(start) {
@@ -100,39 +107,54 @@ pub(super) async fn search<S: Source>(
             spaces.read(start).await?;
         }
         is_complete &= spaces.has_read(start);
+
         if let Some(space) = spaces.at(start) {
             let Some((offset, last)) = letters[..branch.matched].last() else {
                 continue;
             };
+
             // The prefix `p_` must not match every key that begins with `p`.
-            let (end, tail) = (offset + last.len_utf8(), start.len() - branch.skipped);
+            let end = offset + last.len_utf8();
+            let tail = start.len() - branch.skipped;
             if key[end..].starts_with(&start[tail..]) && !key.starts_with(start) {
-                let (space, typed_bytes) = (space.clone(), end + branch.skipped);
+                let space = space.clone();
+                let typed_bytes = end + branch.skipped;
                 found.push(Match { space, typed_bytes });
                 // The letters after a match may belong to a hidden name.
                 pages_left = 0;
             }
         } else if spaces.continues(start) {
             depth = depth.max(branch.matched + 1);
-            branch.grow(letters.get(branch.matched).map(|it| it.1), &mut branches);
+            branch.grow(
+                letters.get(branch.matched).map(|(_, letter)| *letter),
+                &mut branches,
+            );
             if start.is_empty() {
                 // Few prefixes begin with a filler, so the first letter gets the pages before them.
                 branches.reverse();
             }
         }
     }
-    if let Some((offset, last)) = letters.get(depth - 1).filter(|_| found.is_empty()) {
+
+    if found.is_empty()
+        && let Some((offset, last)) = letters.get(depth - 1)
+    {
         let mut prefix = &key[..offset + last.len_utf8()];
         // For a narrow token, the pages that are read depend on the key's first segment.
-        let slash = memchr::memchr(b'/', key).filter(|it| it >= offset);
-        if let Some(slash) = slash.filter(|_| spaces.is_scoped()) {
-            (prefix, is_complete) = (&key[..=slash], true);
+        let slash = memchr::memchr(b'/', key).filter(|slash| slash >= offset);
+        if let Some(slash) = slash
+            && spaces.is_scoped()
+        {
+            prefix = &key[..=slash];
+            is_complete = true;
         }
+
         let is_free = is_complete && spaces.has_read(prefix) && !spaces.continues(prefix);
         if is_free && spaces.covering(prefix).await?.is_none() {
             spaces.note_public(prefix);
         }
     }
+
     Ok(found)
 }
 
@@ -147,6 +169,7 @@ impl Branch {
                 skipped,
             });
         };
+
         if let Some(letter) = letter.map(String::from) {
             for other in [letter.to_uppercase(), letter.to_lowercase()] {
                 if other != letter {
@@ -155,6 +178,7 @@ impl Branch {
             }
             add(&letter, self.matched + 1, 0);
         }
+
         if self.skipped < SKIPPED_MAX {
             let slash = (self.matched == 0).then_some("/");
             for filler in slash.into_iter().chain([" ", "_"]) {

@@ -13,12 +13,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::spaces::{Listed, PAGE_SPACES, Source, Space, Spaces};
+use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use super::{Check, SPACES_AGE};
 use crate::confidential::{is_possible, is_private};
 use crate::error::malformed;
 use crate::read::withheld::since;
-use crate::{Api, AskError, ForgettableSpace, Members, Rules};
+use crate::{Api, AskError, ForgettableSpace, Members, TrustRoot};
 
 /// A request fails after this many broken connections. After a member restarts, the first attempts
 /// may reuse dead connections to the old process.
@@ -26,9 +26,9 @@ const BREAKS_MAX: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The members, with their answers since `began_at`.
-pub(super) struct Ledger {
+pub(super) struct MemberAnswers {
     pub(super) members: Members,
-    rules: Rules,
+    rules: TrustRoot,
     /// The greatest height that the client had seen at `began_at`.
     known: Height,
     began_at: Instant,
@@ -42,8 +42,8 @@ pub(super) struct Ledger {
     formats: BTreeMap<u8, bool>,
 }
 
-impl Ledger {
-    pub(super) fn new(members: Members, rules: &Rules, known: Height) -> Self {
+impl MemberAnswers {
+    pub(super) fn new(members: Members, rules: &TrustRoot, known: Height) -> Self {
         let began_at = Instant::now();
         Self {
             members,
@@ -67,7 +67,9 @@ impl Ledger {
 
     /// Returns the first page of the proved answer to `query`.
     pub(super) async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
-        let (members, rules, known) = (self.members.clone(), self.rules.clone(), self.known);
+        let members = self.members.clone();
+        let rules = self.rules.clone();
+        let known = self.known;
         let page = self.retry(|| members.query_since(known, query.clone(), &rules));
         Ok(Box::pin(page).await?.answer)
     }
@@ -80,6 +82,7 @@ impl Ledger {
         if let Some(names) = self.names.get(&space.prefix) {
             return Ok(*names);
         }
+
         let query = Query::Confidential {
             key: space.prefix.clone(),
             reader: None,
@@ -89,8 +92,9 @@ impl Ledger {
         let names = match self.query(query).await {
             // Members of an earlier release have no confidential spaces.
             Err(error) if error.has_code("unknown_path") && self.has_older_data() => None,
-            answer => answer?.confidential.map(|it| it.names),
+            answer => answer?.confidential.map(|space| space.names),
         };
+
         self.names.insert(space.prefix.clone(), names);
         Ok(names)
     }
@@ -98,7 +102,7 @@ impl Ledger {
     /// Returns whether the ledger can have keys from before `_private/` was reserved.
     pub(super) fn has_older_data(&self) -> bool {
         let genesis = self.rules.genesis();
-        genesis.is_none_or(|it| it.version < 3 || it.successor_of.is_some())
+        genesis.is_none_or(|genesis| genesis.version < 3 || genesis.successor_of.is_some())
     }
 
     /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
@@ -110,12 +114,14 @@ impl Ledger {
         {
             return Ok(true);
         }
+
         let format = feature.first_format();
         if let Some(is_reached) = self.formats.get(&format) {
             return Ok(*is_reached);
         }
 
-        let (members, faults) = (self.members.clone(), self.rules.faults());
+        let members = self.members.clone();
+        let faults = self.rules.faults();
         let limit = members.limit;
         let question = |api: Api| async move {
             match api.upgrade(limit).await {
@@ -126,6 +132,7 @@ impl Ledger {
                 status => Ok(status?.rules.has(feature)),
             }
         };
+
         let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
         let is_reached = Box::pin(agreed).await?.contains(&true);
         self.formats.insert(format, is_reached);
@@ -158,19 +165,25 @@ impl Ledger {
         if let Some(is_listed) = self.lists.get(&request) {
             return Ok(*is_listed);
         }
-        let (members, faults) = (self.members.clone(), self.rules.faults());
-        let ((path, name), known, limit) = (&request, self.known, members.limit);
+
+        let members = self.members.clone();
+        let faults = self.rules.faults();
+        let (path, name) = &request;
+        let known = self.known;
+        let limit = members.limit;
         let question = |api: Api| async move {
             let height = |page: &Value| Height(page["height"].as_u64().unwrap_or(0));
             let page = since(known, || api.get(path, limit), height).await?;
             let mut items = page[field].as_array().into_iter().flatten();
             Ok(items.any(|item| name.as_ref().is_none_or(|name| item["name"] == *name)))
         };
+
         let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
         let is_listed = match Box::pin(agreed).await {
             Err(error) if error.is_access_denied() => false,
             answers => answers?.contains(&true),
         };
+
         self.lists.insert(request, is_listed);
         Ok(is_listed)
     }
@@ -183,7 +196,9 @@ impl Ledger {
         if let Some((_, error)) = &self.failure {
             return Err(error.clone());
         }
-        let (start, mut breaks) = (Instant::now(), 0);
+
+        let start = Instant::now();
+        let mut breaks = 0;
         loop {
             let error = match request().await {
                 Ok(answer) => {
@@ -193,6 +208,7 @@ impl Ledger {
                 }
                 Err(error) => error,
             };
+
             let may_recover = match &error {
                 AskError::Broken(_) => {
                     breaks += 1;
@@ -206,17 +222,19 @@ impl Ledger {
                 self.failure = Some((Instant::now(), error.clone()));
                 return Err(error);
             }
+
             sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-impl Source for Ledger {
+impl SpaceSource for MemberAnswers {
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
         let may_be_empty = self.known == Height(0) && self.failure.is_none();
         if may_be_empty && self.members.is_empty_ledger(&self.rules).await {
             return Ok(Listed::default());
         }
+
         let range = Range {
             prefix: Bytes::new(),
             from,
@@ -225,11 +243,14 @@ impl Source for Ledger {
         let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
         let answer = match self.query(Query::Spaces(range)).await {
             // Without a genesis file, only the members can say that the application has no spaces.
-            Err(AskError::Problem(it)) if self.rules.genesis().is_none() && has_none(&it) => {
+            Err(AskError::Problem(problem))
+                if self.rules.genesis().is_none() && has_none(&problem) =>
+            {
                 return Ok(Listed::default());
             }
             answer => answer?,
         };
+
         let spaces = answer.spaces.into_iter().map(|space| Space {
             prefix: space.prefix,
             is_forgettable: space.rules.is_forgettable,
@@ -244,7 +265,9 @@ impl Source for Ledger {
     }
 
     async fn agreed(&mut self, prefix: Bytes, from: Bytes) -> Result<Listed, AskError> {
-        let (members, faults, known) = (self.members.clone(), self.rules.faults(), self.known);
+        let members = self.members.clone();
+        let faults = self.rules.faults();
+        let known = self.known;
         let question = |api| listed_by(api, &prefix, &from, known, members.limit);
         let agreed = self.retry(|| members.agreed(faults, question, Listed::eq));
         Ok(agreed.await?.into_iter().next().unwrap_or_default())
@@ -258,17 +281,18 @@ impl Members {
         &self,
         prefix: Bytes,
         known: Height,
-        rules: &Rules,
+        rules: &TrustRoot,
     ) -> Result<Vec<ForgettableSpace>, AskError> {
         if !is_possible(rules.genesis()) {
             return Ok(Vec::new());
         }
-        let mut spaces = Spaces::new(Ledger::new(self.clone(), rules, known));
+
+        let mut spaces = Spaces::new(MemberAnswers::new(self.clone(), rules, known));
         let all = spaces.overlapping(&prefix).await?.into_iter();
-        let forgettable = all.filter(|it| it.is_forgettable);
-        let convert = |it: Space| ForgettableSpace {
-            prefix: it.prefix,
-            is_once: it.is_once,
+        let forgettable = all.filter(|space| space.is_forgettable);
+        let convert = |space: Space| ForgettableSpace {
+            prefix: space.prefix,
+            is_once: space.is_once,
             has_size_classes: false,
         };
         Ok(forgettable.map(convert).collect())
@@ -276,7 +300,7 @@ impl Members {
 
     /// Returns whether the ledger is still empty, according to the members' status. No proof is
     /// requested, because a member would have to create a block for it.
-    async fn is_empty_ledger(&self, rules: &Rules) -> bool {
+    async fn is_empty_ledger(&self, rules: &TrustRoot) -> bool {
         let statuses = self.ask_all(|api, limit| async move { api.status(limit).await });
         let heights: Vec<_> = statuses.await.into_iter().flatten().collect();
         // Require f + 1 responses. Otherwise one lying member could claim that the ledger is empty.
@@ -286,9 +310,11 @@ impl Members {
         if heights.len() < needed || heights.iter().any(|status| status.tip.height > Height(0)) {
             return false;
         }
+
         if let Some(genesis) = rules.genesis() {
             return genesis.successor_of.is_none();
         }
+
         let asked = self.ask(|api, limit| async move {
             api.get::<serde_json::Value>("/v1/genesis", limit).await
         });
@@ -327,11 +353,18 @@ async fn listed_by(
         let read = encoding.read(text).map(Bytes::from);
         read.ok_or_else(|| malformed("a space has an invalid prefix"))
     };
-    let (path, mut start) = (path("spaces", prefix, LIMIT_MAX), from.clone());
+
+    let path = path("spaces", prefix, LIMIT_MAX);
+    let mut start = from.clone();
     let mut spaces = Vec::new();
     loop {
         let path = format!("{path}&from={}", hex::encode(&start));
-        let page = since(known, || api.get(&path, limit), |it: &SpacesPage| it.height).await?;
+        let page = since(
+            known,
+            || api.get(&path, limit),
+            |page: &SpacesPage| page.height,
+        )
+        .await?;
         for space in page.spaces.iter().filter(|space| space.forgettable) {
             let prefix = bytes(space.encoding, &space.prefix)?;
             if spaces.len() == usize::from(PAGE_SPACES) {
@@ -344,6 +377,7 @@ async fn listed_by(
                 is_once: space.mode == Mode::Once,
             });
         }
+
         match &page.next {
             Some(next) => start = bytes(page.next_encoding, next)?,
             None => return Ok(Listed { spaces, next: None }),

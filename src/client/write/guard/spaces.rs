@@ -42,7 +42,7 @@ pub(super) struct Listed {
 }
 
 /// Reads pages of the list of spaces.
-pub(super) trait Source {
+pub(super) trait SpaceSource {
     /// Returns the page that starts at `from`, with a proof.
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError>;
 
@@ -66,7 +66,7 @@ pub(super) struct Spaces<S> {
     is_scoped: bool,
 }
 
-impl<S: Source> Spaces<S> {
+impl<S: SpaceSource> Spaces<S> {
     pub(super) fn new(source: S) -> Self {
         Self {
             source,
@@ -90,6 +90,7 @@ impl<S: Source> Spaces<S> {
                 read => read?,
             }
         }
+
         let mut next = if self.is_narrow() {
             key.split_inclusive(|byte| *byte == b'/').next()
         } else {
@@ -99,13 +100,18 @@ impl<S: Source> Spaces<S> {
             if !self.has_read(start) {
                 self.read(start).await?;
             }
+
             let mut below = self.known.range::<[u8], _>((Unbounded, Included(key)));
-            if let Some((_, space)) = below.next_back().filter(|it| key.starts_with(it.0)) {
+            if let Some((prefix, space)) = below.next_back()
+                && key.starts_with(prefix)
+            {
                 return Ok(Some(space.clone()));
             }
+
             let until = self.part(start).and_then(|part| part.until.as_ref());
             next = until.and_then(|until| resume(key, until));
         }
+
         Ok(None)
     }
 
@@ -114,13 +120,18 @@ impl<S: Source> Spaces<S> {
         if let Some(space) = self.covering(prefix).await? {
             return Ok(vec![space]);
         }
-        let (mut next, mut found) = (Some(prefix.clone()), Vec::new());
-        while let Some(from) = next.filter(|it| it.starts_with(prefix) && found.len() < SPACES_MAX)
+
+        let mut next = Some(prefix.clone());
+        let mut found = Vec::new();
+        while let Some(from) = next
+            && from.starts_with(prefix)
+            && found.len() < SPACES_MAX
         {
             let page = self.page(prefix.clone(), from).await?;
             found.extend(page.spaces);
             next = page.next;
         }
+
         found.retain(|space| space.prefix.starts_with(prefix));
         Ok(found)
     }
@@ -135,7 +146,9 @@ impl<S: Source> Spaces<S> {
 
     pub(super) fn is_public(&self, key: &[u8]) -> bool {
         let mut below = self.public.range::<[u8], _>((Unbounded, Included(key)));
-        below.next_back().is_some_and(|it| key.starts_with(it))
+        below
+            .next_back()
+            .is_some_and(|prefix| key.starts_with(prefix))
     }
 
     /// Returns the space with exactly this prefix, if it has been read.
@@ -147,7 +160,11 @@ impl<S: Source> Spaces<S> {
     pub(super) fn continues(&self, start: &[u8]) -> bool {
         let mut above = self.known.range::<[u8], _>((Included(start), Unbounded));
         let until = self.part(start).and_then(|part| part.until.as_ref());
-        let mut next = above.next().map(|it| it.0).into_iter().chain(until);
+        let mut next = above
+            .next()
+            .map(|(prefix, _)| prefix)
+            .into_iter()
+            .chain(until);
         next.any(|prefix| prefix.starts_with(start))
     }
 
@@ -160,8 +177,10 @@ impl<S: Source> Spaces<S> {
         let from = Bytes::copy_from_slice(start);
         let prefix = from.slice(..if self.is_narrow() { from.len() } else { 0 });
         let page = self.page(prefix.clone(), from.clone()).await?;
+
         let spaces = page.spaces.into_iter();
-        self.known.extend(spaces.map(|it| (it.prefix.clone(), it)));
+        self.known
+            .extend(spaces.map(|space| (space.prefix.clone(), space)));
         self.parts.push(Part {
             prefix,
             from,
@@ -195,6 +214,10 @@ impl<S: Source> Spaces<S> {
 /// Returns the shortest prefix of `key` that is not below `next`. The search for the key's space
 /// continues there after a page that ends before `next`.
 pub(crate) fn resume<'a>(key: &'a [u8], next: &[u8]) -> Option<&'a [u8]> {
-    let shared = key.iter().zip(next).take_while(|(a, b)| a == b).count();
+    let shared = key
+        .iter()
+        .zip(next)
+        .take_while(|(one, other)| one == other)
+        .count();
     (next <= key).then(|| &key[..next.len().min(shared + 1)])
 }

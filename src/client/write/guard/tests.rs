@@ -7,7 +7,7 @@ use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
 
 use super::near_miss::matches;
-use super::spaces::{Listed, PAGE_SPACES, Source, Space, Spaces};
+use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use crate::AskError;
 use crate::api::Problem;
 use crate::connect::denial::PROOF_WITHHELD;
@@ -19,7 +19,7 @@ struct List {
     requests: Vec<Bytes>,
 }
 
-impl Source for List {
+impl SpaceSource for List {
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
         if self.is_scoped {
             return Err(AskError::Problem(Problem::new(403, PROOF_WITHHELD, "", "")));
