@@ -2,9 +2,13 @@
 //!
 //! The ledger gets only the stand-in of an envelope, which is uploaded after the write is durable.
 //!
-//! Invariant: once the envelope is erased, nothing that remains lets anyone compute it from a guess
-//! of the value, not even with the writer's key. Its nonce is therefore always random. A write with
-//! an id keeps that nonce in a file, but only until the envelope is delivered.
+//! Invariants:
+//! - Once the envelope is erased, nothing that remains lets anyone compute it from a guess of the
+//!   value, not even with the writer's key. Its nonce is therefore random, or comes from a random
+//!   seed that the caller erases (see `prepared`). Enforced by `Deliveries`.
+//! - A write with an id keeps that nonce in a file, but only until the envelope is delivered. If
+//!   the write is never finished, a later write with an id or a `forget` removes the file after 24
+//!   hours. Enforced by `deliver` and `deliveries_of`.
 
 use std::time::Duration;
 

@@ -2,8 +2,11 @@
 //!
 //! The state comes from any source of [`Pages`], so that members and archives are read alike.
 //!
-//! Invariant: a request never contains the part of a caller's key that follows its space's prefix,
-//! because that name may be hidden. Stored keys are public and may be sent.
+//! Invariants:
+//! - A request never contains the part of a caller's key that follows the prefix of an existing
+//!   space, because that name may be hidden. Stored keys are public and may be sent. If no listed
+//!   space contains the key, the search for a removed space sends the key up to each of its slashes
+//!   in turn. Enforced by `existing`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};

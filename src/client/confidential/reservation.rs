@@ -7,8 +7,10 @@
 //! shows that no confidential space existed when the caller made its request.
 //!
 //! Invariants:
-//! - Without a genesis file, or with one of format 3 or later, the key alone decides.
-//! - A probe counts only for the requests that were made before it was signed.
+//! - Without a genesis file, or with one of format 3 or later, the key alone decides. Enforced by
+//!   `may_be_unreserved`.
+//! - A probe counts only for the requests that were made before it was signed. Enforced by
+//!   `unreserved`.
 
 use std::iter::once;
 use std::sync::LazyLock;

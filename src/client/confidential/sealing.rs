@@ -1,8 +1,10 @@
 //! Encrypts the confidential values of an operation, and submits it.
 //!
 //! Invariants:
-//! - A value under `_private/` is signed only as an envelope, and never as a condition.
+//! - A value under `_private/` is signed only as an envelope or as the stand-in of one, and never
+//!   as a condition. Enforced by `seal_all`.
 //! - The same id and operation give the same bytes again, even after a new epoch has started.
+//!   Tested by `readers_change_safely_although_members_lie_and_a_writer_is_hostile`.
 
 use std::sync::Arc;
 

@@ -5,8 +5,12 @@
 //! compared with what this client remembers, and is accepted only with a warning.
 //!
 //! Invariants:
-//! - Values are sealed, and readers are changed, only for a space that [`Keyring::checked`] gave.
-//! - A grant is made only for a key that [`Keyring::reading_keys`] gave.
+//! - Values are sealed, and readers are changed, only for a space that [`Keyring::checked`] gave. A
+//!   retry uses the epoch of its earlier attempt without that check, but it sends only the same
+//!   envelopes as that attempt. Enforced by `sealer`, `seal_all`, `change_readers` and
+//!   `replace_readers`.
+//! - A grant is made only for a key that [`Keyring::reading_keys`] gave. Enforced by
+//!   `create_space`, `first_step`, `grant_all` and `replacement`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - A member has at most one request in flight, and gives at most one successful response.
-//! - A response can bring the deadline forward, but never postpone it.
+//!   Asserted in `gather`.
+//! - A response can bring the deadline forward, but never postpone it. Enforced by `gather`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -113,6 +114,11 @@ where
         while pending.len() < plan.in_flight.saturating_add(overdue)
             && let Some(member) = plan.order.pop_front()
         {
+            assert!(
+                !pending.contains(&member),
+                "a member has at most one request in flight"
+            );
+
             let pause = if first_turns == 0 {
                 plan.retry_pause
             } else {

@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - The feed reads all events and filters them itself, because a member can omit events from a
-//!   filtered stream.
-//! - Nothing that a writer stores ends the feed. Only a failed request does.
+//!   filtered stream. Enforced by `all_events`.
+//! - Nothing that a writer stores ends the feed. Only a failed request does. Enforced by `effects`
+//!   and `Decrypter`.
 //! - Progress is stored in the `Feed`, so no change is lost if a call fails or is cancelled.
+//!   Enforced by `advance`.
 
 mod change;
 #[cfg(feature = "confidential")]

@@ -6,7 +6,9 @@
 //!
 //! Invariants:
 //! - Key files have mode 0600 in a directory with mode 0700. Wider permissions are an error.
+//!   Enforced by `read_key` and `make_private`.
 //! - All processes that share the directory send the same bytes for one chain, client and id.
+//!   Tested by `the_first_process_to_keep_an_id_decides_its_bytes`.
 
 mod expiry_index;
 

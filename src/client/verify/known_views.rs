@@ -6,8 +6,11 @@
 //! complete proof. This module does no I/O: `views` fetches steps, and `view_file` stores them.
 //!
 //! Invariants:
-//! - A step is added only if the committee of the step before it has certified it.
-//! - No step is replaced by a different block, and the newest view never decreases.
+//! - A step is added only if the committee of the step before it has certified it. Enforced by
+//!   `ViewChain`.
+//! - No step is replaced by a different block, and the newest view never decreases. Tested by
+//!   `a_fork_of_the_remembered_views_is_rejected_and_their_file_is_named` and
+//!   `a_member_that_lags_is_verified_and_rolls_nothing_back`.
 
 use consortium_blocks::{Genesis, Seated, Step, StepError, ViewChain, ViewChainError};
 use consortium_committee::{Height, ViewId};

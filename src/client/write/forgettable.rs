@@ -7,8 +7,8 @@
 //! Invariants:
 //! - A write succeeds only after f + 1 members have stored the value. If the client knows fewer
 //!   members, all of them must store it. The exception is a value that the ledger no longer needs,
-//!   for example because it was erased meanwhile.
-//! - A read never returns bytes that do not match the digest.
+//!   for example because it was erased meanwhile. Enforced by `upload`.
+//! - A read never returns bytes that do not match the digest. Enforced by `forgettable_with_salt`.
 
 use std::time::Duration;
 

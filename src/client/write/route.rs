@@ -6,10 +6,13 @@
 //! up, which is cheaper than submitting them again.
 //!
 //! Invariants:
-//! - Every member gets the same bytes, so no transaction executes twice.
+//! - Every member gets the same bytes, so no transaction executes twice. Tested by
+//!   `silence_makes_another_member_get_the_same_bytes`.
 //! - At most f + 1 requests are in flight, not counting those that we have stopped waiting for.
+//!   Tested by `at_most_one_more_than_the_faulty_are_asked_at_once`.
 //! - A member that denies access is not asked again, and the denial is reported as a rejection only
-//!   if no member can have accepted the transactions before.
+//!   if no member can have accepted the transactions before. Enforced by `next_request` and
+//!   `fallback_error`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -4,8 +4,11 @@
 //! A member that received another member's token could use it there.
 //!
 //! Invariants:
-//! - A secret appears in no `Debug` output and in no error.
+//! - A secret appears in no `Debug` output and in no error. Tested by
+//!   `a_token_travels_unencrypted_only_within_this_machine_and_is_never_printed` and
+//!   `a_mistake_is_named_without_quoting_a_secret`.
 //! - A token contains only visible ASCII characters, so it cannot add a header to a request.
+//!   Enforced by `bearer`.
 
 mod file;
 

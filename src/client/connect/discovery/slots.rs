@@ -8,8 +8,10 @@
 //!
 //! Invariants:
 //! - A member cannot answer through two slots within one operation, in which it would count as two
-//!   witnesses.
-//! - Only a complete survey leads to a new list, so faulty members cannot shorten it.
+//!   witnesses. This relies on the operation ending within [`RESERVED_FOR`]. Tested by
+//!   `a_member_that_lost_one_slot_does_not_get_another_at_once`.
+//! - Only a complete survey leads to a new list, so faulty members cannot shorten it. Enforced by
+//!   `survey_after`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -6,8 +6,11 @@
 //!
 //! Invariants:
 //! - Sequence numbers have no gaps or repeats, even when the stream switches between members.
-//! - Every stream comes from a member that reports the same chain.
-//! - Progress is stored in the `Tail` and not in a future, so a caller may cancel any call.
+//!   Tested by `whatever_one_member_does_every_event_comes_once_and_soon`.
+//! - Every stream comes from a member that reports the same chain. Tested by
+//!   `a_tail_never_continues_on_another_ledger`.
+//! - Progress is stored in the `Tail` and not in a future, so a caller may cancel any call. Tested
+//!   by `a_tail_outlives_an_idle_hour_and_the_restart_of_every_member`.
 
 use std::collections::VecDeque;
 use std::mem;

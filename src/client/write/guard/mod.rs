@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
-//!   later. Concurrent operations share those requests.
-//! - Queued operations are checked by the session's task, so that they keep their order.
+//!   later. Concurrent operations share those requests. Enforced by `serves`.
+//! - Queued operations are checked by the session's task, so that they keep their order. Enforced
+//!   by `screen`.
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
+//!   Enforced by `inspect_as`.
 
 mod agreements;
 mod checks;

@@ -6,8 +6,10 @@
 //!
 //! Invariants:
 //! - The number of requests for a key is bounded by its length, whatever the number of spaces.
+//!   Tested by `the_search_finds_the_same_space_as_a_scan`.
 //! - A request has at most the key's first segment, or one byte more than the key shares with some
-//!   space's prefix. It therefore never contains a hidden name.
+//!   space's prefix. It therefore never contains a hidden name. Tested by
+//!   `near_misses_are_found_among_many_spaces_without_sending_the_name`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
