@@ -19,7 +19,7 @@ use consortium::api::Wait;
 use consortium::application::records::{Operation, Transaction};
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options, Rules};
-use consortium::node::keys;
+use consortium_datadir::keys;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;

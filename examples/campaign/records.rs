@@ -15,7 +15,7 @@ use consortium::application::records::{Operation, Rules as SpaceRules, Who};
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options, Rules};
 use consortium::crypto::SecretKey;
-use consortium::node::keys;
+use consortium_datadir::keys;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;

@@ -17,7 +17,7 @@ use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options as ClientOptions, Rules};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
-use consortium::node::{Options, order_alone};
+use consortium_node::{Options, order_alone};
 use serde_json::{Value, json};
 
 use super::checkpoints::{checkpoint, du, first_log_file};

@@ -22,7 +22,7 @@ use crate::{Run, Target, input};
 
 // These modules are private to `consortium-offline`, so their source files are included
 // directly. This works because they depend only on public types.
-#[path = "../../src/member/node/books/anchor.rs"]
+#[path = "../../src/member/datadir/books/anchor.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod anchor;
 #[path = "../../src/member/offline/archive/extent.rs"]
@@ -31,13 +31,13 @@ mod extent;
 #[path = "../../src/member/offline/archive/manifest.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod manifest;
-#[path = "../../src/member/node/books/pack.rs"]
+#[path = "../../src/member/datadir/books/pack.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod pack;
 #[path = "../../src/member/offline/archive/proof.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
-#[path = "../../src/member/node/predecessor_state/file.rs"]
+#[path = "../../src/member/datadir/predecessor_state/file.rs"]
 mod state_file;
 
 /// The fuzz target that parses archived blocks and their certificates.

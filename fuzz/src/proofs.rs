@@ -21,8 +21,8 @@ use consortium::blocks::receipts::{
 };
 use consortium::blocks::{Genesis, Step, ViewChain};
 use consortium::crypto::{Digest, PublicKey, SecretKey, Verifier};
-use consortium::node::access::fuzz_statement_frame;
 use consortium_keyfiles::{obstacles, pem};
+use consortium_node::access::fuzz_statement_frame;
 
 use crate::budget::{Budget, Cost};
 use crate::fixture::{KEYS, put};

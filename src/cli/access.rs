@@ -9,6 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use consortium_datadir::access::AccessError;
+use consortium_datadir::access::files::{replace_private, replace_with_mode};
+use consortium_datadir::config::{CONFIG_FILE, Settings, is_host_name};
+use consortium_datadir::member_dir;
+use consortium_datadir::shell_quoting::word;
+use consortium_node::access::tokens::{self, Applied, State, Token};
+use consortium_node::access::{Exposure, self_signed};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -19,12 +26,6 @@ use crate::api::Scopes;
 use crate::api::access::show_time;
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
-use crate::node::access::files::{replace_private, replace_with_mode};
-use crate::node::access::tokens::{self, Applied, State, Token};
-use crate::node::access::{AccessError, Exposure, self_signed};
-use crate::node::config::{CONFIG_FILE, Settings, is_host_name};
-use crate::node::member_dir;
-use crate::node::shell_quoting::word;
 
 /// The files that `certificate create` writes, unless the settings name others.
 const CERTIFICATE_FILE: &str = "api.crt";

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use consortium_offline::{Contents, MissingBlocks};
+use consortium_datadir::{Config, member_dir};
+use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
 use serde::Serialize;
 
 use super::args::Common;
@@ -16,8 +17,6 @@ use super::failure::Failure;
 use super::job::Job;
 use super::output::{Output, or_dash, pairs, progress, say};
 use crate::crypto::Digest;
-use crate::node::member_dir;
-use crate::node::{ArchiveError, Archiver, Config, Round};
 use crate::storage::{Access, Objects, without_secrets};
 
 /// How often `--follow` checks the log for new blocks.

@@ -6,6 +6,10 @@
 
 use std::path::Path;
 
+use consortium_datadir::config::Settings;
+use consortium_datadir::member_dir::selftest::{Samples, Verdict};
+use consortium_datadir::member_dir::{CheckedTiming, MemberInfo, folder_access};
+use consortium_node::access::Exposure;
 use serde::Serialize;
 
 use super::access::ExposureReport;
@@ -14,11 +18,6 @@ use super::failure::Failure;
 use super::output::{Output, pairs};
 use super::{on_runtime, start};
 use crate::blocks::Clients;
-use crate::node::access::Exposure;
-use crate::node::config::Settings;
-use crate::node::folder_access;
-use crate::node::member_dir::{CheckedTiming, MemberInfo};
-use crate::node::selftest::{Samples, Verdict};
 
 pub(crate) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     let output = Output::new(common);

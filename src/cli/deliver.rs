@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use consortium_admin::CLUSTER_FILE;
+use consortium_datadir::member_dir::has_keys;
 use consortium_deliver::{
     Command, Halt, Plan, Receiver, Report, Selection, Standing, Store, StoreError, Webhook,
     WebhookError,
@@ -24,7 +25,6 @@ use super::{packaged, terminal};
 use crate::application::records::{self, Who};
 use crate::client::confidential::PRIVATE;
 use crate::client::feed::Position;
-use crate::node::member_dir::has_keys;
 use crate::tables::is_audience_name;
 
 /// The subdirectory that has a directory for each delivery.

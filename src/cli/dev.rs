@@ -7,6 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use consortium_admin::{Cluster, LedgerOptions, MEMBERS_DEFAULT, Processes, temporary_path};
+use consortium_datadir::member_dir::read_genesis;
+use consortium_datadir::shell_quoting::word;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
@@ -16,8 +18,6 @@ use super::output::{Output, or_dash, say, short, table};
 use super::target::seconds;
 use super::tools;
 use crate::application::Registry;
-use crate::node::member_dir::read_genesis;
-use crate::node::shell_quoting::word;
 
 pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> {
     let options = ledger_options(args)?;

@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use consortium_datadir::shell_quoting::word;
+use consortium_datadir::{keys, member_dir};
 use serde::Serialize;
 
 use super::args::Common;
@@ -15,8 +17,6 @@ use super::output::{Output, pairs, say};
 use super::packaged;
 use crate::blocks::{Clients, Founder, Genesis};
 use crate::crypto::Digest;
-use crate::node::shell_quoting::word;
-use crate::node::{keys, member_dir};
 
 /// The output of a founder's `member join`.
 #[derive(Serialize)]

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use consortium_datadir::init::Founding;
+use consortium_datadir::member_dir::is_dir_name;
 
 use super::failure::Failure;
 use super::tools;
 use crate::application::{Registry, kv, records};
 use crate::blocks::{Clients, GENESIS_VERSION, Genesis, Parameters};
-use crate::node::init::Founding;
-use crate::node::member_dir::is_dir_name;
 
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use consortium_admin::MEMBERS_DEFAULT;
+use consortium_datadir::member_dir::read_genesis;
 
 use super::args::{KeyAction, WaitFor};
-use crate::node::member_dir::read_genesis;
 
 /// Says when a command ignores some of its options.
 struct Rule {

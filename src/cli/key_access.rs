@@ -10,6 +10,7 @@ use clap::{Arg, ArgMatches, Args, Command};
 use consortium_api::access::show_time;
 use consortium_api::statements::{Greeting, TOKEN_SECONDS_MAX};
 use consortium_client::{Api, ClientError, Discovery, KEYS_DISABLED_CODE, Keystore};
+use consortium_datadir::member_dir::{has_keys, read_genesis};
 use serde::Serialize;
 
 use super::args::Common;
@@ -20,7 +21,6 @@ use super::signing::{Signing, identity};
 use super::target::{QUICK, Targets, local_genesis, seconds};
 use crate::blocks::Genesis;
 use crate::crypto::SecretKey;
-use crate::node::member_dir::{has_keys, read_genesis};
 
 /// The commands that contact members, and that would otherwise lack `--key` in some of their forms.
 const READING_COMMANDS: &str = "status, faults, block, diff, apply, space, agreement, quota, \
@@ -124,7 +124,7 @@ pub(super) fn members(
 ) -> Result<Option<Vec<Api>>, Failure> {
     // A missing key is an error only if a member asks for one, which any other key can find out.
     let key = key(common);
-    let stand_in = || crate::node::keys::entropy().map(SecretKey::from_seed);
+    let stand_in = || consortium_datadir::keys::entropy().map(SecretKey::from_seed);
     let used = key
         .as_ref()
         .map_or_else(|_| stand_in(), |it| Ok(it.clone()));

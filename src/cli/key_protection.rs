@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use consortium_datadir::Config;
+use consortium_datadir::access::files::replace_private;
+use consortium_datadir::keys::protection::{convert, member_key_files};
+use consortium_datadir::keys::succession;
 use consortium_keyfiles::protected::COMMAND_VARIABLE;
-use consortium_node::keys::protection::{convert, member_key_files};
-use consortium_node::keys::succession;
 
 use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, say};
 use crate::client::Keystore;
-use crate::node::Config;
-use crate::node::access::files::replace_private;
 use crate::storage::Store;
 
 /// Converts the client key called `key`, or else the keys of the member in `--dir`.

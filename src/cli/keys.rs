@@ -9,6 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use consortium_admin::{LedgerOptions, ports};
+use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::member_dir::{self, read_text};
+use consortium_datadir::shell_quoting::word;
+use consortium_datadir::{Config, keys};
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
@@ -22,10 +26,6 @@ use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
-use crate::node::config::{CONFIG_FILE, Settings};
-use crate::node::member_dir::{self, read_text};
-use crate::node::shell_quoting::word;
-use crate::node::{Config, keys};
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     let next = match args.action {

@@ -14,10 +14,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use consortium_admin::CLUSTER_FILE;
+use consortium_datadir::member_dir;
+use consortium_datadir::shell_quoting::word;
 
 use super::args::Common;
-use crate::node::member_dir;
-use crate::node::shell_quoting::word;
 
 /// The commands that the advice addresses to someone else, who signs with a different key.
 const FOR_OTHERS: [&str; 3] = ["space change", "space repair", "agreement accept"];

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use consortium_api::statements::Directory;
 use consortium_client::Discovery;
+use consortium_datadir::contacts::Contacts;
+use consortium_datadir::member_dir::{self, MemberInfo};
 use consortium_net::Refusal;
-use consortium_node::contacts::Contacts;
 use futures_util::future::select_ok;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
@@ -28,7 +29,6 @@ use super::target::{Targets, seconds};
 use crate::client::AskError;
 use crate::committee::MemberId;
 use crate::crypto::{PublicKey, SecretKey};
-use crate::node::member_dir::{self, MemberInfo};
 
 /// The time for each step of a connection. It allows TCP to send its first packet three times.
 const STEP_LIMIT: Duration = Duration::from_secs(5);

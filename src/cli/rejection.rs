@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use consortium_datadir::shell_quoting::word;
 
 use super::failure::Failure;
 use super::next_step::{NextStep, next, on_ledger};
@@ -16,7 +17,6 @@ use crate::application::records::{Code, Operation, Query, Range, Space};
 use crate::application::{code_name, kv};
 use crate::client::Client;
 use crate::membership::register::LimitRefusal;
-use crate::node::shell_quoting::word;
 
 /// Returns an error if the submitted transaction executed but was rejected.
 pub(super) async fn judge(

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_admin::Cluster;
+use consortium_datadir::member_dir;
 
 use super::args::Common;
 use super::failure::Failure;
@@ -18,7 +19,6 @@ use super::target::{QUICK, Targets};
 use crate::client::{Client, Keystore};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
-use crate::node::member_dir;
 
 /// The options that choose the signer.
 #[derive(Clone, Debug, Default, Args)]
@@ -178,7 +178,7 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
 
 /// Reads the identity key of the member in `folder`.
 pub(super) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
-    let read = super::packaged::as_owner(folder, || crate::node::keys::identity(folder))?;
+    let read = super::packaged::as_owner(folder, || consortium_datadir::keys::identity(folder))?;
     read.map_err(|error| Failure::from(error).about(folder))
 }
 

@@ -14,6 +14,10 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LocalAccess};
+use consortium_datadir::config::Settings;
+use consortium_datadir::{Config, NodeError, member_dir};
+use consortium_node::access::{self, Exposure};
+use consortium_node::{HttpServer, Launch, Node, Options};
 use futures_util::future::{FutureExt, Shared};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -27,9 +31,6 @@ use super::next_step::{NextStep, next, on_member};
 use super::output::{Meter, say};
 use crate::api::access::Gate;
 use crate::bootstrap::Pin;
-use crate::node::access::{self, Exposure};
-use crate::node::config::Settings;
-use crate::node::{self, Config, HttpServer, Launch, Node, NodeError, Options, member_dir};
 use crate::storage::Store;
 
 #[derive(Debug, Args)]
@@ -61,7 +62,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
     let (is_alone, me) = (parent.is_none(), std::process::id());
     let signals = runtime.block_on(async {
-        node::outlive_hangups();
+        consortium_node::outlive_hangups();
         consortium_admin::reap_orphans();
         Signals::listen()
     })?;
@@ -208,7 +209,7 @@ impl Runner<'_> {
 
 /// Shows the progress of startup as a bar on a terminal, or as JSON lines if requested. In other
 /// cases the member logs the progress.
-async fn show(common: &Common, progress: &node::Progress) -> Infallible {
+async fn show(common: &Common, progress: &consortium_node::Progress) -> Infallible {
     let is_bar = common.progress == Progress::Auto && std::io::stderr().is_terminal();
     if !is_bar && common.progress != Progress::Json {
         return std::future::pending().await;
@@ -343,7 +344,7 @@ fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
 
 /// Prints the chain id, which operators compare by hand, and the addresses.
 fn print_addresses(dir: &Path, config: &Config, exposure: &Exposure) -> Result<(), Failure> {
-    let genesis = crate::node::read_genesis(dir, config).map_err(NodeError::from)?;
+    let genesis = consortium_datadir::read_genesis(dir, config).map_err(NodeError::from)?;
     let (name, chain) = (&genesis.name, genesis.chain());
     say(format!("ledger '{name}', chain {chain}"));
     say(format!(

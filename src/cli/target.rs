@@ -11,6 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
+use consortium_datadir::Config;
+use consortium_datadir::member_dir::{has_settings, read_genesis};
+use consortium_datadir::shell_quoting::word;
 
 use super::args::Common;
 use super::connections::Connections;
@@ -26,9 +29,6 @@ use crate::client::{
     other_ledger,
 };
 use crate::crypto::SecretKey;
-use crate::node::member_dir::{has_settings, read_genesis};
-use crate::node::shell_quoting::word;
-use crate::node::{self, Config};
 
 /// One member to contact.
 #[derive(Clone, Debug)]
@@ -131,7 +131,7 @@ impl Targets {
         }
         if has_settings(folder) {
             let config = Config::load(folder)?;
-            let genesis = node::read_genesis(folder, &config).ok();
+            let genesis = consortium_datadir::read_genesis(folder, &config).ok();
             let local = LocalAccess::new(folder, &config.listen_api.to_string());
             let api = connections.api(&local.url, Some(&local))?;
             let members = vec![Target { known: None, api }];
@@ -288,8 +288,9 @@ impl Targets {
         self.check_ledger(&standing)?;
         // The member may have replaced its identity key since `cluster.json` was written.
         let id = name_of(&standing).id;
-        let is_other =
-            |it: &ClusterMember| it.id != id && node::keys::member(&it.dir).ok() != Some(id);
+        let is_other = |it: &ClusterMember| {
+            it.id != id && consortium_datadir::keys::member(&it.dir).ok() != Some(id)
+        };
         if target.known.as_ref().is_some_and(is_other) {
             Err(AskError::Broken(
                 "a different member is running at this address than the one that was expected"
@@ -466,7 +467,7 @@ fn local_members(dir: &Path) -> Vec<LocalAccess> {
 
 /// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
 pub(super) fn local_genesis(dir: &Path) -> Option<Genesis> {
-    node::read_genesis(dir, &Config::load(dir).ok()?).ok()
+    consortium_datadir::read_genesis(dir, &Config::load(dir).ok()?).ok()
 }
 
 fn name_of(standing: &Standing) -> &MemberName {

@@ -9,8 +9,7 @@ use std::ffi::OsString;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
-
-use crate::node::config::VARIABLE_PREFIX;
+use consortium_datadir::config::VARIABLE_PREFIX;
 
 /// Returns whether the variable of `command --option` includes the command's name.
 fn is_ambiguous(command: &str, option: &str) -> bool {
@@ -44,7 +43,7 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         (_, "for" | "format" | "from" | "clients") => is_numeric,
         (_, "may") => value.contains('='),
         (_, "schema") => value.contains('=') == (command == "apply"),
-        (_, "tables") => consortium_node::is_engine_name(value) != (command == "share"),
+        (_, "tables") => consortium_datadir::config::is_engine_name(value) != (command == "share"),
         _ => true,
     }
 }
@@ -132,9 +131,10 @@ pub(super) fn notes(mut command: &Command, mut matches: &ArgMatches) -> Vec<Stri
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use consortium_datadir::config::Settings;
+
     use super::*;
     use crate::cli::args::command;
-    use crate::node::config::Settings;
 
     /// The options that mean the same in all commands and settings, although their help differs.
     const SAME_MEANING: &str = "address application archive as at certified checkpoint-blocks \

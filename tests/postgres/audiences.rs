@@ -71,7 +71,7 @@ impl Rig {
         let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
         let [_, api, _] = self.apply_without_member("bob");
         let api = Api::new(api.trim_start_matches("--api=")).expect("an address");
-        let key = consortium::node::keys::identity(&self.path("alice")).expect("her key");
+        let key = consortium_datadir::keys::identity(&self.path("alice")).expect("her key");
         let envelope = [&[2, 1, 0, 0, 0][..], &[7; 64 + 64 + 16]].concat();
         let put = Transaction::default().put(format!("{prefix}{}", "0".repeat(64)), envelope);
         let operation = Operation::Transact(put).to_bytes().expect("an operation");

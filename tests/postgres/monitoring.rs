@@ -87,10 +87,10 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
 }
 
 fn foreign_and_replayed_reports_are_rejected(rig: &Rig, url: &str) {
-    let genesis = consortium_node::member_dir::read_genesis(&rig.path("genesis.json"));
+    let genesis = consortium_datadir::member_dir::read_genesis(&rig.path("genesis.json"));
     let chain = genesis.expect("a genesis file").chain();
-    let [alice, bob] =
-        ["alice", "bob"].map(|it| consortium_node::keys::identity(&rig.path(it)).expect("a key"));
+    let [alice, bob] = ["alice", "bob"]
+        .map(|it| consortium_datadir::keys::identity(&rig.path(it)).expect("a key"));
     let now_us = SystemTime::UNIX_EPOCH
         .elapsed()
         .expect("a time")

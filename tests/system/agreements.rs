@@ -182,7 +182,7 @@ async fn rust_client(place: &Place) {
     );
     let rules = Rules::of(&genesis).expect("a valid genesis file");
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| {
-        let secret = consortium::node::keys::identity(&place.path(&format!("ledger/{name}")));
+        let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
         let (doors, secret) = (Arc::new(Doors(apis.clone())), secret.expect("a key"));
         Client::new(
             doors,

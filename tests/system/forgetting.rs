@@ -17,7 +17,7 @@ use consortium::application::kv::Operation;
 use consortium::application::records::{digest_in, stand_in};
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Forgettable, Keystore, Options, Rules};
-use consortium::node::keys;
+use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 const SECRET: &str = "Ada Lovelace, 12 St James's Square";

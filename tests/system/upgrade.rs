@@ -128,7 +128,7 @@ async fn submit_future_switch(place: &Place) {
     let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
     let genesis = Genesis::from_json(&text).expect("a genesis file");
     let register = Register::genesis(&genesis);
-    let identity = consortium::node::keys::identity(&place.path("ledger/alice")).expect("a key");
+    let identity = consortium_datadir::keys::identity(&place.path("ledger/alice")).expect("a key");
     let from = register.rules_in_effect();
     let to = LedgerRules::new(from.format() + 1, 0);
     let signature = register.sign_consent(Upgrade { from, to }, &identity);

@@ -11,7 +11,7 @@ const RECORDS: &str = "src/apps/application/records/";
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
 
 /// The crates that must ask the application what it offers.
-const HOSTS: [&str; 3] = ["node", "api", "offline"];
+const HOSTS: [&str; 4] = ["node", "datadir", "api", "offline"];
 
 #[test]
 fn the_files_of_records_import_in_one_direction() {

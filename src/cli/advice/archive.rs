@@ -1,7 +1,8 @@
 //! Advice for the errors of archives and object stores.
 
+use consortium_offline::ArchiveError;
+
 use crate::cli::failure::Failure;
-use crate::node::ArchiveError;
 use crate::storage::ObjectsError;
 
 impl From<ObjectsError> for Failure {

@@ -1,14 +1,14 @@
 //! Advice for the errors of a member's directory and of a test ledger's directory.
 
 use consortium_admin::{AdminError, LOG_FILE};
+use consortium_datadir::member_dir::{DirError, FileError, first_member_dir};
+use consortium_datadir::shell_quoting::word;
+use consortium_offline::process_on;
 
 use super::{REJOIN, REPLACE_DATA};
 use crate::cli::documents::{self, Document};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::next_step::{next, on_ledger, on_member};
-use crate::node::member_dir::{DirError, FileError, first_member_dir};
-use crate::node::process_on;
-use crate::node::shell_quoting::word;
 
 impl From<FileError> for Failure {
     fn from(error: FileError) -> Self {

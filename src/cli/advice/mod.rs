@@ -7,6 +7,9 @@
 mod archive;
 mod directories;
 
+use consortium_datadir::config::ConfigError;
+use consortium_datadir::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
+use consortium_datadir::{NodeError, ReplayError, RootError, Unusable};
 use consortium_keyfiles::protected::CommandError;
 
 use std::io;
@@ -14,9 +17,6 @@ use std::io;
 use super::failure::Failure;
 use super::next_step::{NextStep, Piece, next, on_ledger, on_member};
 use super::system_errors;
-use crate::node::config::ConfigError;
-use crate::node::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
-use crate::node::{NodeError, ReplayError, RootError, Unusable};
 use crate::storage::{LogError, StoreError, TableError};
 
 /// The suggested `rejoin` command that moves the member's data aside and downloads it again.
@@ -336,7 +336,7 @@ mod tests {
     fn data_that_is_in_use_is_reported_with_its_process() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(dir.path().join("data")).expect("created");
-        let lock = || crate::node::member_dir::LockedData::lock(dir.path());
+        let lock = || consortium_datadir::member_dir::LockedData::lock(dir.path());
         let _locked = lock().expect("it is not in use yet");
         let failure = Failure::from(lock().err().expect("it is in use"));
         let process = format!("process {} is using", std::process::id());

@@ -19,6 +19,7 @@ use consortium_bench::{
     BenchError, Flood, Keys, Ledger, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step, SubmitTo,
     TempDir,
 };
+use consortium_datadir::member_dir::read_genesis;
 
 pub(crate) use self::args::BenchArgs;
 use self::args::{BenchMode, KeyOrder, Receiver, Store};
@@ -31,7 +32,6 @@ use super::output::{Output, progress, say};
 use super::reads::proved;
 use super::target::{Targets, seconds};
 use crate::client::Api;
-use crate::node::member_dir::read_genesis;
 
 /// The default number of writes in flight in a closed loop.
 const CLIENTS: u32 = 64;

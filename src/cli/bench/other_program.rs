@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use consortium_bench::TempDir;
+use consortium_datadir::member_dir::read_genesis;
 
 use crate::cli::failure::Failure;
-use crate::node::member_dir::read_genesis;
 
 /// Returns the format of the ledgers that `program` creates.
 pub(super) fn ledger_format(program: &Path) -> Result<u8, Failure> {

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use consortium_admin::Cluster;
+use consortium_datadir::member_dir::read_genesis;
+use consortium_offline::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -29,8 +31,6 @@ use crate::blocks::CheckpointRules;
 use crate::client::{Api, AskError};
 use crate::committee::{Height, MemberId};
 use crate::membership::register::Operation;
-use crate::node::member_dir::read_genesis;
-use crate::node::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
 
 /// How often `checkpoint now` polls for the requested snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_node::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::member_dir::read_genesis;
 use tokio::task::block_in_place;
 
 use crate::application::records::closed::{Batch, Source};
@@ -20,7 +21,6 @@ use crate::cli::verify::trusted_genesis;
 use crate::client::confidential::Fetched;
 use crate::client::{Page, Rules};
 use crate::crypto::Digest;
-use crate::node::member_dir::read_genesis;
 use crate::storage::{Access, Objects};
 
 /// The advice for a book with a missing or damaged object.

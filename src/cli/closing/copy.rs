@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_node::books::{BATCH_BYTES, BookError, Books};
-use consortium_node::forgettable::Salted;
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::forgettable::Salted;
 use tokio::task::block_in_place;
 
 use super::book::{Book, StandIn, batch_bytes};

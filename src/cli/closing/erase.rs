@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_node::books::Books;
+use consortium_datadir::books::Books;
 use tokio::task::block_in_place;
 
 use super::book::{self, Book};

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
-use consortium_node::books::Books;
+use consortium_datadir::books::Books;
 use tokio::task::block_in_place;
 
 use self::copy::Copier;

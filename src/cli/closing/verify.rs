@@ -1,7 +1,7 @@
 //! Checks the closed books in an archive, for `verify --archive`.
 
 use bytes::Bytes;
-use consortium_node::books::BookError;
+use consortium_datadir::books::BookError;
 use tokio::task::block_in_place;
 
 use super::book::{self, Book};

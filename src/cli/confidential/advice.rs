@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use consortium_datadir::shell_quoting;
+
 use crate::application::records::Who;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{NextStep, next, on_ledger};
 use crate::cli::terminal;
 use crate::client::confidential::ConfidentialError;
-use crate::node::shell_quoting;
 
 /// Returns `prefix` as the argument of a command.
 pub(super) fn word(prefix: &[u8]) -> String {

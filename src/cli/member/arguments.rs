@@ -12,6 +12,7 @@
 use std::ffi::OsString;
 
 use clap::Arg;
+use consortium_datadir::member_dir::read_genesis;
 
 use super::super::args::{self, Common};
 use super::super::failure::Failure;
@@ -21,7 +22,6 @@ use super::super::target::Targets;
 use super::super::verify::trusted_genesis;
 use super::lookup::{self, Matches, ambiguous, is_like_id, starts_id};
 use crate::committee::MemberId;
-use crate::node::member_dir::read_genesis;
 
 /// The characters that end the member in `MEMBER/CLIENT`, `MEMBER=NAME` and `MEMBER.TABLE`.
 const MEMBER_ENDS: [char; 3] = ['/', '=', '.'];

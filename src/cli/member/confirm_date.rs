@@ -4,6 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use consortium_datadir::member_dir;
 use consortium_node::trusted_time::{self, CLOCK_FILE};
 
 use super::folders;
@@ -12,7 +13,6 @@ use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, say};
 use crate::machine::Time;
-use crate::node::member_dir;
 
 /// A date means midnight in UTC, from which today in any time zone is less than two days away.
 const DIFFERENCE_MAX: Duration = Duration::from_hours(48);

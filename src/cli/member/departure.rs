@@ -1,5 +1,7 @@
 //! `member leave` and `member remove`, which are complete when the member is off the list.
 
+use consortium_datadir::keys;
+
 use super::effect::{entry, has_vote, obstacle, unless_overtaken, until_listed};
 use super::submit_operation::{OperationResult, propose, submit};
 use super::{ballots, folders, gone, lookup, membership, own_folder, small};
@@ -13,7 +15,6 @@ use crate::cli::target::Targets;
 use crate::committee::MemberId;
 use crate::membership::Status;
 use crate::membership::register::{Deed, Motion, Operation};
-use crate::node::keys;
 
 pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
     let dir = own_folder(common)?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use consortium_node::contacts::{CONTACTS_FILE, Contacts};
+use consortium_datadir::contacts::{CONTACTS_FILE, Contacts};
 use tokio::time::{sleep, timeout};
 
 use super::membership;

@@ -7,7 +7,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use consortium_node::keys::succession;
+use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::keys::{self, IDENTITY_FILE, KeyError, succession};
+use consortium_datadir::{Config, member_dir};
 use consortium_util::fs::replace_file;
 
 use super::effect::{entry, has_vote, is_in_service, obstacle, until, until_listed};
@@ -26,9 +28,6 @@ use crate::cli::target::{QUICK, Targets};
 use crate::committee::{Height, KeyProof, MemberId, ViewId};
 use crate::crypto::{Digest, SecretKey};
 use crate::membership::register::{Deed, Operation};
-use crate::node::config::{CONFIG_FILE, Settings};
-use crate::node::keys::{self, IDENTITY_FILE, KeyError};
-use crate::node::{Config, member_dir};
 
 /// How long the member may take to load the new key, which may involve a key management service.
 const ACCEPT_MAX: Duration = Duration::from_secs(15);

@@ -6,6 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_datadir::shell_quoting::word;
+use consortium_datadir::{Config, member_dir};
 
 use super::effect::{
     address_of, entry, has_vote, is_in_service, remember, unless_overtaken, until, until_listed,
@@ -24,8 +26,6 @@ use crate::cli::{keys, packaged, signing, upgrade};
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 use crate::membership::register::{Act, Invitation, Motion, Operation, Request};
-use crate::node::shell_quoting::word;
-use crate::node::{Config, member_dir};
 use crate::storage::Store;
 
 #[derive(Debug, Args)]

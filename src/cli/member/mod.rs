@@ -33,6 +33,7 @@ use clap::{Args, Subcommand};
 pub(crate) use self::application_ballot::{move_application, move_shares};
 pub(crate) use self::clients::restore::FormerClients;
 use consortium_admin::Cluster;
+use consortium_datadir::Config;
 
 use self::show::{Listed, Log};
 use self::submit_operation::submit;
@@ -51,7 +52,6 @@ use crate::bootstrap::Pin;
 use crate::client::Api;
 use crate::crypto::PublicKey;
 use crate::membership::register::{Marks, Motion, Operation};
-use crate::node::Config;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
+use consortium_datadir::member_dir;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,7 +27,6 @@ use crate::blocks::time;
 use crate::client::{Api, AskError, Members, Page, Rules};
 use crate::committee::MemberId;
 use crate::crypto::Digest;
-use crate::node::member_dir;
 
 /// The table abbreviates longer values in an agreement. `accept` shows them in full.
 const VALUE_CHARS_MAX: usize = 40;

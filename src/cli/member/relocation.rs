@@ -6,6 +6,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use consortium_datadir::Config;
+use consortium_datadir::shell_quoting::word;
 use consortium_net::{Refusal, probe};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,8 +25,6 @@ use crate::cli::target::{QUICK, Targets};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, SecretKey};
 use crate::membership::register::Operation;
-use crate::node::Config;
-use crate::node::shell_quoting::word;
 
 pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Result<(), Failure> {
     let dir = own_folder(common)?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use consortium_api::statements::{ClientGrant, Directory, DirectoryClient, Statement, next_serial};
 use consortium_api::{Scopes, Signers};
+use consortium_datadir::shell_quoting::word;
 use consortium_node::access::STATEMENTS_FILE;
 use consortium_util::fs::replace_file;
 use tokio::time::{Instant, sleep};
@@ -23,7 +24,6 @@ use crate::blocks::WriteLimit;
 use crate::client::{Api, AskError};
 use crate::committee::{Height, Sizes};
 use crate::crypto::{PublicKey, SecretKey};
-use crate::node::shell_quoting::word;
 
 /// How long to wait for connected members to receive a grant.
 const SPREAD_MAX: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use consortium_datadir::keys;
 use serde::Serialize;
 
 use super::super::args::Common;
@@ -18,7 +19,6 @@ use crate::client::Options;
 use crate::committee::Height;
 use crate::crypto::{Digest, Domain, SecretKey};
 use crate::membership::register::{Done, LimitRefusal, Motion, Operation, Refusal};
-use crate::node::keys;
 
 /// The result of a membership operation.
 #[derive(Serialize)]

@@ -8,7 +8,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use consortium_admin::ports;
-use consortium_node::keys::succession;
+use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::keys::succession;
+use consortium_datadir::shell_quoting::word;
+use consortium_datadir::{Config, keys, member_dir};
+use consortium_node::Options;
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
@@ -26,9 +30,6 @@ use crate::cli::signing::identity;
 use crate::cli::target::Targets;
 use crate::committee::MemberId;
 use crate::membership::register::Operation;
-use crate::node::config::{CONFIG_FILE, Settings};
-use crate::node::shell_quoting::word;
-use crate::node::{Config, Options, keys, member_dir};
 
 /// The file in the new directory that exists until the seat has moved.
 const FILE: &str = "takeover.json";

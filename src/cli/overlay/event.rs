@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
+use consortium_datadir::keys;
 
 use super::{folders, printable};
 use crate::api::{UserEventEntry, UserEventOrder};
@@ -14,7 +15,6 @@ use crate::cli::output::Output;
 use crate::cli::target::Targets;
 use crate::client::Api;
 use crate::membership::UserEvent;
-use crate::node::keys;
 
 /// How often `--follow` polls.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);

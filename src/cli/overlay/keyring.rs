@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use consortium_datadir::NodeError;
+use consortium_datadir::keys::{self, keyring_file};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -21,8 +23,6 @@ use crate::cli::output::{Output, or_dash, say, table};
 use crate::cli::target::Targets;
 use crate::client::Api;
 use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
-use crate::node::NodeError;
-use crate::node::keys::{self, keyring_file};
 
 /// How long to wait for other members to reload their keyrings and gossip the result.
 const REPORTED_WITHIN: Duration = Duration::from_secs(8);

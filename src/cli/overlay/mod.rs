@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use consortium_admin::Cluster;
+use consortium_datadir::member_dir;
 
 use self::event::EventCommand;
 use self::keyring::KeyringCommand;
 use self::tags::TagsArgs;
 use super::args::Common;
 use super::failure::Failure;
-use crate::node::member_dir;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OverlayCommand {

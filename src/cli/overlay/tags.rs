@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use consortium_datadir::NodeError;
+use consortium_node::overlay::files::{read_tags, write_tags};
 
 use super::folders;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, say};
 use crate::membership::Tags;
-use crate::node::NodeError;
-use crate::node::overlay::files::{read_tags, write_tags};
 
 #[derive(Debug, Args)]
 pub(crate) struct TagsArgs {

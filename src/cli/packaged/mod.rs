@@ -15,6 +15,8 @@ use std::path::Path;
 use std::{env, fs, io, process};
 
 use consortium_admin::CLUSTER_FILE;
+use consortium_datadir::PredecessorState;
+use consortium_datadir::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
 
 use self::rights::{ServiceUser, cannot_switch, has_changed_user};
 pub(super) use self::rights::{as_owner, reading, writing};
@@ -26,8 +28,6 @@ use super::member::MemberCommand;
 use super::tables::TablesCommand;
 use crate::blocks::Genesis;
 use crate::client::Keystore;
-use crate::node::PredecessorState;
-use crate::node::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
 
 /// The directory that the package creates. Its owner is the service's user.
 const SERVICE_HOME: &str = "/var/lib/consortium";

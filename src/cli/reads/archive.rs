@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_node::books::Books;
+use consortium_datadir::books::Books;
+use consortium_datadir::member_dir::read_genesis;
+use consortium_offline::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
 use tokio::task::block_in_place;
 
 use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome, first_key};
@@ -24,8 +26,6 @@ use crate::cli::records::show;
 use crate::cli::verify::{stored, trusted_genesis};
 use crate::client::{Page, Rules, Shown};
 use crate::membership::register::describe::{operation_json, operation_keys};
-use crate::node::member_dir::read_genesis;
-use crate::node::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
 use crate::storage::{Access, Objects};
 
 /// An archive that is being read.

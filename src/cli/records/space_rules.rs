@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use consortium_datadir::shell_quoting::word;
 use consortium_rules::{Rule, RuleSet};
 
 use super::super::args::Common;
@@ -24,7 +25,6 @@ use crate::application::kv::KEY_BYTES_MAX;
 use crate::application::records::{Answer, Closing, Query, Range, RuleVersion, Space};
 use crate::blocks::time;
 use crate::client::{AskError, Page, is_invisible};
-use crate::node::shell_quoting::word;
 
 /// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
 const SHOWN_MAX: usize = 32;

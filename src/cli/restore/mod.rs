@@ -16,6 +16,11 @@ mod losses;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_datadir::PredecessorState;
+use consortium_datadir::member_dir::{self, read_genesis};
+use consortium_datadir::shell_quoting::word;
+use consortium_offline::Legacy;
+use consortium_offline::forgettable_successor::{self, Carried, Origin};
 use serde::Serialize;
 
 use self::losses::{Loss, Succession};
@@ -24,19 +29,13 @@ use super::failure::Failure;
 use super::keys::{self, CreatedMember};
 use super::member::FormerClients;
 use super::output::{Meter, Output, pairs, say};
-use super::packaged;
-use super::terminal;
 use super::verify::stored::Source;
+use super::{packaged, terminal};
 use crate::application::{Service, offers};
 use crate::blocks::{Founder, Genesis, Predecessor};
 use crate::committee::Height;
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
-use crate::node::forgettable_successor::{self, Carried, Origin};
-use crate::node::member_dir;
-use crate::node::member_dir::read_genesis;
-use crate::node::shell_quoting::word;
-use crate::node::{Legacy, PredecessorState};
 use crate::storage::{Access, Objects};
 
 /// A smaller state is written so quickly that it needs no progress report.
@@ -226,7 +225,7 @@ fn print_next_steps(
 /// Returns the name of the only founder in `dir`, and its identity unless that will be new. A saved
 /// identity without settings gets the name that it had on the old ledger.
 fn sole_founder(dir: &Path, old: &Register) -> Result<(String, Option<PublicKey>), Failure> {
-    let identity = member_dir::has_keys(dir).then(|| crate::node::keys::identity(dir));
+    let identity = member_dir::has_keys(dir).then(|| consortium_datadir::keys::identity(dir));
     let identity = identity.transpose()?.map(|secret| secret.public());
     let mut signers = old.named().into_iter().map(|named| named.signer);
     let former = signers

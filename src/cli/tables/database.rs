@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use consortium_datadir::member_dir;
 
 use super::super::args::Common;
 use super::super::confidential;
@@ -28,7 +29,6 @@ use crate::application::records;
 use crate::client::confidential::Keyring;
 use crate::client::{Client, Options};
 use crate::crypto::{PublicKey, SecretKey};
-use crate::node::member_dir;
 use crate::postgres::apply::{self, Checked, SqlOptions};
 use crate::postgres::share::{self, Choice};
 use crate::postgres::{Address, Halt, Ledger};

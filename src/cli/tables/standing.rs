@@ -5,9 +5,8 @@ use std::fmt;
 use std::path::Path;
 
 use consortium_api::JobReport;
+use consortium_node::replication::{self, StatusFile};
 use serde::{Deserialize, Serialize};
-
-use crate::node::replication::{self, StatusFile};
 
 /// The status of one `share` or `apply` process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_node::testing::World;
+use consortium_datadir::testing::World;
+use consortium_node::Node;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -19,7 +20,6 @@ use crate::cli::views::walked;
 use crate::client::{Api, Client, ClientError, Options, Rules, Shown, check_proof};
 use crate::committee::{Height, ViewId};
 use crate::consortium::Record;
-use crate::node::{self, Node};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -39,7 +39,7 @@ impl Served {
         let world = World::rotating();
         let story = world.story(40);
         let dir = world.observe(&story);
-        let mut options = node::Options::load(&dir).expect("its settings");
+        let mut options = consortium_node::Options::load(&dir).expect("its settings");
         options.p2p = Some(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
         let node = Node::start(options).expect("it starts");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

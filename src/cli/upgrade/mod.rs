@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use consortium_datadir::member_dir::upgrade_files::write_consent;
+use consortium_datadir::shell_quoting::word;
 use tokio::time::{Instant, sleep};
 
 use self::report::Report;
@@ -29,8 +31,6 @@ use crate::client::AskError;
 use crate::committee::MemberId;
 use crate::membership::register::upgrade::{Payload, Upgrade};
 use crate::membership::register::{Done, Refusal};
-use crate::node::shell_quoting::word;
-use crate::node::upgrade_files::write_consent;
 
 /// The interval at which a command checks whether its request has taken effect.
 const POLL_EVERY: Duration = Duration::from_millis(200);

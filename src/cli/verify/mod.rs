@@ -15,6 +15,7 @@ mod terms;
 use std::path::Path;
 use std::time::Instant;
 
+use consortium_datadir::member_dir::{self, read_genesis};
 use consortium_offline::MissingBlocks;
 use serde::Serialize;
 
@@ -22,17 +23,14 @@ use self::proof::{DISTRUST, ProofReport, of_proof};
 use self::stored::Source;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
-use super::closing;
-use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
 use super::output::{Output, pairs, say, short};
+use super::{closing, error_probability};
 use crate::api::Encoding;
 use crate::blocks::{Chance, Genesis, Predecessor};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
-use crate::node::member_dir;
-use crate::node::member_dir::read_genesis;
 
 /// The output of `verify`.
 #[derive(Clone, Debug, Default, Serialize)]

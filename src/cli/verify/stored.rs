@@ -6,7 +6,11 @@
 use std::fmt;
 use std::path::Path;
 
-use consortium_offline::{archive_gaps, newest_legacy};
+use consortium_datadir::member_dir::folder_access::{self, Purpose};
+use consortium_datadir::{Config, member_dir};
+use consortium_offline::{
+    Legacy, VerifyArchive, VerifyDir, VerifyError, archive_gaps, newest_legacy,
+};
 
 use super::{Found, Report};
 use crate::blocks::Genesis;
@@ -15,8 +19,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{progress, say};
 use crate::cli::system_errors;
 use crate::committee::Height;
-use crate::node::folder_access::{self, Purpose};
-use crate::node::{self, Config, Legacy, VerifyArchive, VerifyDir, VerifyError, member_dir};
 use crate::storage::{Access, Objects, without_secrets};
 
 /// The label of the progress bar for a member's directory.
@@ -39,7 +41,8 @@ impl Source<'_> {
     pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
         let (verdict, group, gaps) = match self {
             Self::Member(dir) => {
-                let (verdict, group) = check_dir(common, LOG, dir, genesis, node::verify_group)?;
+                let (verdict, group) =
+                    check_dir(common, LOG, dir, genesis, consortium_offline::verify_group)?;
                 (verdict, group, None)
             }
             Self::Archive { url, genesis_file } => {
@@ -63,10 +66,16 @@ impl Source<'_> {
         genesis: &Genesis,
     ) -> Result<(Report, Legacy), Failure> {
         let (verdict, legacy) = match self {
-            Self::Member(dir) => check_dir(common, LOG, dir, genesis, node::verify_legacy)?,
-            Self::Archive { url, genesis_file } => {
-                check_archive(common, url, genesis, genesis_file, node::archive_legacy)?
+            Self::Member(dir) => {
+                check_dir(common, LOG, dir, genesis, consortium_offline::verify_legacy)?
             }
+            Self::Archive { url, genesis_file } => check_archive(
+                common,
+                url,
+                genesis,
+                genesis_file,
+                consortium_offline::archive_legacy,
+            )?,
         };
         Ok((report(verdict), legacy))
     }
@@ -195,9 +204,9 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
 }
 
 /// Prints the notes in a verification result, and converts the result to the command's output.
-fn report(verdict: node::Verdict) -> Report {
+fn report(verdict: consortium_offline::Verdict) -> Report {
     verdict.notes.iter().for_each(say);
-    let found = |fault: node::Fault| Found {
+    let found = |fault: consortium_offline::Fault| Found {
         file: fault.file,
         height: Some(Height(fault.height)),
         what: fault.what,

@@ -14,12 +14,14 @@ use consortium_application::{Application, Reader};
 use consortium_blocks::{Feature, Genesis, SignedGroup};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
+use consortium_datadir::Tip;
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::proofs::Certified;
 use consortium_net::{Net, Stats};
 use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
-use super::books::ServedBooks;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::held_states::HeldStates;
@@ -28,14 +30,13 @@ use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response,
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::messages::ToReplica;
 use super::overlay::board::Board;
+use super::status::SharedStatus;
 use super::status::commit_latency::CommitLatency;
 use super::status::latest::Latest;
-use super::status::{SharedStatus, Tip};
-use super::store::index::Index;
-use super::store::proofs::Certified;
 use super::sync::request_queue::Missed;
 use super::usage_history::UsageHistory;
 use super::wakeup::WakingSender;
+use crate::served_books::ServedBooks;
 
 /// The counters that are kept outside the replica.
 #[derive(Debug)]

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use consortium_application::Reader;
 use consortium_committee::Height;
-
-use super::store::proofs::Certified;
+use consortium_datadir::store::proofs::Certified;
 
 /// The maximum number of old states that are kept for paginated queries. An old state costs memory,
 /// because it keeps the old version of every entry that has changed since. At the limit, a new

@@ -5,8 +5,7 @@ use std::path::Path;
 use consortium_blocks::Genesis;
 use consortium_committee::MemberId;
 use consortium_crypto::{Domain, Hasher, SecretKey};
-
-use super::keys::{self, KeyError};
+use consortium_datadir::keys::{self, KeyError};
 
 /// The member's identity and ledger.
 pub(crate) struct MemberIdentity {

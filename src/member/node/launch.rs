@@ -12,16 +12,16 @@ use std::time::Duration;
 use consortium_api::access::Gate;
 use consortium_api::{self as api, HostSwitch};
 use consortium_committee::MemberId;
+use consortium_datadir::config::{ConfigError, Settings, load_beside_config};
+use consortium_datadir::error::NodeError;
+use consortium_datadir::{keys, read_genesis};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::access::{self, Exposure};
-use super::config::{ConfigError, Settings};
 use super::directory::Admission;
-use super::error::NodeError;
 use super::http::startup::StartingMember;
-use super::keys;
-use super::member_files::{Options, name_of, read_genesis};
+use super::member_files::{Options, name_of};
 use super::progress::Progress;
 use super::signals::{outlive_hangups, signalled};
 use super::spawner::no_thread;
@@ -209,7 +209,7 @@ pub async fn run(
 
 /// Returns the settings in the member's directory, with the caller's own `Config`.
 fn settings_of(options: &Options) -> Result<Settings, ConfigError> {
-    let mut settings = Settings::load_beside_config(&options.dir)?;
+    let mut settings = load_beside_config(&options.dir)?;
     settings.config = options.config.clone();
     Ok(settings)
 }

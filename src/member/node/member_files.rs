@@ -9,27 +9,28 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use consortium_application::{Plugin, Registry, newest_rules};
-use consortium_blocks::{Genesis, saved_text};
+use consortium_blocks::Genesis;
 use consortium_committee::{MemberId, View};
 use consortium_crypto::{SecretKey, Verifier};
+use consortium_datadir::config::{Config, load_beside_config, state_cache_bytes};
+use consortium_datadir::contacts::has_joined;
+use consortium_datadir::error::{NodeError, Unusable};
+use consortium_datadir::keys::seat_keys::SeatKeys;
+use consortium_datadir::keys::{self, KeyError};
+use consortium_datadir::member_dir::folder_access::{self, Purpose};
+use consortium_datadir::member_dir::upgrade_files::Fence;
+use consortium_datadir::predecessor_state::{PredecessorState, note_checked};
+use consortium_datadir::read_genesis;
+use consortium_datadir::store::page_store::CacheOptions;
 use consortium_replica::newcomer_overlay::NewcomerOverlay;
 use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engine, log_records};
 use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
-use super::config::{Config, Settings};
-use super::contacts::has_joined;
-use super::error::{GenesisFile, NodeError, Unusable};
-use super::folder_access::{self, Purpose};
 use super::identity::{MemberIdentity, client_key};
-use super::keys::seat_keys::SeatKeys;
-use super::keys::{self, KeyError};
 use super::open_files::make_room;
 use super::overlay;
-use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
 use super::recovery::{self, Opening, Recovered};
-use super::store::page_store::CacheOptions;
-use super::upgrade_files::Fence;
 
 /// The options for starting a [`Node`](crate::Node).
 #[derive(Debug)]
@@ -56,21 +57,6 @@ impl Options {
             p2p: None,
         })
     }
-}
-
-/// Reads the genesis file that `config` specifies for the member in `dir`.
-///
-/// # Errors
-///
-/// Fails if the file cannot be read or is invalid.
-pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile> {
-    let path = dir.join(&config.genesis);
-    let text = fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?));
-    let text = match text {
-        Ok(text) => text,
-        Err(source) => return Err(GenesisFile::Read { path, source }),
-    };
-    Genesis::from_json(&text).map_err(|source| GenesisFile::Wrong { path, source })
 }
 
 /// The result of every check that needs no lock and changes no file. `start` and `config check`
@@ -253,7 +239,7 @@ impl MemberFiles {
         }
         let store = Store::open(&data, valid.store)?;
         if let Some(carried) = &valid.carried {
-            carried.note_checked();
+            note_checked(carried);
         }
         Ok(Self {
             // Another process may have changed the directory before we locked it.
@@ -292,8 +278,8 @@ impl MemberFiles {
         options: &Options,
         progress: &Progress,
     ) -> Result<Recovered, NodeError> {
-        let (config, settings) = (&options.config, Settings::load_beside_config(&options.dir)?);
-        let cache_bytes = settings.state_cache_bytes();
+        let (config, settings) = (&options.config, load_beside_config(&options.dir)?);
+        let cache_bytes = state_cache_bytes(&settings);
         tracing::info!(state_cache_mib = cache_bytes >> 20, "opening the state");
         let opening = Opening {
             store: &self.store,

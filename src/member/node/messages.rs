@@ -34,6 +34,8 @@ use consortium_blocks::{Call, Group, SignedGroup};
 use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
 use consortium_crypto::{Digest, PublicKey, Verified};
+use consortium_datadir::store::index::StoredResult;
+use consortium_datadir::store::saved_state::StateChanges;
 use consortium_host::save_barrier::GROUPS_MAX;
 use consortium_machine::{Input, Span};
 use consortium_membership::register::Register;
@@ -48,8 +50,6 @@ use consortium_replica::{
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
-use super::store::index::StoredResult;
-use super::store::saved_state::StateChanges;
 use super::unverified_vote::UnverifiedVote;
 
 /// A batch of verified inputs for the replica.

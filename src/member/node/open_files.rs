@@ -5,10 +5,9 @@
 
 use std::io;
 
+use consortium_datadir::error::NodeError;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use super::error::NodeError;
 
 /// The descriptors for a member's own log files, local database and snapshots.
 const OWN: u64 = 96;

@@ -18,14 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_blocks::{Body, Genesis};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
+use consortium_datadir::config::Neighbours;
+use consortium_datadir::contacts::Contact;
 use consortium_machine::{Span, Time};
 use consortium_membership::register::{Deed, Register};
 use consortium_net::Peer;
 use consortium_replica::Ledger;
 use consortium_replica::serve::Archive;
 
-use super::config::Neighbours;
-use super::contacts::Contact;
 use super::removal::{Removal, is_member};
 
 /// The number of former members that are remembered. Older ones are treated as strangers.

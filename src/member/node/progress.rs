@@ -12,8 +12,7 @@ use consortium_api::{Bootstrap, BootstrapStage};
 use consortium_bootstrap::Stage;
 use consortium_checkpoint::{Assembler, Tally};
 use consortium_committee::Height;
-
-use crate::error::NodeError;
+use consortium_datadir::error::NodeError;
 
 /// The length of a measuring window. The rate is averaged over the previous window and the elapsed
 /// part of the current one.

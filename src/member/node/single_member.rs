@@ -16,17 +16,17 @@ use consortium_blocks::{Group, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_crypto::internal::vouch;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::store::index::{Index, kept};
+use consortium_datadir::store::saved_state::StateChanges;
+use consortium_datadir::store::table_writer::TableWriter;
 use consortium_host::execute;
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time};
 use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log_records};
 use consortium_storage::Log;
 
-use crate::error::NodeError;
 use crate::member_files::{MemberFiles, Options};
 use crate::progress::Progress;
-use crate::store::index::{Index, kept};
-use crate::store::saved_state::StateChanges;
-use crate::store::table_writer::TableWriter;
 
 /// Each transaction expires this many blocks after it is submitted.
 const EXPIRY_BLOCKS: u64 = 5_000;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use consortium_datadir::error::NodeError;
 use consortium_storage::damaged_tables;
 
-use super::error::NodeError;
 use super::status::SharedStatus;
 
 /// The nice value of background threads. On a busy processor, they get about a tenth of a normal

@@ -9,9 +9,9 @@ use std::path::Path;
 use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_application::{Application, Registry, Service};
 use consortium_crypto::Digest;
-use consortium_node::Config;
-use consortium_node::forgettable::files::{FOLDER, Files, Name, Place, Salted};
-pub use consortium_node::forgettable::successor::folder;
+use consortium_datadir::Config;
+use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
+pub use consortium_datadir::forgettable::successor_folder as folder;
 use consortium_storage::Objects;
 
 use crate::archive::forgettable::{fetch, listed};

@@ -5,9 +5,9 @@ use std::{fs, io};
 
 use consortium_blocks::{Genesis, Parameters};
 use consortium_committee::MemberId;
-use consortium_node::init::{self, Founding, GENESIS_FILE};
-use consortium_node::member_dir::{self, DirError, read_text};
-use consortium_node::{Config, Timing};
+use consortium_datadir::init::{self, Founding, GENESIS_FILE};
+use consortium_datadir::member_dir::{self, DirError, read_text};
+use consortium_datadir::{Config, Timing};
 use consortium_util::fs::{FileMode, write_then_rename};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use consortium_client::ClientError;
-use consortium_node::member_dir::{DirError, FileError};
+use consortium_datadir::member_dir::{DirError, FileError};
 use rand::rngs::SysError;
 
 /// Why a test ledger cannot be created or run. `dir` is the directory of the whole ledger.

@@ -15,7 +15,7 @@ pub mod snapshots;
 
 use std::path::PathBuf;
 
-pub use consortium_node::member_dir::FileError;
+pub use consortium_datadir::member_dir::FileError;
 use rand::TryRng;
 use rand::rngs::SysRng;
 

@@ -8,10 +8,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use consortium_client::{ClientError, Credentials, Roots};
-use consortium_node::access::SERVED_FILE;
-use consortium_node::access::files::replace_private;
-use consortium_node::access::tokens::{OPERATOR_FILE, new_secret};
-use consortium_node::config::Settings;
+use consortium_datadir::access::files::replace_private;
+use consortium_datadir::access::{OPERATOR_FILE, SERVED_FILE, random_secret};
+use consortium_datadir::config::Settings;
 
 /// How to reach the API of a member on this machine.
 #[derive(Clone, Debug)]
@@ -77,7 +76,7 @@ impl LocalAccess {
         if !path.exists() {
             return Ok(());
         }
-        let (mut secret, _) = new_secret()?;
+        let mut secret = random_secret()?;
         secret.push('\n');
         replace_private(&path, &secret).map_err(io::Error::other)
     }

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use consortium_node::Config;
+use consortium_datadir::Config;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{self, AddressFamily, SocketType, sockopt};
 

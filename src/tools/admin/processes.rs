@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use consortium_client::Api;
 use consortium_committee::Sizes;
-use consortium_node::shell_quoting::word;
+use consortium_datadir::shell_quoting::word;
 
 use crate::local_access::{LocalAccess, without_scheme};
 use crate::{AdminError, Cluster, ClusterMember, FileError, LedgerOptions, MEMBERS_DEFAULT, ports};

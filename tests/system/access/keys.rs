@@ -69,7 +69,7 @@ pub(crate) fn chain(place: &Place) -> Digest {
 }
 
 pub(crate) fn identity(place: &Place, member: &str) -> SecretKey {
-    consortium::node::keys::identity(&place.path("ledger").join(member)).expect("a key")
+    consortium_datadir::keys::identity(&place.path("ledger").join(member)).expect("a key")
 }
 
 fn caller(place: &Place, member: &str) -> Caller {

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use consortium::blocks::Genesis;
 use consortium::client::confidential::DisclosureFile;
 use consortium::client::{Api, Client, Doors, Options, Rules};
-use consortium::node::keys;
+use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use self::front::Front;

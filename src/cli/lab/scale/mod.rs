@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 
 use clap::Args;
+use consortium_datadir::Timing;
 use serde::Serialize;
 
 use super::number;
@@ -14,7 +15,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Meter, Output, table};
 use crate::committee::SEATS_MAX;
 use crate::machine::Span;
-use crate::node::Timing;
 use crate::sim::scale::{Costs, Counts, Experiment, Figures, Load, OPERATION_BYTES};
 
 pub(super) const HELP: &str = "\

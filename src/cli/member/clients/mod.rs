@@ -10,6 +10,8 @@ mod limits;
 mod replace;
 
 use clap::Subcommand;
+use consortium_datadir::member_dir::read_genesis;
+use consortium_datadir::shell_quoting::word;
 use serde::Serialize;
 
 use self::limits::LimitArgs;
@@ -31,8 +33,6 @@ use crate::crypto::{Digest, PublicKey, SecretKey, Signature};
 use crate::membership::register::{
     Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Consent, Refusal, is_signer_name,
 };
-use crate::node::member_dir::read_genesis;
-use crate::node::shell_quoting::word;
 
 /// It differs from the variable of `token add --may`, whose scopes apply at one member only.
 const MAY_VARIABLE: &str = "CONSORTIUM_CLIENT_MAY";

@@ -13,6 +13,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_datadir::{PredecessorState, member_dir};
 use consortium_util::fs::draft_path;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +28,6 @@ use crate::cli::target::Targets;
 use crate::client::Keystore;
 use crate::crypto::{PublicKey, SecretKey};
 use crate::membership::register::{Act, Consent, Register};
-use crate::node::{PredecessorState, member_dir};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {

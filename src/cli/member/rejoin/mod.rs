@@ -11,7 +11,10 @@
 use std::path::Path;
 
 use clap::Args;
-use consortium_node::keys::succession;
+use consortium_datadir::Config;
+use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::keys::{member, succession};
+use consortium_datadir::member_dir::{self, LockedData};
 
 use super::effect::{address_of, entry, has_vote, remember};
 use super::join::start_step;
@@ -29,10 +32,6 @@ use crate::cli::target::Targets;
 use crate::cli::{keys, on_runtime};
 use crate::committee::MemberId;
 use crate::membership::register::Operation;
-use crate::node::Config;
-use crate::node::config::{CONFIG_FILE, Settings};
-use crate::node::keys::member;
-use crate::node::member_dir::{self, LockedData};
 
 #[derive(Debug, Args)]
 pub(crate) struct RejoinArgs {

@@ -4,13 +4,11 @@
 //! they change, and this module decides whether a member may listen where it is told to. The
 //! operator's view is in `docs/operate/access.md`.
 
-pub mod files;
 pub mod self_signed;
 pub mod tokens;
 mod vouched;
 mod watcher;
 
-use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,51 +17,15 @@ use std::time::SystemTime;
 use consortium_api::access::{CertificateInfo, Tls, TlsError, show_time};
 use consortium_api::statements::host_of;
 use consortium_committee::MemberId;
+use consortium_datadir::access::{AccessError, OPERATOR_FILE, access_error, unreadable_file};
+use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::shell_quoting::word;
 use zeroize::Zeroizing;
 
-use self::tokens::{OPERATOR_FILE, TOKENS_FILE, Token};
+use self::tokens::{TOKENS_FILE, Token};
 use self::vouched::Vouched;
-pub use self::watcher::{SERVED_FILE, start};
-use crate::config::{CONFIG_FILE, ConfigError, Settings};
+pub use self::watcher::start;
 pub use crate::directory::{STATEMENTS_FILE, fuzz_statement_frame};
-use crate::shell_quoting::word;
-
-/// A file that protects the API cannot be used or changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {reason}", path.display())]
-#[non_exhaustive]
-pub struct AccessError {
-    /// The file.
-    pub path: PathBuf,
-    /// What is wrong with it.
-    pub reason: String,
-    /// What the operator should do.
-    pub help: String,
-}
-
-impl AccessError {
-    fn new(path: &Path, reason: impl fmt::Display, help: impl Into<String>) -> Self {
-        Self {
-            path: path.into(),
-            reason: reason.to_string(),
-            help: help.into(),
-        }
-    }
-
-    fn unreadable(path: &Path, error: impl fmt::Display) -> Self {
-        let help = "check that the file exists and that the member's user may read it";
-        Self::new(path, format!("the file cannot be read: {error}"), help)
-    }
-}
-
-impl From<AccessError> for ConfigError {
-    fn from(error: AccessError) -> Self {
-        Self::Refused {
-            place: error.path.display().to_string(),
-            reason: format!("{}; {}", error.reason, error.help),
-        }
-    }
-}
 
 /// The paths of the TLS files.
 #[derive(Clone, Debug)]
@@ -95,7 +57,7 @@ impl TlsFiles {
     }
 
     fn load(&self) -> Result<Tls, AccessError> {
-        let read = |path: &Path| fs::read(path).map_err(|why| AccessError::unreadable(path, why));
+        let read = |path: &Path| fs::read(path).map_err(|why| unreadable_file(path, why));
         let (chain, key) = (read(&self.certificate)?, Zeroizing::new(read(&self.key)?));
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
         Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| self.explain(&error))
@@ -121,7 +83,7 @@ impl TlsFiles {
                 (&self.certificate, renew.into())
             }
         };
-        AccessError::new(path, error, help)
+        access_error(path, error, help)
     }
 
     /// Fails if clients would reject the certificate now.
@@ -143,8 +105,8 @@ impl TlsFiles {
 
 /// Returns the API's host as far as it is known before the member has read the ledger.
 fn first_host(dir: &Path, settings: &Settings) -> Option<String> {
-    let genesis = crate::member_files::read_genesis(dir, &settings.config).ok()?;
-    let me = crate::keys::member(dir).ok()?;
+    let genesis = consortium_datadir::read_genesis(dir, &settings.config).ok()?;
+    let me = consortium_datadir::keys::member(dir).ok()?;
     let founder = genesis
         .founders
         .iter()
@@ -281,7 +243,7 @@ impl Exposure {
         );
         match api_open {
             None => Ok(Some(format!("{reason}. To protect it, {help}"))),
-            Some(_) => Err(AccessError::new(&dir.join(CONFIG_FILE), reason, help)),
+            Some(_) => Err(access_error(&dir.join(CONFIG_FILE), reason, help)),
         }
     }
 }
@@ -301,10 +263,8 @@ mod tests {
             ("0.0.0.0:7200", Some(true), Some(0)),
             ("0.0.0.0:7200", None, Some(1)),
         ] {
-            let mut settings = Settings {
-                api_open,
-                ..Settings::default()
-            };
+            let mut settings = Settings::default();
+            settings.api_open = api_open;
             settings.config.listen_api = address.parse().expect("an address");
             let checked = Exposure::check(dir.path(), &settings);
             let found = checked.ok().map(|exposure| exposure.warnings.len());

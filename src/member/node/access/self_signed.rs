@@ -9,11 +9,12 @@ use std::time::{Duration, SystemTime};
 
 use consortium_api::access::CertificateInfo;
 use consortium_crypto::sha256;
+use consortium_datadir::access::files::{replace_private, replace_with_mode};
+use consortium_datadir::access::{AccessError, access_error};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use zeroize::Zeroizing;
 
-use super::files::{replace_private, replace_with_mode};
-use super::{AccessError, TlsFiles};
+use super::TlsFiles;
 
 /// The end of the year 9999, which means "no expiry" in RFC 5280.
 const NO_EXPIRY: Duration = Duration::from_secs(253_402_300_799);
@@ -86,7 +87,7 @@ impl TlsFiles {
             SystemTime::UNIX_EPOCH,
             SystemTime::UNIX_EPOCH + NO_EXPIRY,
         );
-        created.map_err(|why| AccessError::new(&self.certificate, why, "check api_url"))
+        created.map_err(|why| access_error(&self.certificate, why, "check api_url"))
     }
 
     /// Replaces the automatic certificate if it is missing or damaged, or does not cover `host`.

@@ -19,25 +19,22 @@ use consortium_api::Scopes;
 use consortium_api::access::{Credential, Identity, show_time, token_digest};
 use consortium_blocks::{saved_text, time};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_datadir::access::files::{create_new, give_to_member, replace_private, unwritable};
+use consortium_datadir::access::{
+    AccessError, OPERATOR_FILE, SECRET_PREFIX, access_error, random_secret, unreadable_file,
+};
+use consortium_datadir::config::Settings;
+use consortium_datadir::keys::{self, CLIENTS_DIR};
 use consortium_storage::Store;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::AccessError;
-use super::files::{create_new, give_to_member, replace_private, unwritable};
-use crate::config::Settings;
-use crate::keys::{self, CLIENTS_DIR};
-
 /// The name of the token file in a member's directory.
 pub const TOKENS_FILE: &str = "tokens.toml";
-/// The file that contains the secret with which commands on the member's machine authenticate.
-pub const OPERATOR_FILE: &str = "operator.token";
 /// The name of the operator's token in the log.
 const OPERATOR: &str = "operator";
 const LOCK_FILE: &str = "tokens.lock";
-/// Every secret starts with this text, so that scanners can recognise a leaked one.
-const SECRET_PREFIX: &str = "consortium_";
 /// The minimum length of the operator's secret, which an operator may also write by hand.
 const SECRET_BYTES_MIN: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
@@ -216,7 +213,7 @@ pub(super) struct Version {
 /// Reads and checks the token file in `dir`.
 pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
     let path = dir.join(TOKENS_FILE);
-    let unreadable = |error| AccessError::unreadable(&path, error);
+    let unreadable = |error| unreadable_file(&path, error);
     let mut handle = match File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let (tokens, handle) = (None, File::open(dir).map_err(unreadable)?);
@@ -228,11 +225,11 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
     handle.read_to_end(&mut bytes).map_err(unreadable)?;
     let text = saved_text(&bytes).map_err(|error| unreadable(error.into()))?;
     let help = "correct the file, or restore it from a backup";
-    let invalid = |reason: String| AccessError::new(&path, reason, help);
+    let invalid = |reason: String| access_error(&path, reason, help);
     if text.trim().is_empty() {
         // A full disk or an editor that is still writing must not revoke every token.
         let help = "restore the file from a backup, or delete it and run `consortium token add`";
-        return Err(AccessError::new(&path, "the file is empty", help));
+        return Err(access_error(&path, "the file is empty", help));
     }
     let file: TokenFile = toml::from_str(&text).map_err(|error| {
         // Do not quote the line, because somebody may have pasted a secret into it.
@@ -297,7 +294,7 @@ pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Appli
             };
             let help =
                 format!("choose another name, or first run `consortium token revoke {name}`");
-            return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
+            return Err(access_error(&dir.join(TOKENS_FILE), reason, help));
         }
         if let Some((name, key)) = token.may.sign_as().zip(signer) {
             check_signer(dir, name, key, tokens)?;
@@ -323,7 +320,7 @@ pub fn revoke(dir: &Path, name: &str) -> Result<Applied, AccessError> {
                 missing_file_note(dir).unwrap_or("`consortium token list` shows the names")
             };
             let reason = format!("there is no token called '{}'", without_secret(name));
-            return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
+            return Err(access_error(&dir.join(TOKENS_FILE), reason, help));
         };
         token.revoked = true;
         Ok(())
@@ -347,10 +344,10 @@ fn change(
     let mut token = old.tokens.unwrap_or_default();
     edit(&mut token)?;
     let help = "revoke tokens that are no longer needed";
-    check(&token).map_err(|reason| AccessError::new(&path, reason, help))?;
+    check(&token).map_err(|reason| access_error(&path, reason, help))?;
     let text = toml::to_string(&TokenFile { token }).expect("tokens must be serializable as TOML");
     replace_private(&path, &format!("{HEADING}{text}"))?;
-    let new = File::open(&path).map_err(|error| AccessError::unreadable(&path, error))?;
+    let new = File::open(&path).map_err(|error| unreadable_file(&path, error))?;
     Ok(wait_for_member(dir, &old.handle, &new, APPLY_WAIT_MAX))
 }
 
@@ -385,8 +382,7 @@ fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Appli
 ///
 /// Fails if the operating system's random number generator does.
 pub fn new_secret() -> io::Result<(Zeroizing<String>, Digest)> {
-    let digits = Zeroizing::new(hex::encode(keys::entropy()?));
-    let secret = Zeroizing::new([SECRET_PREFIX, &digits].concat());
+    let secret = random_secret()?;
     let digest = token_digest(secret.as_bytes());
     Ok((secret, digest))
 }
@@ -400,12 +396,11 @@ pub(super) fn operator(dir: &Path) -> Result<Credential, AccessError> {
     }
     let help = "delete the file, and the member will write a new one";
     let text = keys::read_secret(&path);
-    let text =
-        text.map_err(|why| AccessError::new(&path, format!("it is ignored: {why}"), help))?;
+    let text = text.map_err(|why| access_error(&path, format!("it is ignored: {why}"), help))?;
     let secret = text.trim().as_bytes();
     if secret.len() < SECRET_BYTES_MIN {
         let reason = "it is ignored, because the secret is too short";
-        return Err(AccessError::new(&path, reason, help));
+        return Err(access_error(&path, reason, help));
     }
     Ok(Credential::operator(OPERATOR.into(), token_digest(secret)))
 }
@@ -434,7 +429,7 @@ fn check_signer(
     );
     let help = "to use the member's key, set CONSORTIUM_HOME to an empty directory. To replace it, \
                 first revoke the tokens that use it";
-    Err(AccessError::new(&path, reason, help))
+    Err(access_error(&path, reason, help))
 }
 
 fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessError> {

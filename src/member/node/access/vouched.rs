@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use consortium_api::access::Gate;
+use consortium_datadir::access::{AccessError, access_error, unreadable_file};
+use consortium_datadir::config::Settings;
 use consortium_keyfiles::pem;
-
-use super::AccessError;
-use crate::config::Settings;
 
 /// The value of `api_proxy_certificate` that leaves the proxy's certificate to the clients' CAs.
 const BY_CA: &str = "ca";
@@ -65,8 +64,8 @@ impl Vouched {
 }
 
 fn read_leaf(path: &Path) -> Result<Vec<u8>, AccessError> {
-    let file = std::fs::read(path).map_err(|why| AccessError::unreadable(path, why))?;
+    let file = std::fs::read(path).map_err(|why| unreadable_file(path, why))?;
     let help = "set api_proxy_certificate to the certificate that the proxy presents";
-    let chain = pem::certificates(&file).map_err(|why| AccessError::new(path, why, help))?;
+    let chain = pem::certificates(&file).map_err(|why| access_error(path, why, help))?;
     Ok(chain[0].to_vec())
 }

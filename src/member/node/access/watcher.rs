@@ -17,20 +17,18 @@ use std::time::{Duration, SystemTime};
 use consortium_api::access::{CertificateInfo, Gate, show_time};
 use consortium_api::statements::host_of;
 use consortium_crypto::Digest;
+use consortium_datadir::access::files::replace_with_mode;
+use consortium_datadir::access::{AccessError, OPERATOR_FILE, SERVED_FILE};
+use consortium_datadir::config::{ConfigError, Settings};
+use consortium_datadir::error::NodeError;
 use consortium_keyfiles::renewed::{Stamp, stamp};
 use tracing::{info, warn};
 
-use super::files::replace_with_mode;
 use super::self_signed::needed_hosts;
-use super::tokens::{self, OPERATOR_FILE, TOKENS_FILE, Token};
-use super::{AccessError, Exposure, TlsFiles, Vouched, first_host, requires_credentials};
-use crate::config::{ConfigError, Settings};
-use crate::error::NodeError;
+use super::tokens::{self, TOKENS_FILE, Token};
+use super::{Exposure, TlsFiles, Vouched, first_host, requires_credentials};
 use crate::spawner::no_thread;
 
-/// The file with the fingerprints of the certificate in use and of the one before it. Commands on
-/// this machine need it because the settings may name a certificate that is not loaded yet.
-pub const SERVED_FILE: &str = "api-served.txt";
 /// How often the files are checked and the writes are logged.
 const INTERVAL: Duration = Duration::from_millis(200);
 

@@ -14,13 +14,13 @@ use consortium_api::statements::{
 };
 use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey, sha256};
+use consortium_datadir::config::Settings;
 use consortium_membership::register::Register;
 use consortium_net::PeerId;
 
 use super::book::{Book, Rejected};
 use super::gossip::{Mail, Offer};
 use super::roster::Roster;
-use crate::config::Settings;
 use crate::identity::MemberIdentity;
 use crate::status::SharedStatus;
 

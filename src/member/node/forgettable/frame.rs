@@ -7,8 +7,7 @@
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_crypto::Digest;
-
-use super::files::Salted;
+use consortium_datadir::forgettable::files::Salted;
 
 /// The first bytes of a frame about forgettable values. Other messages have their type number in
 /// this position, and no type has this number.

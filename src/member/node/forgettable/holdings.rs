@@ -21,11 +21,11 @@ use consortium_application::Reader;
 use consortium_application::records::envelopes::is_unsealed;
 use consortium_application::records::wanted::{StandIns, is_released};
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::Journal;
+use consortium_datadir::forgettable::files::{self, Files, Name, Place, Salted};
 
 use super::fetcher::SOUGHT_MAX;
-use super::files::{Files, Name, Place, Salted};
 use super::inbox::Inbox;
-use super::journal::Journal;
 use super::proposed::Proposed;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
@@ -197,7 +197,7 @@ impl Holdings {
         let _lock = self.lock(&place);
         self.long_histories().remove(&place);
         let state = self.state();
-        if is_released(&*state, key) && !self.files.release(&place)? {
+        if is_released(&*state, key) && !files::release(&self.files, &place)? {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
         }
         let Some(stand_ins) = StandIns::of(&*state, key) else {
@@ -223,7 +223,10 @@ impl Holdings {
             }
             // Otherwise a writer could keep a long value at the price of a short one.
             if let Some(filed) = held.get(&digest)
-                && !stand_ins.admits(number, self.files.value_bytes(key, *filed, digest)?)
+                && !stand_ins.admits(
+                    number,
+                    files::value_bytes(&self.files, key, *filed, digest)?,
+                )
             {
                 continue;
             }
@@ -282,7 +285,7 @@ impl Holdings {
             }
         }
         // An interrupted release can leave a temporary file or an empty directory.
-        self.files.release(place).map(drop)
+        files::release(&self.files, place).map(drop)
     }
 
     pub(super) fn files(&self) -> &Files {
@@ -369,7 +372,7 @@ impl Holdings {
     }
 
     fn lock(&self, place: &Place) -> MutexGuard<'_, ()> {
-        let lock = &self.locks[usize::from(place.0.0[0]) % LOCKS];
+        let lock = &self.locks[usize::from(files::key_hash(place).0[0]) % LOCKS];
         lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,23 +7,18 @@
 //! invalidating a proof. See `docs/use/forgetting.md`.
 
 mod fetcher;
-pub mod files;
 mod frame;
 mod holdings;
 mod inbox;
-mod journal;
 mod proposed;
 mod released;
 mod strays;
-pub mod successor;
+mod successor;
 mod worker;
 
-pub use self::files::{FOLDER, Salted};
 pub(crate) use self::frame::MARK;
 pub(super) use self::holdings::{Found, Holdings};
 pub(super) use self::inbox::Watch;
-pub use self::journal::Journal;
-pub use self::proposed::FOLDER as PROPOSED_FOLDER;
 pub(super) use self::strays::Strays;
 pub(super) use self::worker::Worker;
 

@@ -13,13 +13,12 @@ use bytes::Bytes;
 use consortium_application::Reader;
 use consortium_application::records::envelopes::{self, is_proposed, is_unsealed};
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::PROPOSED_FOLDER;
+use consortium_datadir::forgettable::files::{Files, Name, Place, Salted};
 
-use super::files::{Files, Name, Place, Salted};
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 
-/// The name of the subdirectory of a data directory.
-pub const FOLDER: &str = "proposed";
 /// The most values that are requested at once. The responses total at most 2 MiB.
 const REQUESTS_MAX: usize = 16;
 
@@ -55,7 +54,7 @@ impl Proposed {
     /// Returns the store that is next to the directory `values` of a member's forgettable values.
     pub(super) fn beside(values: &Path) -> Self {
         Self {
-            files: Files(values.with_file_name(FOLDER)),
+            files: Files(values.with_file_name(PROPOSED_FOLDER)),
             writing: Mutex::default(),
         }
     }

@@ -8,8 +8,8 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use consortium_application::records::wanted::has_released;
+use consortium_datadir::forgettable::files::Place;
 
-use super::files::Place;
 use super::holdings::Holdings;
 
 /// The number of directories that one step looks at.

@@ -17,11 +17,11 @@ use std::{fs, io};
 
 use consortium_application::records::envelopes::is_proposed;
 use consortium_application::records::wanted::StandIns;
+use consortium_datadir::forgettable::PROPOSED_FOLDER;
+use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
 use consortium_net::{Lane, Net};
 
-use super::files::{FOLDER, Files, Name, Place, Salted};
 use super::holdings::{Found, Holdings};
-use super::proposed;
 
 /// How long one step may sweep, so that it hardly delays the erasure of other values.
 const SLICE: Duration = Duration::from_millis(20);
@@ -65,10 +65,10 @@ impl Strays {
         } else {
             Kind::Versions
         };
-        let mut all = vec![(data.join(proposed::FOLDER), Kind::Proposed)];
+        let mut all = vec![(data.join(PROPOSED_FOLDER), Kind::Proposed)];
         for aside in set_aside(data) {
             all.push((aside.join(FOLDER), versions));
-            all.push((aside.join(proposed::FOLDER), Kind::Proposed));
+            all.push((aside.join(PROPOSED_FOLDER), Kind::Proposed));
         }
         let sweep = |(path, kind)| Sweep {
             files: Files(path),

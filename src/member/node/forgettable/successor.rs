@@ -6,17 +6,11 @@
 //! erases the directory that `restore` created. Otherwise a later `forget` operation would leave
 //! that copy behind.
 
-use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::files::{FOLDER, Files, Name};
-use super::holdings::Holdings;
+use consortium_datadir::forgettable::files::{Files, Name};
 
-/// Returns the directory that holds a new ledger's inherited erasable values. The directory is next
-/// to the ledger's genesis file `document`.
-pub fn folder(document: &Path) -> PathBuf {
-    document.with_extension(FOLDER)
-}
+use super::holdings::Holdings;
 
 /// Moves the inherited values from the directory `carried` into the member's own store, skipping
 /// those that the state does not refer to. Then erases everything in that directory.

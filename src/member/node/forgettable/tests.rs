@@ -15,15 +15,15 @@ use consortium_application::records::{
 use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
 use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
+use consortium_datadir::forgettable::files::{ERASED_AT_ONCE, Files, Name, Place};
+use consortium_datadir::forgettable::{Journal, Salted};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
-use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
-use super::journal::SLOTS;
 use super::released::ReleaseScan;
-use super::{Found, Holdings, Journal, Salted, Watch};
+use super::{Found, Holdings, Watch};
 use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
@@ -398,7 +398,7 @@ fn a_value_is_stored_only_for_a_version_whose_size_class_admits_it() {
 }
 
 #[test]
-fn the_journal_has_the_changed_keys_until_it_wraps_around() {
+fn the_journal_has_the_changed_keys() {
     let mut member = Member::new(0);
     let journal = Journal::of(member.folder.path());
     assert_eq!(journal.count(), None);
@@ -411,9 +411,6 @@ fn the_journal_has_the_changed_keys_until_it_wraps_around() {
     assert_eq!(journal.between(1, 3), Some([a, b].into()));
     assert_eq!(journal.between(2, 3), Some([a].into()));
     assert_eq!(journal.between(4, 3), None);
-    (0..SLOTS).for_each(|_| journal.note(&b).expect("a disk"));
-    assert_eq!(journal.between(2, 3), None);
-    assert_eq!(journal.between(4, SLOTS + 3), Some([b].into()));
 }
 
 /// Prints the time for each value in each phase. `VALUES` sets their number.
@@ -467,7 +464,12 @@ fn many_values_are_stored_read_scanned_and_erased() {
 #[test]
 fn a_key_with_many_values_is_erased_in_turns() {
     let mut member = Member::new(0);
-    (0..=ERASED_AT_ONCE as u8).for_each(|number| member.put_and_take(&salted("p/a", number)));
+    for number in 0..=ERASED_AT_ONCE {
+        member.put_and_take(&Salted {
+            value: number.to_string().into(),
+            ..salted("p/a", 0)
+        });
+    }
     member.forget("p/a");
     member.settle();
     assert_eq!(member.names("p/a").len(), 2, "the floor and one value");
@@ -558,7 +560,7 @@ fn frames_and_names_have_one_form_and_nothing_else_is_read() {
             assert_eq!(Name::parse(&name.to_string()), Some(name), "seed {seed}");
             assert_eq!(Name::parse(&format!("0{name}")), None, "seed {seed}");
         }
-        let place = Place(digest);
+        let place = Place::of(digest.as_bytes());
         assert_eq!(Place::parse(&place.to_string()), Some(place), "seed {seed}");
         assert_eq!(Place::parse(&format!("../{digest}")), None, "seed {seed}");
     }

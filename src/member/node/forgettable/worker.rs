@@ -20,10 +20,10 @@ use bytes::Bytes;
 use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::files::Files;
 use consortium_net::{Lane, Net, PeerId};
 
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
-use super::files::Files;
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;

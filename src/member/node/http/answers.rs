@@ -11,6 +11,8 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::receipts::GroupProof;
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_datadir::store::long_results::{is_long, is_truncated};
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::ledger::remembered;
 use consortium_replica::{Executed, Verdict};
 
@@ -19,8 +21,6 @@ use super::signed_reply::reply;
 use super::{group_proof, late_retries, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Settled, Settlement};
-use crate::store::long_results::{is_long, is_truncated};
-use crate::store::proofs::{self, LookupError};
 
 /// Like [`answers`], but adds a proof that links the results to the block certificate. Long results
 /// are loaded only when the response needs them.

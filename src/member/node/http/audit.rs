@@ -10,11 +10,11 @@ use consortium_application::words::{describe, readable_json};
 use consortium_blocks::{Feature, Founder, Genesis, time};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
+use consortium_datadir::store::audit_notes::{Notes, Proposal, sets_address};
 use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
 
 use super::responses::membership_at;
 use crate::handle::Parts;
-use crate::store::audit_notes::{Notes, Proposal, sets_address};
 
 /// The audit trail repeats a proposal for each vote, so it abbreviates what is longer than this.
 const LOGGED_CHARS_MAX: usize = 300;
@@ -230,8 +230,9 @@ fn block_time_us(parts: &Parts, height: Height) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use consortium_datadir::testing::World;
+
     use super::*;
-    use crate::testing::World;
 
     #[test]
     fn one_members_changes_do_not_push_out_the_others() {

@@ -9,11 +9,11 @@ use consortium_api::{AuditEntry, Ballots, Membership};
 use consortium_application::Application;
 use consortium_blocks::{Genesis, Header};
 use consortium_committee::Height;
+use consortium_datadir::store::audit_notes::AuditNotes;
 use consortium_membership::register::Register;
 
 use super::audit::described;
 use super::responses::membership_at;
-use crate::store::audit_notes::AuditNotes;
 
 /// The audit trail of the blocks that have been executed so far.
 #[derive(Debug, Default)]

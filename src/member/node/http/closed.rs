@@ -12,13 +12,14 @@ use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase, Quer
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::forgettable::Salted;
+use consortium_datadir::store::proofs;
 use serde_json::Map;
 
-use crate::books::{BATCH_BYTES, BookError, Books};
-use crate::forgettable::{Found, Salted};
+use crate::forgettable::Found;
 use crate::handle::Parts;
 use crate::held_states::State;
-use crate::store::proofs;
 
 /// The number of copies that a response names.
 const LOCATIONS_MAX: usize = 8;

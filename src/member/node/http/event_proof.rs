@@ -11,14 +11,14 @@ use consortium_api::{EventProof, Refusal};
 use consortium_blocks::receipts::Receipt;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::index::receipt_of;
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::group_proof::header;
 use super::retention;
 use crate::handle::{Handle, Parts};
-use crate::store::index::StoredResult;
-use crate::store::proofs::{self, LookupError};
 
 /// How long to wait for the certificate of an executed event. It is shorter than the HTTP server's
 /// timeout for reads.
@@ -75,13 +75,13 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookupError> {
     let index = &parts.index;
     let Collected { receipts, groups } = collect(parts, sequences)?;
     let (Some(first), Some(last)) = (receipts.first(), receipts.last()) else {
-        return Err(LookupError::absent("the receipt of that event"));
+        return Err(proofs::absent("the receipt of that event"));
     };
     let certificate = index.certificate_from(Height(last.height))?;
     let certificate = certificate
         .filter(|it| it.ballot.height.0.saturating_sub(first.height) < HEADERS_MAX)
         .ok_or_else(|| {
-            LookupError::absent("a certificate for a block at or shortly after that event")
+            proofs::absent("a certificate for a block at or shortly after that event")
         })?;
     let top = certificate.ballot.height;
 
@@ -98,7 +98,7 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookupError> {
     let path = index
         .receipt_log()
         .read(index, top, |tree| tree.inclusion_of(proved, size))?
-        .map_err(|error| LookupError::absent(format!("the Merkle path of that event ({error})")))?;
+        .map_err(|error| proofs::absent(format!("the Merkle path of that event ({error})")))?;
     let receipts = receipts.iter().map(|it| it.to_bytes().to_vec().into());
     let groups = groups.into_values();
     Ok(EventProof::new(
@@ -121,18 +121,14 @@ struct Collected {
 fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookupError> {
     let (index, mut found, mut read_bytes) = (&parts.index, Collected::default(), 0);
     while let Some(next) = sequences.get(found.receipts.len()) {
-        let missing = || LookupError::absent(format!("event {next}"));
+        let missing = || proofs::absent(format!("event {next}"));
         let height = index.height_of(*next)?.ok_or_else(missing)?;
         let is_far = |first: &Receipt| height.0.saturating_sub(first.height) > SPAN_BLOCKS_MAX;
         if found.receipts.first().is_some_and(is_far) || read_bytes > READ_BYTES_MAX {
             break;
         }
         let mut named = BTreeSet::new();
-        for receipt in index
-            .results(height)?
-            .iter()
-            .filter_map(StoredResult::receipt)
-        {
+        for receipt in index.results(height)?.iter().filter_map(receipt_of) {
             if sequences.get(found.receipts.len()) == Some(&receipt.sequence) {
                 named.insert(receipt.group);
                 found.receipts.push(receipt);

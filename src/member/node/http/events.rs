@@ -10,6 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
 use consortium_application::{ordered_json, ordered_keys};
+use consortium_datadir::store::index::{StoredResult, client_and_sequence};
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_membership::register::is_own;
 use futures_util::stream;
@@ -18,8 +20,6 @@ use tokio::sync::watch;
 use super::responses::outcome;
 use super::retention;
 use crate::handle::{Handle, Parts};
-use crate::store::index::StoredResult;
-use crate::store::proofs::{self, LookupError};
 
 /// The most transactions of one block that an event stream keeps in memory. If a block has more,
 /// the stream reads the block again for the rest.
@@ -121,8 +121,9 @@ impl Cursor {
         {
             let (kept, operation) = (&pending.kept, &pending.operation);
             let executed = &kept.executed;
+            let (client, client_sequence) = client_and_sequence(kept);
             let keys = operation_keys(operation, |bytes| ordered_keys(&*parts.application, bytes));
-            let signer = register.signer_at(&kept.client, executed.height, executed.index);
+            let signer = register.signer_at(&client, executed.height, executed.index);
             let signer = signer.name();
             let scopes = self.filter.scopes.as_ref();
             let is_hidden = scopes.is_some_and(|scopes| {
@@ -132,7 +133,7 @@ impl Cursor {
                         && !scopes.sees_rejection(application, &*parts.latest.get(), operation)
             });
             if is_hidden
-                || !self.filter.takes(&keys, &kept.client, signer.as_deref())
+                || !self.filter.takes(&keys, &client, signer.as_deref())
                 || !self.filter.takes_agreement(operation, signer.as_deref())
             {
                 let last = executed.sequence;
@@ -147,8 +148,8 @@ impl Cursor {
                 sequence: executed.sequence,
                 height: executed.height,
                 index: executed.index,
-                client: kept.client,
-                client_sequence: kept.client_sequence,
+                client,
+                client_sequence,
                 operation: if self.filter.has_hex_operations && !is_own(operation) {
                     const_hex::encode(operation).into()
                 } else {
@@ -165,7 +166,7 @@ impl Cursor {
     /// Reads at least one transaction from the block that contains the first unread one.
     fn read_block(&mut self, parts: &Parts) -> Result<(), LookupError> {
         let from = self.unread;
-        let missing = || LookupError::absent(format!("event {from}"));
+        let missing = || proofs::absent(format!("event {from}"));
         let height = parts.index.height_of(from)?.ok_or_else(missing)?;
         let block = parts.index.block_at(height)?.ok_or_else(missing)?;
         let bounds = parts.who.genesis.parameters.bounds();

@@ -4,6 +4,7 @@
 //! which an alert is based. To report a new kind of problem, add a row to [`SOURCES`], or call
 //! `SharedStatus::findings` from the thread that notices it.
 
+use consortium_datadir::keys::succession;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -11,7 +12,6 @@ use prometheus_client::registry::Registry;
 use super::metrics::Labels;
 use super::{peer_warnings, usage};
 use crate::handle::Parts;
-use crate::keys::succession;
 
 /// Returns one sentence for each current problem. It runs for every status request.
 type Source = fn(&Parts) -> Vec<String>;

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
 use consortium_application::records::envelopes::is_unsealed;
 use consortium_crypto::Digest;
+use consortium_datadir::forgettable::Salted;
 
 use super::closed::Dropped;
 use super::readiness::refuse_if_removed;
-use crate::forgettable::{Found, Holdings, Salted};
+use crate::forgettable::{Found, Holdings};
 use crate::handle::{Handle, Parts};
 
 impl ForgettableHost for Handle {

@@ -13,11 +13,11 @@ use consortium_blocks::Header;
 use consortium_blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::{Executed, Verdict};
 
 use crate::handle::Parts;
 use crate::intake::pending_replies::{Settled, Settlement};
-use crate::store::proofs::LookupError;
 
 /// The results that one proof covers may be at most this many blocks apart. This is half the number
 /// of headers that a proof may contain. The other half is reserved for the headers between the last
@@ -152,13 +152,12 @@ fn prove(
     let Some((bound, path)) = found else {
         return Ok(None);
     };
-    let path = path.map_err(|error| {
-        LookupError::absent(format!("the Merkle path of the receipts ({error})"))
-    })?;
+    let path =
+        path.map_err(|error| proofs::absent(format!("the Merkle path of the receipts ({error})")))?;
     let lowest = bound.iter().map(|leaf| leaf.height).min();
     let below = lowest.unwrap_or(top).minus(1);
     if top.0 - below.0 >= GROUP_HEADERS_MAX as u64 {
-        return Err(LookupError::absent(
+        return Err(proofs::absent(
             "a certificate for a block at or shortly after these transactions",
         ));
     }
@@ -179,6 +178,6 @@ pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookupErro
         return Ok(header);
     }
     let block = parts.index.block_at(height)?;
-    let block = block.ok_or_else(|| LookupError::absent(format!("block {height}")))?;
+    let block = block.ok_or_else(|| proofs::absent(format!("block {height}")))?;
     Ok(block.header)
 }

@@ -14,6 +14,7 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::{Denied, Executed};
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
@@ -28,7 +29,6 @@ use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
 use crate::messages::ToReplica;
-use crate::store::proofs::{self, LookupError};
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {

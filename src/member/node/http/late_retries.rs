@@ -5,12 +5,13 @@
 
 use consortium_api::Problem;
 use consortium_committee::Height;
+use consortium_datadir::store::index::client_and_sequence;
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::ledger::Name;
 use consortium_replica::{Completed, Executed, Verdict};
 
 use crate::handle::Parts;
 use crate::intake::pending_replies::{Settled, Settlement};
-use crate::store::proofs::LookupError;
 
 /// Returns the result of the transaction `name`, which executed at `height`.
 pub(super) fn first_result(
@@ -18,12 +19,12 @@ pub(super) fn first_result(
     name: &Name,
     height: Height,
 ) -> Result<Executed, LookupError> {
-    let absent = || LookupError::absent("its block");
+    let absent = || proofs::absent("its block");
     // Results outlive their block for a while, but a client could not get a proof of them.
     parts.index.block_place(height)?.ok_or_else(absent)?;
     let results = parts.index.results(height)?;
     let mut executed = results.iter().filter(|it| it.place.is_some());
-    let found = executed.find(|it| (it.client, it.client_sequence) == *name);
+    let found = executed.find(|it| client_and_sequence(it) == *name);
     Ok(found.ok_or_else(absent)?.executed.clone())
 }
 

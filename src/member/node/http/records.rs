@@ -12,12 +12,12 @@ use consortium_application::{QueryError, Service};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
+use consortium_datadir::store::proofs;
 
 use super::closed::{self, Dropped};
 use super::values::{certified, provable, unanswered};
 use crate::handle::{Handle, Parts};
 use crate::held_states::{HELD_FOR, State};
-use crate::store::proofs;
 
 /// Returns the state at `height`, or the newest certified state if `height` is `None`.
 fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {

@@ -12,6 +12,9 @@ use consortium_application::{Application, Reader, ordered_json};
 use consortium_blocks::{Body, Step};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
+use consortium_datadir::store::index::{StoredResult, client_and_sequence};
+use consortium_datadir::store::proofs::{self, LookupError};
+use consortium_datadir::store::view_chain::{self, Opened, newest_view};
 use consortium_membership::register::describe::operation_json;
 use consortium_membership::register::{Ballot, Entry, Member, Register};
 use consortium_replica::{Block, Outcome};
@@ -19,9 +22,6 @@ use consortium_replica::{Block, Outcome};
 use super::host::not_found;
 use super::retention;
 use crate::handle::Parts;
-use crate::store::index::StoredResult;
-use crate::store::proofs::{self, LookupError};
-use crate::store::view_chain::{self, Opened};
 
 /// A response that lists a block's transactions is cut off once their operations and results reach
 /// this many bytes. A correct leader's blocks are smaller than this, so usually only long results
@@ -81,7 +81,7 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
             .map_err(|error| not_found(error.into()))?,
     };
     let missing = |error: LookupError| retention::missing_block(parts, height, error);
-    let absent = || missing(LookupError::absent(format!("block {height}")));
+    let absent = || missing(proofs::absent(format!("block {height}")));
     let block = block.ok_or_else(absent)?;
     let (count, transactions) = page_of(parts, &block, page).map_err(missing)?;
     let certificate = parts
@@ -111,7 +111,7 @@ pub(crate) fn detailed_block(
     let block = block(parts, height, page)?;
     let results = parts.index.results(height);
     let results = results.map_err(|error| retention::missing_block(parts, height, error.into()))?;
-    let place = |kept: &StoredResult| ((kept.client, kept.client_sequence), kept.executed.index);
+    let place = |kept: &StoredResult| (client_and_sequence(kept), kept.executed.index);
     let places: HashMap<_, _> = results.iter().map(place).collect();
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
@@ -139,7 +139,7 @@ fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookupError
 pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::Views, LookupError> {
     let index = &parts.index;
     let certified = parts.shared_status.newest_certified();
-    let newest = certified.map(|certified| Opened::newest(index, &certified));
+    let newest = certified.map(|certified| newest_view(index, &certified));
     let founders = Opened {
         view: ViewId(0),
         at: Height(0),
@@ -180,7 +180,7 @@ fn page_of(
     // Transaction groups of two clients can have the same digest, as the client is not hashed.
     let results: HashMap<_, &StoredResult> = kept
         .iter()
-        .filter_map(|one| Some(((one.client, one.place?), one)))
+        .filter_map(|one| Some(((client_and_sequence(one).0, one.place?), one)))
         .collect();
     let last = page.first.saturating_add(page.limit);
     let (mut count, mut shown, mut bytes) = (0, Vec::new(), 0);

@@ -13,13 +13,14 @@ use consortium_api::{
 use consortium_blocks::codec;
 use consortium_checkpoint::Section;
 use consortium_committee::Height;
+use consortium_datadir::store::index::IndexError;
+use consortium_datadir::store::proofs::LookupError;
+use consortium_datadir::store::snapshot_store;
 use consortium_host::snapshots::{Proof, StoredSnapshot};
 
 use super::host::not_found;
 use crate::handle::Parts;
 use crate::jobs;
-use crate::store::index::IndexError;
-use crate::store::proofs::LookupError;
 
 /// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
@@ -112,12 +113,12 @@ pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
     let first_sequence = parts.index.first_sequence()?;
     let retained = Retained {
         checkpoint_height: newest.map_or(Height(0), |held| held.taken.height),
-        retained_bytes: snapshot_store.disk_usage().bytes(),
+        retained_bytes: snapshot_store::disk_usage(snapshot_store).bytes(),
         first_block: first_block.unwrap_or(tip.height.next()),
         first_sequence: first_sequence.unwrap_or(tip.receipts.size),
     };
     let (usage, time_us) = (
-        snapshot_store.disk_usage(),
+        snapshot_store::disk_usage(snapshot_store),
         parts.index.time_us(retained.first_block),
     );
     usage
@@ -129,13 +130,13 @@ pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
 
 /// Returns the time of the oldest retained block, as of the last measurement.
 pub(super) fn first_time_us(parts: &Parts) -> Option<u64> {
-    let usage = parts.index.snapshot_store().disk_usage();
+    let usage = snapshot_store::disk_usage(parts.index.snapshot_store());
     Some(usage.first_time_us.load(Ordering::Relaxed)).filter(|time_us| *time_us > 0)
 }
 
 /// Warns about each of this member's archives that lacks blocks which will soon be pruned.
 pub(super) fn unarchived(parts: &Parts) -> Vec<String> {
-    let usage = parts.index.snapshot_store().disk_usage();
+    let usage = snapshot_store::disk_usage(parts.index.snapshot_store());
     let pruned = usage
         .last()
         .map_or(0, |it| it.first_block.0.saturating_sub(1));
@@ -177,13 +178,13 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
 /// Returns the cached measurement, or `None` if there is none yet. A stale one is refreshed in the
 /// background.
 pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
-    let disk_usage = parts.index.snapshot_store().disk_usage();
+    let disk_usage = snapshot_store::disk_usage(parts.index.snapshot_store());
     let last = disk_usage.last()?;
     if disk_usage.is_old() {
         let parts = Arc::clone(parts);
         tokio::task::spawn_blocking(move || {
             if retained(&parts).is_err() {
-                parts.index.snapshot_store().disk_usage().give_up();
+                snapshot_store::disk_usage(parts.index.snapshot_store()).give_up();
             }
         });
     }

@@ -16,10 +16,10 @@ use consortium_application::records::wanted::{forgettable_space, plain_keys};
 use consortium_blocks::{Parameters, SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
+use consortium_datadir::keys;
 use consortium_replica::ledger::id_step_blocks;
 
 use crate::handle::Parts;
-use crate::keys;
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;

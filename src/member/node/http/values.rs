@@ -14,6 +14,7 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::proofs::{self, Certified};
 use consortium_membership::register::Operation;
 use tokio::time::timeout;
 
@@ -21,7 +22,6 @@ use super::closed::Dropped;
 use super::responses;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Promise;
-use crate::store::proofs::{self, Certified};
 
 /// How long to wait for our no-op transaction to be certified. It is shorter than the HTTP server's
 /// timeout for reads.

@@ -10,10 +10,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use consortium_blocks::{json, saved_text};
+use consortium_datadir::config::ConfigError;
 use consortium_membership::{KEPT_BYTES_MAX, Tags};
 use consortium_util::fs::replace_file;
-
-use crate::config::ConfigError;
 
 /// The file of tags, which contains one JSON object.
 const TAGS_FILE: &str = "tags.json";

@@ -9,15 +9,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_datadir::config::Settings;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::keys::keyring_file;
 use consortium_membership::{Notice, Tags};
 use consortium_net::keyring::Keyring;
 use consortium_net::{DatagramStats, Net};
 
 use super::board::{Board, OverlayState};
 use super::files;
-use crate::config::Settings;
-use crate::error::NodeError;
-use crate::keys::keyring_file;
 use crate::messages::ToReplica;
 use crate::status::SharedStatus;
 use crate::wakeup::WakingSender;

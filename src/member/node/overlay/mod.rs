@@ -9,13 +9,13 @@ pub(crate) mod keeper;
 use std::path::Path;
 
 use consortium_committee::MemberId;
+use consortium_datadir::config::{Config, load_beside_config};
+use consortium_datadir::error::NodeError;
+use consortium_datadir::keys::keyring_file;
 use consortium_membership::{Notice, Overlay};
 use consortium_net::OverlayOptions;
 
 use self::keeper::Keeper;
-use super::config::{Config, Settings};
-use super::error::NodeError;
-use super::keys::keyring_file;
 use super::links::SPARSE_OVERLAYS;
 
 /// The overlay's configuration, as read from a member's directory.
@@ -37,7 +37,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
     if overlay.offers().is_plain() {
         return Ok(Prepared::default());
     }
-    let settings = Settings::load_beside_config(dir)?;
+    let settings = load_beside_config(dir)?;
     let (keyring, tags) = (keyring_file::read(dir)?, files::read_tags(dir)?);
     let has_datagrams = settings.datagrams && overlay.offers().datagrams;
     let percent = settings.datagram_loss_percent;

@@ -9,6 +9,9 @@
 //! cannot be decoded, the start fails.
 
 use consortium_committee::Height;
+use consortium_datadir::error::{NodeError, ReplayError, Unusable};
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::table_writer::Files;
 use consortium_host::recovery::LogScan;
 use consortium_replica::Record;
 use consortium_replica::log_records::{self, Name};
@@ -17,10 +20,7 @@ use consortium_storage::{
 };
 
 use super::{Opening, Start};
-use crate::error::{NodeError, ReplayError, Unusable};
 use crate::progress::Progress;
-use crate::store::index::Index;
-use crate::store::table_writer::Files;
 
 /// Opens the log and passes its records to the scanner `scan`. Fails if a file is missing or
 /// unreadable, or belongs to another chain.
@@ -125,12 +125,12 @@ mod tests {
     use consortium_blocks::{BatchRef, Body};
     use consortium_committee::ViewId;
     use consortium_crypto::{Digest, Domain};
+    use consortium_datadir::store::table_writer::Boundary;
+    use consortium_datadir::testing::World;
     use consortium_host::recovery::Database;
     use consortium_replica::{Decided, Execution, Ledger};
 
     use super::*;
-    use crate::store::table_writer::Boundary;
-    use crate::testing::World;
 
     #[test]
     fn a_batch_that_a_block_above_the_snapshot_names_again_counts_still() {

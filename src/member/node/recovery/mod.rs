@@ -17,6 +17,13 @@ use consortium_application::{Application, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::SecretKey;
+use consortium_datadir::error::{NodeError, ReplayError, unsupported};
+use consortium_datadir::predecessor_state::PredecessorState;
+use consortium_datadir::store::evictor::Evictor;
+use consortium_datadir::store::index::{Index, IndexError};
+use consortium_datadir::store::page_store::{CacheOptions, PageStore, with_small_cache};
+use consortium_datadir::store::snapshot_store::SnapshotStore;
+use consortium_datadir::store::table_writer::{Files, TableWriter};
 use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
 use consortium_host::snapshots::UnreadableError;
 use consortium_replica::log_records::Name;
@@ -27,16 +34,8 @@ use consortium_storage::{
 
 use self::log_scan::{discard_up_to, read_log};
 use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
-pub use self::tables::{TABLES, remembered};
-use super::error::{NodeError, ReplayError};
-use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
-use super::store::evictor::Evictor;
-use super::store::index::{Index, IndexError};
-use super::store::snapshot_store::SnapshotStore;
-use super::store::table_writer::{Files, TableWriter};
 use super::sync::state_sync;
-use crate::store::page_store::{CacheOptions, PageStore, with_small_cache};
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {
@@ -156,7 +155,7 @@ impl Storage for Opened<'_> {
                 }
                 Err(RestoreSnapshotError::Ended) => return Err(NodeError::Ended),
                 Err(RestoreSnapshotError::Snapshot(UnreadableError::Unsupported(why))) => {
-                    return Err(NodeError::unsupported(why));
+                    return Err(unsupported(why));
                 }
                 Err(error) => {
                     let height = snapshot.taken.height;
@@ -366,11 +365,11 @@ fn index_records(
 mod tests {
     use consortium_application::kv;
     use consortium_crypto::Digest;
+    use consortium_datadir::keys;
+    use consortium_datadir::testing::World;
 
     use super::tables::{fresh, open};
     use super::*;
-    use crate::keys;
-    use crate::testing::World;
 
     #[test]
     fn a_start_that_is_ended_loses_nothing_and_the_next_one_is_whole() {

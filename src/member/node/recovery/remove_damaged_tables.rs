@@ -4,9 +4,8 @@
 
 use std::path::Path;
 
+use consortium_datadir::error::NodeError;
 use consortium_storage::{remade_tables, remove_tables};
-
-use crate::error::NodeError;
 
 /// The maximum number of rebuilds within a day. A disk that damages the database more often is
 /// likely to damage the log too, and the log cannot be rebuilt.

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use consortium_api::BootstrapStage;
 use consortium_application::Application;
 use consortium_committee::Height;
+use consortium_datadir::error::{NodeError, ReplayError, unsupported};
+use consortium_datadir::store::index::{Index, IndexError, kept};
+use consortium_datadir::store::saved_state::StateChanges;
+use consortium_datadir::store::table_writer::TableWriter;
 use consortium_host::recovery::{self, Replay, Replayed};
 
-use crate::error::{NodeError, ReplayError};
 use crate::progress::Progress;
-use crate::store::index::{Index, IndexError, kept};
-use crate::store::saved_state::StateChanges;
-use crate::store::table_writer::TableWriter;
 
 /// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ fn tidy(
 pub(super) fn describe(error: recovery::ReplayError<IndexError>) -> NodeError {
     use recovery::ReplayError as Failure;
     NodeError::Replay(match error {
-        Failure::Unsupported(why) => return NodeError::unsupported(why),
+        Failure::Unsupported(why) => return unsupported(why),
         Failure::Storage(error) => error.into(),
         Failure::InvalidBatch(reason) => ReplayError::Record { reason },
         Failure::MissingBatch(height, batch) => ReplayError::Batch { height, batch },

@@ -9,6 +9,16 @@ use std::collections::BTreeMap;
 use consortium_application::Application;
 use consortium_blocks::codec;
 use consortium_committee::Height;
+use consortium_datadir::error::{NodeError, damaged};
+use consortium_datadir::predecessor_state::PredecessorState;
+use consortium_datadir::store::audit_notes::AUDIT_NOTES;
+use consortium_datadir::store::index::{self, StoredResult};
+use consortium_datadir::store::result_rows::result_rows;
+use consortium_datadir::store::saved_state::save_whole;
+use consortium_datadir::store::snapshot_store::SnapshotStore;
+use consortium_datadir::store::state_runs::StateRuns;
+use consortium_datadir::store::table_writer::{Boundary, Files, STANDING, Standing, thin_out};
+use consortium_datadir::store::{ids, receipt_tiles};
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_replica::Ledger;
 use consortium_replica::ledger::{IdScope, RestoreError};
@@ -16,16 +26,6 @@ use consortium_replica::snapshot::Content;
 use consortium_storage::{Batch, PageFile, Position, Range, TableError, Tables};
 
 use super::{Opening, Start};
-use crate::error::{NodeError, damaged};
-use crate::predecessor_state::PredecessorState;
-use crate::store::audit_notes::AUDIT_NOTES;
-use crate::store::index::{self, StoredResult};
-use crate::store::result_rows::result_rows;
-use crate::store::saved_state::save_whole;
-use crate::store::snapshot_store::SnapshotStore;
-use crate::store::state_runs::StateRuns;
-use crate::store::table_writer::{Boundary, Files, STANDING, Standing, thin_out};
-use crate::store::{ids, receipt_tiles};
 
 /// The maximum number of rows in one database commit.
 const ROWS_AT_ONCE: usize = 8192;
@@ -155,10 +155,10 @@ pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     tables.commit(first)?;
     tables.flush()?;
     // The metadata is gone, so the next start deletes any rows that a crash leaves here.
-    let all = super::TABLES.map(|table| (table, Range::all()));
+    let all = consortium_datadir::store::TABLES.map(|table| (table, Range::all()));
     thin_out(tables, all)?;
     let mut rest = Batch::new();
-    for table in crate::recovery::TABLES {
+    for table in consortium_datadir::store::TABLES {
         rest.delete_range(table, Range::all());
     }
     if let Some(notes) = notes {
@@ -227,12 +227,11 @@ fn fill(
         // resubmitted with a later expiry may stay valid for longer. The result is therefore stored
         // at most `span` blocks before that expiry.
         let at = executed.height.max(executed.expiry.minus(span));
-        results.entry(at).or_default().push(StoredResult {
+        results.entry(at).or_default().push(index::unplaced_result(
             client,
             client_sequence,
             executed,
-            place: None,
-        });
+        ));
     }
     write(results)?;
     for chunks in content.ids.chunks(ID_CHUNKS_AT_ONCE) {
@@ -265,4 +264,15 @@ fn fill(
     batch.put(index::META, STANDING, codec::encode(&standing));
     tables.commit(batch)?;
     Ok(tables.flush()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_that_was_ended_is_not_a_fault() {
+        let error = NodeError::from(RestoreSnapshotError::Ended);
+        assert!(matches!(error, NodeError::Ended), "{error}");
+    }
 }

@@ -7,40 +7,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consortium_api::BootstrapStage;
-use consortium_blocks::{Parameters, codec};
+use consortium_blocks::codec;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::store::application_entries::ApplicationEntries;
+use consortium_datadir::store::saved_state::{is_paged, reopen};
+use consortium_datadir::store::table_writer::{Files, STANDING, Standing, affirm};
+use consortium_datadir::store::{TABLES, ids, index, remembered};
 use consortium_membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsError};
 use consortium_replica::Ledger;
-use consortium_replica::ledger::Memory;
 use consortium_storage::{
-    Direction, PageFile, Position, Range, TableError, TableOptions, Tables, open_tables,
-    pages_need_verification,
+    PageFile, Position, TableError, TableOptions, Tables, open_tables, pages_need_verification,
 };
 
 use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
-use crate::error::NodeError;
-use crate::store::application_entries::{ApplicationEntries, UNREAD};
-use crate::store::receipt_tiles;
-use crate::store::result_rows::{decode_results, expiry};
-use crate::store::saved_state::{is_paged, reopen};
-use crate::store::table_writer::{Files, STANDING, Standing, affirm, remembered_from};
-use crate::store::{ids, index};
-
-/// The names of all tables.
-pub const TABLES: [&str; 10] = [
-    index::META,
-    index::BLOCKS,
-    index::CERTIFICATES,
-    index::BATCHES,
-    index::RESULTS,
-    index::SEQUENCES,
-    index::STATE,
-    receipt_tiles::TILES,
-    index::RUNS,
-    index::LONG_RESULTS,
-];
 
 /// Opens the database and loads its state. A damaged database is replaced by an empty one.
 pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), NodeError> {
@@ -220,42 +202,4 @@ fn register(
     // list is detected as damage.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));
     Ok(register.map(Some))
-}
-
-/// Loads the executed transactions that have not expired at height `tip`. Also returns the highest
-/// expiry among them. Stops if `should_continue` returns false.
-pub fn remembered(
-    tables: &dyn Tables,
-    tip: Height,
-    parameters: &Parameters,
-    should_continue: &dyn Fn() -> bool,
-) -> Result<Result<(Memory, Height), String>, TableError> {
-    let span = u64::from(parameters.expiry_blocks_max);
-    let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
-    let (mut entries, mut until) = (Memory::default(), Height(0));
-    loop {
-        if !should_continue() {
-            return Ok(Err(UNREAD.into()));
-        }
-        let range = Range::starting_at(&from);
-        let rows = tables.scan(index::RESULTS, &range, Direction::Forward, 64)?;
-        let Some((last, _)) = rows.last() else { break };
-        from = last.clone();
-        from.push(0);
-        for (_, row) in rows {
-            // Most rows contain only expired transactions, so skip them without decoding.
-            if expiry(&row).is_some_and(|expiry| expiry < tip) {
-                continue;
-            }
-            let kept = match decode_results(&row) {
-                Ok(kept) => kept,
-                Err(error) => return Ok(Err(error.to_string())),
-            };
-            for one in kept.into_iter().filter(|one| one.executed.expiry >= tip) {
-                until = until.max(one.executed.expiry);
-                entries.put(&(one.client, one.client_sequence), &one.executed);
-            }
-        }
-    }
-    Ok(Ok((entries, until)))
 }

@@ -7,10 +7,9 @@
 use bytes::Bytes;
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
+use consortium_datadir::store::index::Index;
 use consortium_replica::serve::{self, Archive};
 use consortium_replica::{Block, Message, Wanted};
-
-use crate::store::index::Index;
 
 /// The stored chain, cut off after the last block that a removed member may read.
 pub(crate) struct Truncated<'a> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consortium_committee::ViewId;
+use consortium_datadir::Neighbours;
 use consortium_machine::Time;
 use consortium_membership::register::{Motion, Operation};
 use consortium_replica::{Message, Wanted};
@@ -11,7 +12,6 @@ use consortium_replica::{Message, Wanted};
 use super::frames::{Frame, Mailbox};
 use super::own::OwnRemoval;
 use super::*;
-use crate::Neighbours;
 use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::peers::Peers;
 use crate::tests::register::{Members, id, key};

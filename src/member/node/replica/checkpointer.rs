@@ -20,6 +20,12 @@ use std::time::{Duration, Instant};
 use consortium_application::{self as application, Piece, Pieces};
 use consortium_blocks::{CheckpointRules, Header};
 use consortium_committee::Height;
+use consortium_datadir::config::Resources;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::store::index::{Index, IndexError};
+use consortium_datadir::store::proofs::LookupError;
+use consortium_datadir::store::snapshot_store::{self, SnapshotStore, SnapshotStoreError};
+use consortium_datadir::store::view_chain;
 use consortium_host::snapshots::{Retained, Retention, proof_of, unproved};
 use consortium_replica::Command;
 use consortium_replica::ledger::Base;
@@ -29,14 +35,8 @@ use consortium_storage::PackError;
 use super::recent_blocks::RecentBlocks;
 use super::scrubber::{self, Scrubber};
 use crate::clock::Clock;
-use crate::config::Resources;
-use crate::error::NodeError;
 use crate::messages::{CheckpointWork, TableNote, ToReplica};
 use crate::status::{self, SharedStatus};
-use crate::store::index::{Index, IndexError};
-use crate::store::proofs::LookupError;
-use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
-use crate::store::view_chain;
 use crate::sync::sync_server::SharedLeases;
 use crate::wakeup::WakingSender;
 
@@ -243,7 +243,7 @@ impl Checkpointer {
         self.shared_status.snapshotted(seconds);
         self.tell(Command::Taken(taken));
         if self.snapshot_store().catalog().has_too_many_uncertified() {
-            self.snapshot_store().keep(&self.retained().snapshots)?;
+            snapshot_store::keep(self.snapshot_store(), &self.retained().snapshots)?;
         }
         Ok(())
     }
@@ -295,7 +295,7 @@ impl Checkpointer {
         // A checkpoint's proof can be verified only with the reconfiguration blocks that lead to it
         // from genesis, so store those first.
         self.keep_steps(proof.certificate.ballot.height)?;
-        Ok(self.snapshot_store().certify(&proof)?)
+        Ok(snapshot_store::certify(self.snapshot_store(), &proof)?)
     }
 
     /// Starts pruning by asking the replica to copy the records that it still needs out of old log
@@ -347,7 +347,7 @@ impl Checkpointer {
             self.recent_blocks
                 .expired(&self.index, next_floor, now_us, WARNING_PERCENT)
         });
-        let expiring = &self.snapshot_store().disk_usage().expiring_height;
+        let expiring = &snapshot_store::disk_usage(self.snapshot_store()).expiring_height;
         expiring.store(height.unwrap_or_default().0, Ordering::Relaxed);
     }
 
@@ -379,14 +379,14 @@ impl Checkpointer {
         }
         // Write the oldest first, so that a crash leaves no gap.
         for step in steps.iter().rev() {
-            self.snapshot_store().add_step(step)?;
+            snapshot_store::add_step(self.snapshot_store(), step)?;
         }
         Ok(())
     }
 
     /// Deletes the snapshots that are no longer retained.
     fn delete_old_snapshots(&mut self) -> Result<(), CheckpointerError> {
-        let freed = self.snapshot_store().keep(&self.retained().snapshots)?;
+        let freed = snapshot_store::keep(self.snapshot_store(), &self.retained().snapshots)?;
         tracing::info!(freed, "deleted old snapshots");
         Ok(())
     }

@@ -9,13 +9,13 @@ use std::sync::mpsc::{Receiver, SyncSender};
 
 use consortium_application::Application;
 use consortium_committee::Height;
+use consortium_datadir::store::saved_state::StateChanges;
 use consortium_host::{execute, extra_work};
 use consortium_replica::Execute;
 
 use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 use crate::status::latest::Latest;
-use crate::store::saved_state::StateChanges;
 use crate::wakeup::WakingSender;
 
 /// The application's state at the previous certified block is normally kept for readers. That state

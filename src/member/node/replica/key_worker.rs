@@ -10,16 +10,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use consortium_blocks::Call;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_datadir::error::NodeError;
+use consortium_datadir::keys::seat_keys::SeatKeys;
 use consortium_membership::register::{Register, Stage};
 use consortium_net::Peer;
 use consortium_replica::Command;
 
 use super::next_identity::NextIdentity;
 use super::own_transaction::OwnTransaction;
-use crate::error::NodeError;
 use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Checks, SubmissionQueue};
-use crate::keys::seat_keys::SeatKeys;
 use crate::messages::{KeyWork, ToReplica};
 use crate::status::SharedStatus;
 use crate::wakeup::WakingSender;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use consortium_blocks::Call;
 use consortium_committee::{Height, MemberId};
+use consortium_datadir::contacts::ContactBook;
 use consortium_machine::Time;
 use consortium_membership::register::Register;
 use consortium_net::{Lane, Net, Peer};
@@ -16,7 +17,6 @@ use consortium_replica::{Consortium, Wanted};
 
 use super::caught_up::CaughtUpReporter;
 use super::upgrade::UpgradeReporter;
-use crate::contacts::ContactBook;
 use crate::messages::{KeyWork, SyncRequest};
 use crate::peers::Peers;
 use crate::removal::frames::{Frame, Mailbox};

@@ -14,12 +14,12 @@ use std::time::Duration;
 use consortium_blocks::NextKey;
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, SecretKey};
+use consortium_datadir::contacts::{self, Contacts};
+use consortium_datadir::error::NodeError;
+use consortium_datadir::keys::{KeyError, succession};
 use consortium_net::{self as net, Net, Peer};
 use consortium_replica::Message;
 
-use crate::contacts::{self, Contacts};
-use crate::error::NodeError;
-use crate::keys::{KeyError, succession};
 use crate::outbound::send;
 use crate::removal::{Cause, is_member, own};
 use crate::status::SharedStatus;

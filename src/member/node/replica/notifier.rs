@@ -11,16 +11,16 @@ use std::sync::mpsc::{Receiver, SyncSender};
 
 use consortium_committee::Height;
 use consortium_crypto::threshold;
+use consortium_datadir::error::{self, NodeError, ReplayError};
+use consortium_datadir::store::index::{Index, kept};
 use consortium_host::anchor::Anchor;
 use consortium_host::snapshots::{CheckpointWatch, Retention};
 use consortium_replica::{Applied, Event};
 
 use super::driver::offer;
-use crate::error::{self, NodeError, ReplayError};
 use crate::intake::pending_replies::PendingReplies;
 use crate::messages::{CheckpointWork, KeyWork, News, TableNote};
 use crate::status::SharedStatus;
-use crate::store::index::{Index, kept};
 use crate::sync::state_sync;
 
 /// The state of the `notifier` thread.

@@ -3,6 +3,7 @@
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
+use consortium_datadir::keys;
 use consortium_host::caught_up::Attempts;
 use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
@@ -11,7 +12,6 @@ use tokio::sync::oneshot::error::TryRecvError;
 use crate::identity::MemberIdentity;
 use crate::intake::pending_replies::{Promise, Refused, Response};
 use crate::intake::verifier::{Submission, SubmissionQueue};
-use crate::keys;
 
 /// Submits this member's own transactions, with at most one attempt pending at a time.
 pub(crate) struct OwnTransaction {

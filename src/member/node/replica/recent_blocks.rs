@@ -8,9 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use consortium_committee::Height;
-
-use crate::config::Settings;
-use crate::store::index::Index;
+use consortium_datadir::config::Settings;
+use consortium_datadir::store::index::Index;
 
 /// Recent blocks leave this much free, besides room for one more snapshot.
 const RESERVE_BYTES: u64 = 1 << 30;

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use consortium_checkpoint::Leaf;
 use consortium_committee::Height;
+use consortium_datadir::store::snapshot_store::{self, SnapshotStore};
 use consortium_membership::register::Operation;
 
 use super::own_transaction::OwnTransaction;
 use crate::status::SharedStatus;
-use crate::store::snapshot_store::SnapshotStore;
 
 /// The bytes that are read at once. With [`PAUSE`], that is about 90 GiB a day.
 const SLICE_BYTES: u64 = 16 << 20;
@@ -80,11 +80,11 @@ impl Scrubber {
     fn start_pass(&mut self, store: &SnapshotStore) {
         if self.is_full_pass_due() {
             (self.last_full_pass, self.has_requested) = (Some(Instant::now()), false);
-            store.evict_from_cache();
+            snapshot_store::evict_from_cache(store);
             self.damaged_steps = store.steps().into_iter().map(|(at, _)| at).collect();
             self.damaged_steps
                 .retain(|at| !matches!(store.step(*at), Ok(Some(_))));
-            if let Err(error) = store.repair_descriptions() {
+            if let Err(error) = snapshot_store::repair_descriptions(store) {
                 tracing::error!(%error, "cannot repair the description of a snapshot");
             }
         }

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use consortium_blocks::LedgerRules;
+use consortium_datadir::member_dir::upgrade_files::{CONSENT_FILE, Fence, read_consent};
 use consortium_host::upgrade::Upgrader;
 use consortium_machine::{Span, Time};
 use consortium_replica::Ledger;
@@ -12,7 +13,6 @@ use consortium_storage::StoreError;
 use super::own_transaction::OwnTransaction;
 use crate::identity::MemberIdentity;
 use crate::intake::verifier::SubmissionQueue;
-use crate::upgrade_files::{CONSENT_FILE, Fence, read_consent};
 
 /// How often the member reads the operator's consent, and looks at the consents of the others.
 const LOOK_EVERY: Span = Span::from_ms(400);

@@ -21,6 +21,14 @@ use std::time::Duration;
 use consortium_bootstrap::Pin;
 use consortium_committee::Height;
 use consortium_crypto::threshold;
+use consortium_datadir::config::load_beside_config;
+use consortium_datadir::contacts::Contacts;
+use consortium_datadir::error::{NodeError, RootError, UNFIT, no_entropy};
+use consortium_datadir::member_dir::{DirError, MemberInfo, identify_with, selftest};
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::proofs::Certified;
+use consortium_datadir::store::view_chain::{self, Opened};
+use consortium_datadir::{Tip, keys};
 use consortium_net::{self as net, Net};
 use consortium_replica::newcomer_overlay::NewcomerOverlay;
 use consortium_replica::serve::Archive;
@@ -28,12 +36,8 @@ use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
 use consortium_storage::Store;
 
 use super::clock::Clock;
-use super::config::Settings;
-use super::contacts::Contacts;
-use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
 use super::http::peer_warnings;
-use super::member_dir::{DirError, MemberInfo, identify_with};
 use super::member_files::{MemberFiles, Options, Validated, is_empty_dir};
 use super::messages::ToReplica;
 use super::overlay::prepare;
@@ -41,13 +45,9 @@ use super::progress::Progress;
 use super::recovery::Recovered;
 use super::replica::checkpointer::fits_checkpoints;
 use super::signals::signalled;
-use super::status::{SharedStatus, Tip};
-use super::store::index::Index;
-use super::store::proofs::Certified;
-use super::store::view_chain::{self, Opened};
+use super::status::SharedStatus;
 use super::sync::state_sync::{self, Setup};
 use super::wakeup::WakingSender;
-use super::{keys, selftest};
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ impl Node {
         options: Options,
         progress: &Progress,
     ) -> Result<Self, NodeError> {
-        consortium_replica::set_hash_secret(keys::entropy().map_err(NodeError::no_entropy)?);
+        consortium_replica::set_hash_secret(keys::entropy().map_err(no_entropy)?);
         let mut files = MemberFiles::open(&options)?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
@@ -158,7 +158,7 @@ impl Node {
 /// Fails if the member could not start with its settings, keys, genesis file and data directory.
 pub fn check_member(options: &Options) -> Result<MemberInfo, DirError> {
     Validated::read(options)?;
-    let mut settings = Settings::load_beside_config(&options.dir)?;
+    let mut settings = load_beside_config(&options.dir)?;
     settings.config = options.config.clone();
     identify_with(&options.dir, settings)
 }
@@ -241,7 +241,7 @@ fn catch_up(
         listen,
         overlay: (overlay, prepared.unwrap_or_default()),
         progress,
-        seed: keys::entropy().map_err(NodeError::no_entropy)?,
+        seed: keys::entropy().map_err(no_entropy)?,
     })
 }
 
@@ -252,7 +252,7 @@ fn replica_options(
     options: &Options,
     clock: Clock,
 ) -> Result<consortium_replica::Options, NodeError> {
-    let rng_seed = keys::entropy().map_err(NodeError::no_entropy)?;
+    let rng_seed = keys::entropy().map_err(no_entropy)?;
     let first_counter = (clock.now().0 / 1_000) << 20;
     Ok(files.replica(&options.config, rng_seed, first_counter))
 }

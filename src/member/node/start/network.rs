@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use consortium_committee::MemberId;
+use consortium_datadir::config::Config;
+use consortium_datadir::error::{NodeError, no_entropy};
+use consortium_datadir::keys;
 use consortium_net::{self as net, Net};
 use consortium_replica::Command;
 
 use super::shared::Shared;
-use crate::config::Config;
 use crate::directory::Directory;
-use crate::error::NodeError;
 use crate::forgettable::{self, Holdings};
 use crate::intake::verifier::IntakeThreads;
-use crate::keys;
 use crate::member_files::{MemberFiles, Options};
 use crate::messages::ToReplica;
 use crate::peers::Peers;
@@ -77,7 +77,7 @@ pub(super) fn start(
 ) -> Result<Net, NodeError> {
     let Config { listen_p2p, .. } = options.config;
     let listen = { options.p2p }.map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
-    let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(NodeError::no_entropy)?;
+    let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(no_entropy)?;
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     let options = net::Options {
         identity: files.identity.clone(),

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use consortium_application::{Application, Service};
 use consortium_committee::MemberId;
+use consortium_datadir::config::{Config, Observer};
+use consortium_datadir::forgettable::Journal;
+use consortium_datadir::forgettable::files::{FOLDER, Files};
+use consortium_datadir::store::index::Index;
 use consortium_net::Net;
 use consortium_replica::Consortium;
 
-use crate::books::ServedBooks;
 use crate::clock::Clock;
-use crate::config::{Config, Observer};
 use crate::directory::Directory;
-use crate::forgettable::files::Files;
-use crate::forgettable::{self, Holdings};
+use crate::forgettable::Holdings;
 use crate::handle::{Counts, Handle, Parts};
 use crate::identity::MemberIdentity;
 use crate::intake::pending_replies::PendingReplies;
@@ -22,9 +23,9 @@ use crate::member_files::{MemberFiles, Options};
 use crate::messages::ToReplica;
 use crate::overlay::board::{Board, OverlayState};
 use crate::removal::frames::Mailbox;
+use crate::served_books::ServedBooks;
 use crate::status::SharedStatus;
 use crate::status::latest::Latest;
-use crate::store::index::Index;
 use crate::sync::sync_server::SharedLeases;
 use crate::usage_history::UsageHistory;
 use crate::wakeup::{Wakeup, WakingSender};
@@ -76,9 +77,9 @@ impl Shared {
         let (who, data) = (files.who(&options.config), files.store.dir().to_path_buf());
         let validator = (files.plugin.make)();
         let holdings = validator.offers(Service::ForgettableValues).then(|| {
-            let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
+            let (files, latest) = (Files(data.join(FOLDER)), Arc::clone(&latest));
             let holdings = Holdings::new(files, Box::new(move || latest.get()));
-            Arc::new(holdings.with_journal(forgettable::Journal::of(&options.dir)))
+            Arc::new(holdings.with_journal(Journal::of(&options.dir)))
         });
         let (wakeup, dropped) = (Arc::<Wakeup>::default(), Arc::<DroppedFrames>::default());
         let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));

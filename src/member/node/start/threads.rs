@@ -7,6 +7,10 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
 use consortium_crypto::Digest;
+use consortium_datadir::config::load_beside_config;
+use consortium_datadir::contacts::ContactBook;
+use consortium_datadir::error::{NodeError, no_entropy};
+use consortium_datadir::keys;
 use consortium_replica::{Consortium, PrefetchedBlocks};
 use consortium_storage::{GroupCommit, GroupOptions};
 
@@ -15,15 +19,12 @@ use super::shared::{Senders, Shared};
 use super::workers::Workers;
 use super::{Node, resume};
 use crate::clock::Clock;
-use crate::config::Settings;
-use crate::contacts::ContactBook;
-use crate::error::NodeError;
 use crate::handle::Counts;
 use crate::intake::verifier::IntakeThreads;
 use crate::links::Links;
 use crate::member_files::{MemberFiles, Options};
 use crate::messages::{INBOX_MAX, TO_REPLICA_MAX};
-use crate::overlay::Prepared;
+use crate::overlay::{self, Prepared};
 use crate::peers::Peers;
 use crate::recovery::Recovered;
 use crate::removal::own::OwnRemoval;
@@ -41,7 +42,6 @@ use crate::status::latest::Latest;
 use crate::sync::request_queue::Missed;
 use crate::trusted_time::TrustedTime;
 use crate::wakeup::waking_queue;
-use crate::{keys, overlay};
 
 /// Starts all threads of a member. `prefetched` contains the blocks that were fetched with a
 /// checkpoint. If this fails, no vote has been sent.
@@ -52,7 +52,7 @@ pub(super) fn start(
     options: Options,
 ) -> Result<Node, NodeError> {
     let (index, clock, data) = (recovered.index, Clock::start(), files.store.dir());
-    let settings = Settings::load_beside_config(&options.dir)?;
+    let settings = load_beside_config(&options.dir)?;
     let recent_blocks = RecentBlocks::new(&settings, data.into());
     let anchor = notifier::awaited(data, &index)?;
     let (replica, status) = resume(&files, &options, &index, recovered.restored, clock)?;
@@ -161,7 +161,7 @@ fn sparse_links(
     prepared: &Prepared,
     replica: &Consortium,
 ) -> Result<Option<SparseLinks>, NodeError> {
-    let seed = Digest(keys::entropy().map_err(NodeError::no_entropy)?);
+    let seed = Digest(keys::entropy().map_err(no_entropy)?);
     let target = prepared.links_target;
     let target = target.filter(|_| !replica.has_group_engine());
     Ok(target.map(|target| SparseLinks::new(Links::new(target, seed))))

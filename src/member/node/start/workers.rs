@@ -10,6 +10,12 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use bytes::Bytes;
 use consortium_application::Application;
 use consortium_bootstrap::QuotaOptions;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::forgettable::files::Files;
+use consortium_datadir::forgettable::successor_folder;
+use consortium_datadir::keys::seat_keys::SeatKeys;
+use consortium_datadir::store::evictor::Evictor;
+use consortium_datadir::store::table_writer::TableWriter;
 use consortium_host::anchor::Anchor;
 use consortium_host::snapshots::CheckpointWatch;
 use consortium_replica::PrefetchedBlocks;
@@ -17,10 +23,7 @@ use consortium_replica::hosted::Job;
 
 use super::shared::{Senders, Shared};
 use crate::clock::Clock;
-use crate::error::NodeError;
-use crate::forgettable::files::Files;
-use crate::forgettable::{self, Watch, successor};
-use crate::keys::seat_keys::SeatKeys;
+use crate::forgettable::{self, Watch};
 use crate::messages::{
     APPLICATION_WORK_MAX, ApplicationWork, BLOCK_REQUESTS_MAX, BlockRequest, CHECKPOINT_WORK_MAX,
     CheckpointWork, InboxItem, JOBS_MAX, KEY_WORK_MAX, KeyWork, NEWS_MAX, News, OVERLAY_STATES_MAX,
@@ -37,8 +40,6 @@ use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::scrubber::Scrubber;
 use crate::replica::write_behind::WriteBehind;
 use crate::spawner::Spawner;
-use crate::store::evictor::Evictor;
-use crate::store::table_writer::TableWriter;
 use crate::sync::prefetched_blocks::PrefetchedServer;
 use crate::sync::request_queue::{RequestSender, sync_queue};
 use crate::sync::sync_server::{SyncServer, quota};
@@ -154,7 +155,7 @@ impl Workers<'_> {
         let Some(holdings) = &shared.holdings else {
             return Ok(());
         };
-        let carried = successor::folder(&shared.dir.join(&shared.config.genesis));
+        let carried = successor_folder(&shared.dir.join(&shared.config.genesis));
         let worker = forgettable::Worker {
             holdings: Arc::clone(holdings),
             net: Arc::clone(&self.senders.net),

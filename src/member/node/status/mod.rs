@@ -23,6 +23,10 @@ use consortium_blocks::Header;
 use consortium_bootstrap::Pin;
 use consortium_committee::{Certificate, Height, MemberId, Taken, View};
 use consortium_crypto::Digest;
+use consortium_datadir::Tip;
+use consortium_datadir::error::RootError;
+use consortium_datadir::shell_quoting::word;
+use consortium_datadir::store::proofs::Certified;
 use consortium_membership::register::Register;
 use consortium_replica::ledger::Remembered;
 use consortium_replica::{Change, Fault, Ledger, Overview, Untimely};
@@ -33,19 +37,7 @@ use self::heights::Heights;
 use self::lag::{Lag, OwnPosition};
 use self::report::Report;
 use self::view_health::ViewHealth;
-use super::error::RootError;
 use super::removal::{Cause, Removal};
-use super::shell_quoting::word;
-use super::store::proofs::Certified;
-
-/// The newest applied block.
-#[derive(Clone, Debug)]
-pub struct Tip {
-    /// The block's header.
-    pub header: Header,
-    /// The digest of the header.
-    pub digest: Digest,
-}
 
 #[derive(Debug)]
 struct State {

@@ -13,6 +13,10 @@ use consortium_blocks::{Genesis, Step};
 use consortium_bootstrap::{Ask, Leases, Message, Quota, QuotaOptions, snapshot_source};
 use consortium_checkpoint::Leaf;
 use consortium_committee::{Height, MemberId, Taken, ViewId};
+use consortium_datadir::config::Resources;
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::proofs::LookupError;
+use consortium_datadir::store::view_chain::{self, Opened, newest_view};
 use consortium_host::snapshots::{self, Catalog, Server, Stock};
 use consortium_machine::Time;
 use consortium_net::Net;
@@ -20,15 +24,11 @@ use consortium_replica::{Block, Message as Frame, Standing, Wanted, serve};
 
 use super::request_queue::RequestQueue;
 use crate::clock::Clock;
-use crate::config::Resources;
 use crate::messages::SyncRequest;
 use crate::outbound::{lane, send};
 use crate::removal::frames::Mailbox;
 use crate::removal::serve::Truncated;
 use crate::status::SharedStatus;
-use crate::store::index::Index;
-use crate::store::proofs::LookupError;
-use crate::store::view_chain::{self, Opened};
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
 /// sync servers grant them, and the checkpointer respects them.
@@ -206,7 +206,7 @@ impl SyncServer {
             at: Height(0),
         };
         let certified = self.shared_status.newest_certified();
-        let opened = certified.and_then(|held| Opened::newest(&self.index, &held).ok());
+        let opened = certified.and_then(|held| newest_view(&self.index, &held).ok());
         opened.unwrap_or(first)
     }
 }

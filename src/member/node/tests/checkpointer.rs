@@ -10,19 +10,20 @@ use consortium_blocks::body::Checkpoint;
 use consortium_checkpoint::{Leaf, Manifest, Section};
 use consortium_committee::{Certificate, Height, MemberId, Seat, Taken};
 use consortium_crypto::{Digest, Signature};
+use consortium_datadir::Tip;
+use consortium_datadir::error::NodeError;
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::proofs::Certified;
+use consortium_datadir::testing::{World, block_at, block_mut};
 use consortium_host::snapshots::Retention;
 use consortium_replica::{Ledger, Record};
 
 use crate::clock::Clock;
-use crate::error::NodeError;
 use crate::messages::{CheckpointWork, TableNote};
 use crate::replica::checkpointer::{Checkpointer, fits_checkpoints};
+use crate::status::SharedStatus;
 use crate::status::view_health::tests::overview;
-use crate::status::{SharedStatus, Tip};
-use crate::store::index::Index;
-use crate::store::proofs::Certified;
 use crate::sync::sync_server::SharedLeases;
-use crate::testing::{World, block_at, block_mut};
 use crate::wakeup;
 
 /// Blocks from one checkpoint block to the next; each names the snapshot of two blocks before.

@@ -12,6 +12,12 @@ use consortium_blocks::{
 };
 use consortium_committee::{Height, Taken};
 use consortium_crypto::{Digest, Verifier};
+use consortium_datadir::config::CONFIG_FILE;
+use consortium_datadir::init::{member_dir, observer_dir};
+use consortium_datadir::store::receipt_tiles;
+use consortium_datadir::store::snapshot_store::SnapshotStore;
+use consortium_datadir::testing::open_redb;
+use consortium_datadir::{Config, read_genesis};
 use consortium_membership::register;
 use consortium_net::Limits;
 use consortium_offline::{SnapshotsVerdict, VerifyDir, verify_snapshots};
@@ -24,12 +30,7 @@ use super::cluster::{
     PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_all, start_alone,
     start_in, verified_in,
 };
-use crate::config::CONFIG_FILE;
-use crate::init::{member_dir, observer_dir};
-use crate::store::receipt_tiles;
-use crate::store::snapshot_store::SnapshotStore;
-use crate::testing::open_redb;
-use crate::{Config, Handle, Node, Promise, read_genesis};
+use crate::{Handle, Node, Promise};
 
 /// A value of this size fills log files soon.
 const VALUE: usize = 100 << 10;

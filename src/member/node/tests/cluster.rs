@@ -9,16 +9,14 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey, Verifier};
+use consortium_datadir::init::{self, Cluster};
+use consortium_datadir::{Config, NodeError, Resources, Unusable, read_genesis};
 use consortium_offline::{Verdict as Verified, VerifyDir, verify_dir};
 use consortium_replica::{Denied, Verdict};
 use futures_util::StreamExt;
 use tokio::net::TcpSocket;
 
-use crate::init::{self, Cluster};
-use crate::{
-    Config, Handle, Node, NodeError, Options, Promise, Refused, Resources, Settled, Settlement,
-    Unusable, read_genesis,
-};
+use crate::{Handle, Node, Options, Promise, Refused, Settled, Settlement};
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use consortium_api::Host;
 use consortium_blocks::Parameters;
 use consortium_committee::Height;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::store::{TABLES, index};
 use consortium_storage::remade_tables;
 use futures_util::StreamExt;
 use redb::{Database, ReadableTable, TableDefinition};
@@ -14,9 +16,7 @@ use super::checkpoints::{fill, parameters};
 use super::cluster::{
     PATIENCE, copy_all, free_socket, prepare_as, put, start, start_alone, start_in, verified_in,
 };
-use crate::init::member_dir;
-use crate::store::index;
-use crate::{Node, Options, Promise, recovery, run};
+use crate::{Node, Options, Promise, run};
 
 /// Transactions of each ledger here.
 const COUNT: usize = 12;
@@ -140,7 +140,7 @@ async fn a_log_that_was_once_pruned_is_rebuilt_from_the_snapshot_even_without_pr
 /// Changes the row of `number` in `table`, and leaves the file whole.
 fn spoil(dir: &Path, table: &str, number: u64) {
     let rows: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("rows");
-    let place = recovery::TABLES.iter().position(|name| *name == table);
+    let place = TABLES.iter().position(|name| *name == table);
     let place = u8::try_from(place.expect("a table")).expect("a few tables");
     let key = [&[place][..], &number.to_be_bytes()].concat();
     let database = Database::open(file(dir)).expect("nobody has it open");

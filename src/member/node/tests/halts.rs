@@ -5,12 +5,12 @@ use std::fs;
 use consortium_api::Host;
 use consortium_committee::{Height, Taken};
 use consortium_crypto::Digest;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_checkpoint};
 use consortium_host::snapshots::StoredSnapshot;
 use consortium_replica::Change;
 
 use super::cluster::{put, start, start_alone};
-use crate::init::member_dir;
-use crate::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_checkpoint};
 use crate::tests::checkpoints::parameters;
 use crate::{Node, Promise};
 

@@ -6,10 +6,10 @@ use consortium_api::{self as api, Host, Refusal, Wait};
 use consortium_application::kv::Operation;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
+use consortium_datadir::init::member_dir;
 
 use super::checkpoints::{fill, parameters};
 use super::cluster::{admitted, client, put, start, start_alone, verified_in};
-use crate::init::member_dir;
 use crate::{Node, Promise};
 
 /// Two writes with ids, of which the second fails. They stay remembered until `expiry`.

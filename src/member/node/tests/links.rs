@@ -5,11 +5,11 @@ use std::fs;
 use consortium_api::{HealthLevel, Host, MemberState};
 use consortium_blocks::{Parameters, ViewRules};
 use consortium_committee::Risk;
+use consortium_datadir::init::member_dir;
 use futures_util::FutureExt;
 
 use super::cluster::{prepare_as, put};
 use super::removal::until;
-use crate::init::member_dir;
 use crate::{Node, Options, Promise};
 
 const MEMBERS: usize = 12;

@@ -10,18 +10,18 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction, codec};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::init;
+use consortium_datadir::store::index::{LONG_RESULTS, RESULTS, unplaced_result};
+use consortium_datadir::store::inline_results::InlineResults;
+use consortium_datadir::store::long_results;
+use consortium_datadir::store::result_rows::{decode_results, result_rows};
+use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_replica::{Executed, Outcome};
 use consortium_storage::{Batch, Direction, Range, Row, Tables};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
-use crate::store::index::{LONG_RESULTS, RESULTS, StoredResult};
-use crate::store::inline_results::InlineResults;
-use crate::store::long_results;
-use crate::store::result_rows::{decode_results, result_rows};
-use crate::testing::edit_tables;
-use crate::testing::open_redb;
-use crate::{Handle, init};
+use crate::Handle;
 
 const VALUE_BYTES: usize = 100_000;
 /// Enough reads to exceed one page of a block.
@@ -174,10 +174,8 @@ fn a_block_of_an_earlier_release_is_scanned_only_once() {
     };
     let (heights, mut batch) = ([Height(1), Height(2)], Batch::new());
     for height in heights {
-        let kept = [0, 1].map(|position| StoredResult {
-            client: client().public(),
-            client_sequence: position as u64,
-            executed: Executed {
+        let kept = [0, 1].map(|position| {
+            let executed = Executed {
                 height,
                 index: position as u32,
                 sequence: position as u64,
@@ -185,8 +183,8 @@ fn a_block_of_an_earlier_release_is_scanned_only_once() {
                 operation: Digest([0; 32]),
                 outcome: outcome(position),
                 outcome_digest: outcome(position).digest(),
-            },
-            place: None,
+            };
+            unplaced_result(client().public(), position as u64, executed)
         });
         for (key, row) in result_rows(height, &kept) {
             batch.put(RESULTS, key, row);

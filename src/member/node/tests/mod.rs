@@ -5,7 +5,6 @@ mod checkpointer;
 mod checkpoints;
 mod cluster;
 mod damage;
-mod files;
 mod halts;
 mod ids;
 #[cfg(feature = "threshold")]
@@ -19,11 +18,9 @@ mod removal;
 mod repeats;
 #[cfg(feature = "threshold")]
 mod samples;
-mod seat_keys;
 mod selftest;
 mod single_member;
 mod slow_disk;
-mod snapshot_store;
 mod surplus_votes;
 mod table_writer;
 mod values;

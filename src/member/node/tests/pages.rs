@@ -9,6 +9,11 @@ use consortium_application::records::Records;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::store::application_entries::ApplicationEntries;
+use consortium_datadir::store::index::RUNS;
+use consortium_datadir::store::state_runs;
+use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_replica::Denied;
 use consortium_storage::{PAGE_FILE, Range, remade_tables};
 
@@ -16,11 +21,6 @@ use super::cluster::{
     PATIENCE, admitted, client, copy_all, free_socket, start_alone, start_in, verdict_in,
     verified_in,
 };
-use crate::init::member_dir;
-use crate::store::application_entries::ApplicationEntries;
-use crate::store::index::RUNS;
-use crate::store::state_runs;
-use crate::testing::{edit_tables, open_redb};
 use crate::{Node, Promise, Refused};
 
 const KEYS: u64 = 40;

@@ -6,14 +6,14 @@ use std::path::Path;
 use consortium_application::kv::Operation;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::store::index::BATCHES;
+use consortium_datadir::store::receipt_tiles::{PIN, TILES, key, pin_key};
+use consortium_datadir::testing::edit_tables;
 use consortium_storage::{Direction, Range, Row};
 
 use super::checkpoints::{fill, parameters};
 use super::cluster::{admitted, client, put_bytes, start, start_alone, verdict_in, verified_in};
-use crate::init::member_dir;
-use crate::store::index::BATCHES;
-use crate::store::receipt_tiles::{PIN, TILES, key, pin_key};
-use crate::testing::edit_tables;
 use crate::{Node, Promise};
 
 fn rows(dir: &Path, table: &str) -> Vec<Row> {

@@ -2,10 +2,10 @@
 
 use consortium_blocks::Parameters;
 use consortium_committee::Height;
+use consortium_datadir::config::Settings;
 
 use super::cluster::{put_bytes, start_alone};
 use crate::Promise;
-use crate::config::Settings;
 use crate::replica::recent_blocks::RecentBlocks;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,8 @@ use consortium_api::{ForgettableHost, Host, Refusal, Wait};
 use consortium_blocks::{BatchRef, Parameters, SignedGroup, Transaction};
 use consortium_committee::{Height, KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_datadir::init::member_dir;
+use consortium_datadir::{Config, keys};
 use consortium_membership::register::{Motion, Operation, Request};
 use consortium_replica::serve::Archive;
 use consortium_replica::{Message, Wanted};
@@ -14,10 +16,9 @@ use tempfile::TempDir;
 
 use super::checkpoints::parameters;
 use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
-use crate::init::member_dir;
 use crate::removal::serve::Truncated;
 use crate::removal::{Cause, Removal};
-use crate::{Config, Node, Options, Promise, keys};
+use crate::{Node, Options, Promise};
 
 /// Founders, of which the last one is removed.
 struct Ledger {

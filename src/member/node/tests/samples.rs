@@ -2,9 +2,9 @@
 
 use consortium_blocks::{Body, Parameters, ViewRules};
 use consortium_committee::{Height, MemberId, Risk};
+use consortium_datadir::init::member_dir;
 
 use super::cluster::{PATIENCE, prepare_as, put, start_all, verified_in};
-use crate::init::member_dir;
 use crate::{Node, Promise};
 
 /// Who was drawn for each view by a beacon, as the member's disk has it.

@@ -4,10 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use consortium_datadir::Timing;
+use consortium_datadir::config::Config;
+use consortium_datadir::member_dir::selftest::{
+    Measured, Samples, Verdict, measure, time_connects_to,
+};
+
 use super::cluster::{free, reserved};
-use crate::Timing;
-use crate::config::Config;
-use crate::selftest::{Measured, Samples, Verdict, measure, time_connects_to};
 
 fn samples(fastest_us: u64, p99_us: u64) -> Samples {
     Samples {

@@ -7,14 +7,13 @@ use consortium_api::{Host, Page};
 use consortium_application::kv::Operation;
 use consortium_blocks::{Parameters, ViewRules, codec};
 use consortium_committee::{Height, ViewId};
+use consortium_datadir::init::member_dir;
+use consortium_datadir::store::index::{self, BLOCKS as PLACES, META};
+use consortium_datadir::store::table_writer::{STANDING, Standing};
+use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_storage::Tables;
 
 use super::cluster::{executed, prepare_as, put, start, verdict_in, verified_in};
-use crate::init::member_dir;
-use crate::store::index::{self, BLOCKS as PLACES, META};
-use crate::store::table_writer::{STANDING, Standing};
-use crate::testing::edit_tables;
-use crate::testing::open_redb;
 use crate::{Options, Promise, order_alone};
 
 /// Blocks that fill more than three log files.

@@ -5,14 +5,15 @@ use std::sync::mpsc::sync_channel;
 use consortium_blocks::{Parameters, codec};
 use consortium_committee::{Ballot, MemberId, Vote};
 use consortium_crypto::SecretKey;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::{keys, read_genesis};
 use consortium_fsm::{self as fsm, Recall};
 use consortium_net::{self as net, Lane, Net};
 use consortium_replica::Message;
 
 use super::cluster::{PATIENCE, client, prepare_as, put, start_all};
 use super::removal::until;
-use crate::init::member_dir;
-use crate::{Promise, keys, read_genesis};
+use crate::Promise;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
@@ -26,7 +27,8 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
     let ballots = until("all have a certificate", ballots).await;
 
     let dir = member_dir(folder.path(), 3);
-    let genesis = read_genesis(&dir, &crate::Config::default()).expect("a genesis file");
+    let genesis =
+        read_genesis(&dir, &consortium_datadir::Config::default()).expect("a genesis file");
     let (identity, view) = (
         keys::identity(&dir).expect("a key"),
         genesis.view().expect("a view"),

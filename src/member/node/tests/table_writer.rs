@@ -9,17 +9,18 @@ use consortium_blocks::receipts::{MemoryNodes, ReceiptTree};
 use consortium_blocks::{BatchRef, Body, codec};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
+use consortium_datadir::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
+use consortium_datadir::store::table_writer::{
+    Boundary, Files, Pruning, STANDING, Standing, TableWriter,
+};
+use consortium_datadir::store::{TABLES, receipt_tiles};
+use consortium_datadir::testing::{World, open_redb};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Command, Decided, Execution, Ledger};
 use consortium_storage::{Batch, Direction, Position, Range, Tables, Tapped};
 
 use crate::messages::{TableNote, ToReplica};
-use crate::recovery::TABLES;
 use crate::replica::write_behind::WriteBehind;
-use crate::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
-use crate::store::receipt_tiles;
-use crate::store::table_writer::{Boundary, Files, Pruning, STANDING, Standing, TableWriter};
-use crate::testing::{World, open_redb};
 use crate::wakeup;
 
 /// Rows of each table: more than go in one commit.

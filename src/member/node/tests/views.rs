@@ -10,12 +10,13 @@ use consortium_blocks::{Parameters, ViewRules};
 use consortium_bootstrap::Pin;
 use consortium_committee::ViewId;
 use consortium_crypto::Digest;
+use consortium_datadir::error::RootError;
+use consortium_datadir::init::member_dir;
+use consortium_datadir::{NodeError, keys};
 
 use super::cluster::{PATIENCE, executed, prepare_as, put, start, start_all};
-use crate::error::RootError;
-use crate::init::member_dir;
 use crate::progress::Progress;
-use crate::{Node, NodeError, Options, Promise, keys};
+use crate::{Node, Options, Promise};
 
 fn rotating() -> Parameters {
     Parameters {

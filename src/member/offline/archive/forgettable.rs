@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
-use consortium_node::forgettable::Journal;
-use consortium_node::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
+use consortium_datadir::forgettable::Journal;
+use consortium_datadir::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
 use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;

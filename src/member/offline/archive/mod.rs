@@ -26,6 +26,8 @@ mod writer;
 
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
+use consortium_datadir::GenesisFile;
+use consortium_datadir::config::ConfigError;
 use consortium_storage::{LogError, ObjectsError, StoreError};
 
 pub(super) use self::checkpoint::{ReadError, Segments, read_checkpoint, read_steps};
@@ -35,9 +37,6 @@ pub(super) use self::names::{Kind, Listing, manifest_name, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
 pub(super) use self::tails::{pieces_after, read_tails};
 pub use self::writer::{Archiver, Contents, MissingBlocks, Round, Tail};
-
-use consortium_node::GenesisFile;
-use consortium_node::config::ConfigError;
 
 /// The reason why archiving failed. The objects that were already written remain valid.
 #[derive(Debug, thiserror::Error)]

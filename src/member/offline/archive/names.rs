@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
-use consortium_node::forgettable::files::{Name, Place};
+use consortium_datadir::forgettable::files::{Name, Place};
 use consortium_storage::{Listed, Objects, ObjectsError};
 
 use super::extent::EXTENT_BLOCKS_MAX;

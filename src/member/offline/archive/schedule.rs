@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::snapshot_store::{SNAPSHOTS, parse_checkpoint};
 use consortium_host::snapshots::StoredSnapshot;
-use consortium_node::store::snapshot_store::{SNAPSHOTS, parse_checkpoint};
 use consortium_storage::Objects;
 
 use super::checkpoint::{ReadError, read_checkpoint, views_of};

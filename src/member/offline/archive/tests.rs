@@ -10,8 +10,8 @@ use consortium_blocks::codec;
 use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
 use consortium_committee::{Certificate, Kind as Vote, Regency, SeatSet, ViewId};
 use consortium_crypto::{Domain, Signature};
-use consortium_node::Config;
-use consortium_node::testing::World;
+use consortium_datadir::Config;
+use consortium_datadir::testing::World;
 use consortium_replica::Record;
 use consortium_storage::Objects;
 

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use consortium_checkpoint::Leaf;
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
+use consortium_datadir::store::snapshot_store::SnapshotStore;
 use consortium_host::snapshots::{Catalog, Stock, StoredSnapshot};
-use consortium_node::store::snapshot_store::SnapshotStore;
 use consortium_storage::{Objects, ObjectsError};
 
 use super::checkpoint::{count_within, in_parallel, read_checkpoint, views_of};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consortium_blocks::{BatchRef, Body, CheckedBatch, Group};
 use consortium_committee::{Ballot, Height, Opening, View};
 use consortium_crypto::Digest;
-use consortium_node::Tip;
+use consortium_datadir::Tip;
 use consortium_replica::Block;
 use consortium_storage::{ObjectsError, Position};
 

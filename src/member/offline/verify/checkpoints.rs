@@ -11,11 +11,11 @@ use std::sync::Arc;
 use consortium_blocks::{Link, Step, ViewChain};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Verifier;
-use consortium_host::snapshots::{Proof, StoredSnapshot};
-use consortium_node::store::snapshot_store::{
+use consortium_datadir::store::snapshot_store::{
     SNAPSHOTS, SnapshotStore, SnapshotStoreError, VIEWS, parse_checkpoint, parse_snapshot,
     parse_step,
 };
+use consortium_host::snapshots::{Proof, StoredSnapshot};
 use consortium_storage::is_pack_name;
 
 use super::context::Context;

@@ -13,18 +13,17 @@ use consortium_blocks::receipts::Frontier;
 use consortium_blocks::{BatchRef, Body, codec};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_membership::register::Register;
-use consortium_node::recovery;
-use consortium_node::store::audit_notes::AUDIT_NOTES;
-use consortium_node::store::ids;
-use consortium_node::store::index::{
+use consortium_datadir::store::audit_notes::AUDIT_NOTES;
+use consortium_datadir::store::index::{
     BATCHES, BLOCKS, CERTIFICATES, LONG_RESULTS, META, RESULTS, RUNS, SEQUENCES, row,
 };
-use consortium_node::store::receipt_tiles::TILES;
-use consortium_node::store::result_rows::result_rows;
-use consortium_node::store::saved_state::{PAGED, is_paged};
-use consortium_node::store::state_runs::{self, NAMED};
-use consortium_node::store::table_writer::{REMEMBERED, STANDING, Standing};
+use consortium_datadir::store::receipt_tiles::TILES;
+use consortium_datadir::store::result_rows::result_rows;
+use consortium_datadir::store::saved_state::{PAGED, is_paged};
+use consortium_datadir::store::state_runs::{self, NAMED};
+use consortium_datadir::store::table_writer::{REMEMBERED, STANDING, Standing};
+use consortium_datadir::store::{self, ids};
+use consortium_membership::register::Register;
 use consortium_replica::ledger::{IdChunk, IdScope, Parts, remembered};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Applied, Ledger};
@@ -99,7 +98,7 @@ pub(super) fn open(
         source,
     })?;
     let options = TableOptions {
-        tables: recovery::TABLES.map(str::to_owned).to_vec(),
+        tables: store::TABLES.map(str::to_owned).to_vec(),
         cache_bytes: CACHE_BYTES,
     };
     let opened = open_tables(&target, &engine, &options).and_then(Compare::new);
@@ -418,7 +417,7 @@ impl Compare {
             let what = format!("table {RESULTS}, remembered transactions: {what}");
             findings.add(FOLDER, place, what);
         };
-        let found = recovery::remembered(&*self.tables, self.height, ledger.parameters(), &|| true);
+        let found = store::remembered(&*self.tables, self.height, ledger.parameters(), &|| true);
         let found = match found {
             Ok(Ok((found, _))) => found,
             Ok(Err(what)) => return add(what),

@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 use consortium_application::{Application, Registry};
 use consortium_blocks::{Bounds, Genesis};
 use consortium_committee::{Height, View};
-use consortium_node::PredecessorState;
-use consortium_node::store::page_store;
+use consortium_datadir::PredecessorState;
+use consortium_datadir::store::page_store;
 
 use super::VerifyError;
 use super::files::Scratch;
@@ -29,7 +29,7 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(genesis: Genesis, document: &Path) -> Result<Self, VerifyError> {
         // The secret only protects the speed of verification, so continue without it if necessary.
-        if let Ok(secret) = consortium_node::keys::entropy() {
+        if let Ok(secret) = consortium_datadir::keys::entropy() {
             consortium_replica::set_hash_secret(secret);
         }
         let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;

@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use consortium_node::folder_access::FOLDERS;
-use consortium_node::forgettable;
+use consortium_datadir::forgettable;
+use consortium_datadir::member_dir::folder_access::FOLDERS;
 use consortium_storage::{PAGE_FILE, Store, StoreError, StoreId, TEMPORARY_PAGE_FILE};
 
 use super::findings::{Findings, Place};

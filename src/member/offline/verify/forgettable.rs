@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use consortium_crypto::Digest;
-use consortium_node::forgettable::files::{FOLDER, Files, Name, Place};
+use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
 use consortium_storage::{Objects, ObjectsError};
 
 use super::VerifyError;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_node::store::index::{LONG_RESULTS, RESULTS, StoredResult, kept, kept_whole};
-use consortium_node::store::long_results::{self, is_long};
-use consortium_node::store::pages::pages;
-use consortium_node::store::result_rows::decode_results;
+use consortium_datadir::store::index::{LONG_RESULTS, RESULTS, StoredResult, kept, kept_whole};
+use consortium_datadir::store::long_results::{self, is_long};
+use consortium_datadir::store::pages::pages;
+use consortium_datadir::store::result_rows::decode_results;
 use consortium_replica::Applied;
 use consortium_storage::{Range, TableError, Tables};
 

@@ -46,6 +46,9 @@ use consortium_application::RegistryError;
 use consortium_blocks::{Clients, Genesis, GenesisError, Parameters, Predecessor};
 use consortium_committee::{Height, ViewError};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_datadir::config::ConfigError;
+use consortium_datadir::store::snapshot_store::{SNAPSHOTS, has_checkpoint};
+use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
@@ -63,10 +66,6 @@ pub use self::group::GroupSeen;
 #[doc(hidden)]
 pub use self::read::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
-
-use consortium_node::config::ConfigError;
-use consortium_node::store::snapshot_store::{SNAPSHOTS, has_checkpoint};
-use consortium_node::{Config, PredecessorState, PredecessorStateError, keys};
 
 use self::context::Context;
 use self::meter::{Meter, OnBytes};

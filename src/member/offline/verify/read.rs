@@ -23,8 +23,8 @@ use consortium_blocks::{
 };
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Verifier};
+use consortium_datadir::forgettable::files::{Name, Place};
 use consortium_membership::register::Register;
-use consortium_node::forgettable::files::{Name, Place};
 use consortium_replica::{Applied, Block, Verdict};
 use consortium_storage::{Objects, ObjectsError};
 

@@ -6,9 +6,9 @@
 use std::cmp::Ordering;
 use std::iter::Peekable;
 
-use consortium_node::store::index::RESULTS;
-use consortium_node::store::result_rows;
-use consortium_node::store::sorted_run::Merged;
+use consortium_datadir::store::index::RESULTS;
+use consortium_datadir::store::result_rows;
+use consortium_datadir::store::sorted_run::Merged;
 use consortium_storage::{Direction, Range, Row, TableError, Tables};
 
 /// The number of rows that are read at once.

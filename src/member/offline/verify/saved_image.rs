@@ -9,8 +9,8 @@ use std::path::Path;
 use consortium_application::{Application, Usage};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher};
-use consortium_node::store::page_store;
-use consortium_node::store::saved_state::reopen;
+use consortium_datadir::store::page_store;
+use consortium_datadir::store::saved_state::reopen;
 use consortium_storage::Tables;
 
 use super::meter::OnBytes;

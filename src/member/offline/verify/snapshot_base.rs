@@ -5,8 +5,8 @@
 //! snapshot's block.
 
 use consortium_committee::{Height, VoterRecord};
-use consortium_node::Tip;
-use consortium_node::store::snapshot_store::SNAPSHOTS;
+use consortium_datadir::Tip;
+use consortium_datadir::store::snapshot_store::SNAPSHOTS;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Block, Record};
 use consortium_storage::Position;

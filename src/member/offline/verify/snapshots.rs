@@ -8,8 +8,8 @@ use std::time::Instant;
 use consortium_blocks::ViewChain;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::snapshot_store::{SNAPSHOTS, SnapshotStore};
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
-use consortium_node::store::snapshot_store::{SNAPSHOTS, SnapshotStore};
 use consortium_storage::Store;
 use serde::Serialize;
 

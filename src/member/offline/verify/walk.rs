@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consortium_blocks::{BatchRef, Body, CheckedBatch, Group, Header};
 use consortium_committee::{Certificate, Height, Kind, Opening};
 use consortium_crypto::Digest;
-use consortium_node::Tip;
+use consortium_datadir::Tip;
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Block, Record};
 use consortium_storage::{

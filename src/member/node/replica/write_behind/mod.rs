@@ -21,6 +21,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_datadir::store::table_writer::{Pruning, TableWriter};
 use consortium_replica::Command;
 use consortium_storage::TableError;
 use rand::TryRng;
@@ -29,7 +30,6 @@ use rand::rngs::SysRng;
 use self::pace::Pace;
 use crate::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
 use crate::status::SharedStatus;
-use crate::store::table_writer::{Pruning, TableWriter};
 use crate::wakeup::WakingSender;
 
 /// The maximum time for which an update is buffered before it is committed. A longer time writes a

@@ -12,26 +12,25 @@ use consortium_blocks::Link;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium_bootstrap::{Held, Target};
 use consortium_committee::{Height, ViewId};
+use consortium_datadir::error::NodeError;
+use consortium_datadir::store::BOOTSTRAP;
+use consortium_datadir::store::snapshot_store::{self, SnapshotStore, SnapshotStoreError};
 use consortium_storage::{SealedError, read_sealed, write_sealed};
 
-use crate::error::NodeError;
 use crate::progress::Progress;
-use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 
-/// The directory of these files within the data directory.
-pub(crate) const FOLDER: &str = "bootstrap";
 pub(crate) const WANTED: &str = "wanted";
 pub(crate) const TARGET: &str = "target";
 pub(crate) const ANCHOR: &str = "anchor";
 
 /// Records that the next start must fetch a checkpoint. `local` is the height of our own ledger.
 pub(crate) fn want(data: &Path, local: Height) -> Result<(), SealedError> {
-    write_sealed(&data.join(FOLDER), WANTED, &local.0.to_le_bytes())
+    write_sealed(&data.join(BOOTSTRAP), WANTED, &local.0.to_le_bytes())
 }
 
 /// Returns the height of our own ledger if a checkpoint has to be fetched.
 pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
-    let bytes = match read_sealed(&data.join(FOLDER), WANTED) {
+    let bytes = match read_sealed(&data.join(BOOTSTRAP), WANTED) {
         // The file's existence is enough to show that a checkpoint is needed.
         Err(SealedError::Damaged { .. }) => return Ok(Some(Height(0))),
         read => read?,
@@ -43,14 +42,14 @@ pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
 /// Returns the anchor, a recent block that a quorum signed during our bootstrap. Our chain must
 /// contain this block. Returns `None` if there is no anchor or our chain has already reached it.
 pub(crate) fn anchor(data: &Path) -> Result<Option<Link>, SealedError> {
-    let bytes = read_sealed(&data.join(FOLDER), ANCHOR)?;
+    let bytes = read_sealed(&data.join(BOOTSTRAP), ANCHOR)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()))
 }
 
 /// Deletes the record of the block that a quorum signed during our bootstrap, once our chain has
 /// reached that block.
 pub(crate) fn forget_anchor(data: &Path) {
-    let folder = data.join(FOLDER);
+    let folder = data.join(BOOTSTRAP);
     // If this fails, the next start just compares that block again.
     fs::remove_file(folder.join(ANCHOR)).ok();
     fs::remove_dir(folder).ok(); // fails if another bootstrap has files there
@@ -68,7 +67,7 @@ pub(crate) fn forget_steps(
         "discarding the membership history on disk, because it does not match the pinned \
          (trusted) view"
     );
-    Ok(snapshot_store.forget_steps(first)?)
+    Ok(snapshot_store::forget_steps(snapshot_store, first)?)
 }
 
 /// Loads what an earlier attempt has left on disk, discarding any damaged parts.
@@ -93,7 +92,7 @@ pub(crate) fn held(
                     %error, "the stored history of committee changes is damaged; fetching \
                      it again from the first damaged entry"
                 );
-                snapshot_store.forget_steps(view)?;
+                snapshot_store::forget_steps(snapshot_store, view)?;
                 break;
             }
             Err(error) => return Err(error.into()),

@@ -8,6 +8,7 @@
 //! the recent block that our chain must reach.
 
 mod files;
+mod pack_flusher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,6 +25,11 @@ use consortium_bootstrap::{
 };
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{PublicKey, SecretKey, Verifier};
+use consortium_datadir::config::{Neighbours, Resources};
+use consortium_datadir::contacts::Contacts;
+use consortium_datadir::error::{NodeError, RootError};
+use consortium_datadir::store::BOOTSTRAP;
+use consortium_datadir::store::snapshot_store::{self, SnapshotStore};
 use consortium_host::snapshots::Server;
 use consortium_host::state_sync::{Action, StateSync, SyncError, Timer, Write};
 use consortium_membership::Notice;
@@ -33,18 +39,14 @@ use consortium_replica::{Message, PrefetchedBlocks};
 use consortium_storage::write_sealed;
 
 use self::files::{ANCHOR, TARGET, WANTED, forget_steps, forget_target, held, page_name};
-pub(crate) use self::files::{FOLDER, anchor, forget_anchor, want, wanted};
+pub(crate) use self::files::{anchor, forget_anchor, want, wanted};
+use self::pack_flusher::PackFlusher;
 use super::sync_server::quota;
 use crate::clock::Clock;
-use crate::config::{Neighbours, Resources};
-use crate::contacts::Contacts;
-use crate::error::{NodeError, RootError};
 use crate::outbound::{send, send_overlay};
 use crate::overlay::Prepared;
 use crate::progress::Progress;
 use crate::removal::frames::Frame as RemovalFrame;
-use crate::store::pack_flusher::PackFlusher;
-use crate::store::snapshot_store::SnapshotStore;
 use crate::timers::Timers;
 
 /// The capacity of the input queue. If it is full, the network waits.
@@ -110,7 +112,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         local,
         own: setup.own,
     };
-    let folder = setup.data.join(FOLDER);
+    let folder = setup.data.join(BOOTSTRAP);
     let machine = machine(options, &snapshot_store, &folder, setup.progress)?;
     let ended = thread::scope(|scope| {
         let mut driver = Driver {
@@ -293,7 +295,7 @@ impl Driver<'_> {
     fn write(&mut self, write: Write) -> Result<(), NodeError> {
         let (store, folder) = (self.snapshot_store, &self.folder);
         match write {
-            Write::Step(step) => store.add_step(&step)?,
+            Write::Step(step) => snapshot_store::add_step(store, &step)?,
             Write::ForgetSteps(view) => forget_steps(view, view, store)?,
             Write::Target(target) => write_sealed(folder, TARGET, &codec::encode(&*target))?,
             Write::Page(page) => {
@@ -309,7 +311,7 @@ impl Driver<'_> {
                 store.list(*taken, Arc::unwrap_or_clone(manifest))?;
             }
             Write::Proof(proof) => {
-                store.certify(&proof)?;
+                snapshot_store::certify(store, &proof)?;
                 let (height, bytes) = (proof.body.height, proof.body.bytes);
                 let tally = self.state_sync.machine().tally();
                 tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");

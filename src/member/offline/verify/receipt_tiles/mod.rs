@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::receipts::{Frontier, node_hash};
 use consortium_crypto::Digest;
-use consortium_node::store::receipt_tiles::{
+use consortium_datadir::store::receipt_tiles::{
     PIN, TILE_HASHES, TILE_LEVELS, TILES, hashes, key, known, pin_key,
 };
 use consortium_storage::{Direction, Range, Row, TableError, Tables};

@@ -2,8 +2,8 @@
 //! began with a snapshot or was pruned.
 
 use consortium_blocks::receipts::{ReceiptTree, leaf_hash};
-use consortium_node::store::receipt_tiles::ReceiptTiles;
-use consortium_node::testing::open_redb;
+use consortium_datadir::store::receipt_tiles::ReceiptTiles;
+use consortium_datadir::testing::open_redb;
 use consortium_storage::Batch;
 use tempfile::TempDir;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use consortium_blocks::proof::Proof as ProofFile;
 use consortium_crypto::Verifier;
-use consortium_node::Config;
+use consortium_datadir::Config;
 use consortium_storage::Objects;
 
 use super::*;

@@ -12,9 +12,9 @@ use std::time::SystemTime;
 
 use consortium_blocks::{BatchRef, codec};
 use consortium_committee::{Certificate, Lock, Regency, ViewId, VoterRecord};
-use consortium_node::store::{state_runs, table_writer};
-use consortium_node::testing::{World, block_at, block_mut, edit_tables, open_redb};
-use consortium_node::{keys, recovery, testing as world};
+use consortium_datadir::store::{self, state_runs, table_writer};
+use consortium_datadir::testing::{World, block_at, block_mut, edit_tables, open_redb};
+use consortium_datadir::{keys, testing as world};
 use consortium_replica::Record;
 use consortium_storage::{Batch, Direction, Range};
 use consortium_testing::tiered;
@@ -368,7 +368,7 @@ fn as_first_written(tables: &dyn consortium_storage::Tables, batch: &mut Batch) 
 fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
     let world = written_world();
     let height = BLOCKS; // the last sealed height
-    let others = recovery::TABLES.into_iter();
+    let others = store::TABLES.into_iter();
     // This ledger has no long results. `node::tests::long_results` changes such rows.
     let others = others.filter(|table| !["state", "long_results"].contains(table));
     for table in others.chain(["state"]) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use consortium_node::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
+use consortium_datadir::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
 use consortium_storage::{TableError, Tables, Tapped};
 
 use super::*;

@@ -3,7 +3,7 @@
 use consortium_blocks::{Body, ViewChain};
 use consortium_committee::{Certificate, VoterRecord};
 use consortium_crypto::Verifier;
-use consortium_node::store::view_chain::{Opened, steps};
+use consortium_datadir::store::view_chain::{Opened, steps};
 
 use super::*;
 

@@ -1,0 +1,95 @@
+//! Writes a member's secrets and certificates, so that the member can read them and nobody else can
+//! change them, even if an administrator runs the command as root.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use consortium_util::fs::{draft_path, sync_parent};
+
+use super::{AccessError, access_error};
+use crate::keys::IDENTITY_FILE;
+
+/// The permissions of its group that a replaced file keeps, because the member may depend on them.
+const GROUP_MODE: u32 = 0o060;
+
+/// Durably creates or replaces a file that only the member's user can read, unless the file that
+/// it replaces was also open to its group.
+///
+/// # Errors
+///
+/// Fails if the file cannot be written.
+pub fn replace_private(path: &Path, text: &str) -> Result<(), AccessError> {
+    replace_with_mode(path, text, 0o600)
+}
+
+/// Like [`replace_private`], for any permissions. A symbolic link is replaced and not followed,
+/// because root must not be led to overwrite a file elsewhere.
+///
+/// # Errors
+///
+/// Fails if the file cannot be written.
+pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), AccessError> {
+    let draft = draft_path(path);
+    let write = || {
+        fs::remove_file(&draft).ok(); // a crash may have left one
+        let mut file = create_new(&draft, mode)?;
+        if let Some(old) = fs::symlink_metadata(path)
+            .ok()
+            .filter(fs::Metadata::is_file)
+        {
+            inherit(&file, &old, mode)?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&draft, path)?;
+        sync_parent(path)
+    };
+    write().map_err(unwritable(path))
+}
+
+/// Gives `file` the owner, group and permissions of the file that it replaces, as far as this user
+/// can. Apart from its group, nobody gets more than `mode` permits.
+fn inherit(file: &File, old: &fs::Metadata, mode: u32) -> io::Result<()> {
+    let has_group = fchown(file, None, Some(old.gid())).is_ok();
+    let mode = old.mode() & if has_group { mode | GROUP_MODE } else { mode };
+    // A file stays root's only if the member can still read it.
+    let is_shared = mode & 0o004 != 0 || (mode & 0o040 != 0 && old.gid() != 0);
+    if old.uid() != 0 || is_shared {
+        fchown(file, Some(old.uid()), None).ok();
+    }
+    file.set_permissions(Permissions::from_mode(mode))
+}
+
+/// Creates a file with the permissions `mode` that the member can read. It must not exist yet.
+pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    let file = options.write(true).create_new(true).mode(mode).open(path)?;
+    give_to_member(&file, path)?;
+    Ok(file)
+}
+
+/// If root has just created `file` at `path`, passes it to the owner of the directory that contains
+/// it, or else to the owner of the identity key there. Otherwise a command run with `sudo` would
+/// leave a file that the member cannot read.
+pub fn give_to_member(file: &File, path: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    let owners = [parent.into(), parent.join(IDENTITY_FILE)].map(fs::metadata);
+    match owners.into_iter().flatten().find(|it| it.uid() != 0) {
+        Some(owner) => fchown(file, Some(owner.uid()), Some(owner.gid())),
+        None => Ok(()),
+    }
+}
+
+/// Returns a function for `map_err` that reports that the file at `path` cannot be written.
+pub fn unwritable(path: &Path) -> impl Fn(io::Error) -> AccessError {
+    move |error| {
+        let help = "run the command as the member's user, and check that the disk is writable";
+        access_error(path, format!("the file cannot be written: {error}"), help)
+    }
+}

@@ -1,0 +1,280 @@
+//! Stores *books*, which are the contents of closed prefixes, in an archive.
+//!
+//! A book consists of the pages of the Merkle B+ tree that members drop. It is named after the
+//! closing's content digest and not after the chain, so that a successor ledger can use it too. An
+//! *anchor* adds one certified state of one chain, with which a book can be read without a member.
+//! `docs/reference/formats.md` specifies the objects.
+//!
+//! Invariants:
+//! - A book's index is written after its packs, so an interrupted copy is never read.
+//! - Nothing that is read here is trusted. The application checks each page against its digest.
+
+mod anchor;
+mod pack;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use consortium_application::records::closed::{ClosedError, Fetch, PageId};
+use consortium_blocks::NAME_BYTES_MAX;
+use consortium_blocks::proof::StateProof;
+use consortium_crypto::{Digest, Domain};
+use consortium_storage::{Objects, ObjectsError};
+
+use self::pack::{PACK_BYTES_MAX, Pack, Packer, digest_of};
+
+/// The size of one batch of pages. A client repeats the member's reads, so both must use the same.
+pub const BATCH_BYTES: usize = 1 << 20;
+/// The number of packs that stay in memory.
+const CACHED_MAX: usize = 16;
+const ANCHORS: &str = "books/anchors";
+
+/// The reason why a book cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum BookError {
+    /// The directory or object store failed.
+    #[error(transparent)]
+    Objects(#[from] ObjectsError),
+    /// The archive has no complete copy of this book.
+    #[error("the archive has no copy of these closed keys")]
+    Absent,
+    /// An object is missing, damaged or forged.
+    #[error("{object}: {what}")]
+    Invalid {
+        /// The name of the object.
+        object: String,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// The request needs something that no book has.
+    #[error(transparent)]
+    Unanswered(ClosedError),
+}
+
+fn invalid(object: &str, what: &'static str) -> BookError {
+    let object = object.to_owned();
+    BookError::Invalid { object, what }
+}
+
+type Cache = VecDeque<(String, Arc<Pack>)>;
+
+/// The books in one archive. All methods block.
+pub struct Books {
+    /// It is `None` only while this is dropped.
+    objects: Option<Objects>,
+    /// The packs by name, with the most recently used one last.
+    cache: Mutex<Cache>,
+}
+
+/// The object store has its own runtime, which must not be dropped in asynchronous code.
+impl Drop for Books {
+    fn drop(&mut self) {
+        let objects = self.objects.take();
+        std::thread::scope(|scope| {
+            scope.spawn(move || drop(objects));
+        });
+    }
+}
+
+impl Books {
+    /// Uses the archive in `objects`.
+    pub fn new(objects: Objects) -> Self {
+        Self {
+            objects: Some(objects),
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Returns the name of the anchor of `prefix`.
+    pub fn anchor_name(chain: &Digest, prefix: &[u8]) -> String {
+        format!("{ANCHORS}/{chain}/{}", Digest::of(Domain::Archive, prefix))
+    }
+
+    /// Lists the names of the anchors of `chain`, or of all chains.
+    pub fn anchors(&self, chain: Option<&Digest>) -> Result<BTreeSet<String>, BookError> {
+        let folder = chain.map_or_else(|| ANCHORS.into(), |chain| format!("{ANCHORS}/{chain}"));
+        // Cloud consoles create empty objects to represent directories.
+        let listed = self.objects().list(&folder)?.into_iter();
+        Ok(listed.filter(|it| it.bytes > 0).map(|it| it.name).collect())
+    }
+
+    /// Returns the prefix and the unverified anchor in the object `name`.
+    pub fn anchor(&self, name: &str) -> Result<(Bytes, StateProof), BookError> {
+        let bytes = self.get(name, anchor::ANCHOR_BYTES_MAX)?;
+        let decoded = anchor::decode(&bytes.ok_or(BookError::Absent)?);
+        let decoded =
+            decoded.filter(|(it, proof)| Self::anchor_name(&proof.header.chain, it) == name);
+        decoded.ok_or_else(|| invalid(name, "it is not an anchor, or has the wrong name"))
+    }
+
+    /// Stores or replaces the anchor of `prefix`.
+    pub fn put_anchor(&self, prefix: &[u8], proof: &StateProof) -> Result<(), BookError> {
+        let name = Self::anchor_name(&proof.header.chain, prefix);
+        self.put(&name, &anchor::encode(prefix, proof))
+    }
+
+    /// Returns the name of the object that says whose copy this is.
+    pub fn keeper_name(content: &Digest) -> String {
+        format!("books/{content}/keeper")
+    }
+
+    /// Marks this copy as that of `member`, unless it is another's. Returns whose it is.
+    pub fn claim(&self, content: &Digest, member: &str) -> Result<String, BookError> {
+        let (name, most) = (Self::keeper_name(content), NAME_BYTES_MAX as u64);
+        if self.get(&name, most)?.is_none() {
+            self.objects().create(&name, member.to_owned().into())?;
+        }
+        Ok(String::from_utf8_lossy(&self.objects().get(&name, most)?).into_owned())
+    }
+
+    /// Starts a copy of the book `content`. It keeps the intact objects of an earlier attempt.
+    pub fn write(&self, content: &Digest) -> BookWriter<'_> {
+        BookWriter {
+            books: self,
+            content: *content,
+            packer: Packer::new(),
+        }
+    }
+
+    /// Calls `read` with a function that supplies the pages of the book `content`.
+    pub fn read<T>(
+        &self,
+        content: &Digest,
+        read: impl FnOnce(Fetch<'_>) -> Result<T, ClosedError>,
+    ) -> Result<T, BookError> {
+        let failure = Cell::new(None);
+        let fetch = |id: &PageId| {
+            let page = self.page(content, &id.low, id.level);
+            page.map_err(|error| failure.set(Some(error))).ok()
+        };
+        read(&fetch).map_err(|error| {
+            if !matches!(
+                error,
+                ClosedError::Missing {
+                    prefix: Some(_),
+                    ..
+                }
+            ) {
+                return BookError::Unanswered(error);
+            }
+            let wrong = || invalid(&index_name(content), "it leads to a page of another book");
+            failure.take().unwrap_or_else(wrong)
+        })
+    }
+
+    fn page(&self, content: &Digest, low: &Bytes, level: u8) -> Result<Bytes, BookError> {
+        let mut name = index_name(content);
+        let mut pack = self.pack(&name, None)?.ok_or(BookError::Absent)?;
+        // This ends, because packs that are named after their digests cannot form a cycle.
+        loop {
+            let lacking = || invalid(&name, "it lacks a page of the book");
+            let body = pack.find(low, level).ok_or_else(lacking)?;
+            if pack.depth == 0 {
+                return Ok(body.clone());
+            }
+            let digest = Digest(body[..].try_into().map_err(|_| lacking())?);
+            name = pack_name(content, &digest);
+            let below = self.pack(&name, Some(digest))?;
+            pack = below.ok_or_else(|| invalid(&name, "it is missing"))?;
+        }
+    }
+
+    fn pack(&self, name: &str, digest: Option<Digest>) -> Result<Option<Arc<Pack>>, BookError> {
+        let cached = {
+            let mut cache = self.cache();
+            let position = cache.iter().position(|(it, _)| it == name);
+            position.and_then(|it| cache.remove(it))
+        };
+        let pack = match cached {
+            Some((_, pack)) => pack,
+            None => {
+                let Some(bytes) = self.get(name, PACK_BYTES_MAX)? else {
+                    return Ok(None);
+                };
+                let is_intact = digest.is_none_or(|it| it == digest_of(&bytes));
+                let pack = Pack::decode(&bytes).filter(|_| is_intact);
+                Arc::new(pack.ok_or_else(|| invalid(name, "it is damaged"))?)
+            }
+        };
+        let mut cache = self.cache();
+        if cache.len() >= CACHED_MAX {
+            cache.pop_front();
+        }
+        cache.push_back((name.to_owned(), Arc::clone(&pack)));
+        Ok(Some(pack))
+    }
+
+    /// Returns the object `name`, or `None` if it does not exist.
+    fn get(&self, name: &str, most: u64) -> Result<Option<Bytes>, BookError> {
+        match self.objects().get(name, most) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(ObjectsError::Missing { .. }) => Ok(None),
+            Err(ObjectsError::TooLong { .. }) => Err(invalid(name, "it is too long")),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Makes the object `name` contain `bytes`. It is overwritten only if it differs.
+    fn put(&self, name: &str, bytes: &Bytes) -> Result<(), BookError> {
+        match self.get(name, bytes.len() as u64) {
+            Ok(Some(stored)) if stored == *bytes => false,
+            Ok(None) => self.objects().create(name, bytes.clone())?,
+            Ok(Some(_)) | Err(BookError::Invalid { .. }) => {
+                self.objects().advance(name, bytes, || Ok(true))?
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+
+    fn put_packs(&self, content: &Digest, packs: &[Bytes]) -> Result<(), BookError> {
+        let put = |pack: &Bytes| self.put(&pack_name(content, &digest_of(pack)), pack);
+        packs.iter().try_for_each(put)
+    }
+
+    fn objects(&self) -> &Objects {
+        let objects = self.objects.as_ref();
+        objects.expect("the store must exist until it is dropped")
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A copy of a book that is being written.
+pub struct BookWriter<'a> {
+    books: &'a Books,
+    content: Digest,
+    packer: Packer,
+}
+
+impl BookWriter<'_> {
+    /// Adds the next page, in the order in which the application lists them.
+    pub fn add(&mut self, low: Bytes, level: u8, page: &[u8]) -> Result<(), BookError> {
+        let packs = self.packer.add(low, level, page);
+        self.books.put_packs(&self.content, &packs)
+    }
+
+    /// Completes the copy. Later reads come from the archive, so that they can verify it.
+    pub fn finish(self) -> Result<(), BookError> {
+        let (packs, index) = self.packer.finish();
+        self.books.put_packs(&self.content, &packs)?;
+        self.books.cache().clear();
+        self.books.put(&index_name(&self.content), &index)
+    }
+}
+
+fn index_name(content: &Digest) -> String {
+    format!("books/{content}/index")
+}
+
+fn pack_name(content: &Digest, digest: &Digest) -> String {
+    format!("books/{content}/packs/{digest}")
+}

@@ -1,0 +1,22 @@
+//! The files that hold forgettable (erasable) values.
+//!
+//! The ledger contains only a salted digest of such a value, and the value itself is a file that
+//! can be erased. A running member (`node::forgettable`) decides which values to keep. This module
+//! defines how they are stored, in a data directory and in an archive alike.
+
+pub mod files;
+mod journal;
+
+use std::path::{Path, PathBuf};
+
+pub use self::files::{FOLDER, Salted};
+pub use self::journal::Journal;
+
+/// The subdirectory of a data directory that holds the values of open agreements.
+pub const PROPOSED_FOLDER: &str = "proposed";
+
+/// Returns the directory that holds a new ledger's inherited erasable values. The directory is next
+/// to the ledger's genesis file `document`.
+pub fn successor_folder(document: &Path) -> PathBuf {
+    document.with_extension(FOLDER)
+}

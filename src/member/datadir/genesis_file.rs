@@ -1,0 +1,24 @@
+//! Reads the genesis file of a member.
+
+use std::fs;
+use std::path::Path;
+
+use consortium_blocks::{Genesis, saved_text};
+
+use crate::config::Config;
+use crate::error::GenesisFile;
+
+/// Reads the genesis file that `config` specifies for the member in `dir`.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or is invalid.
+pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile> {
+    let path = dir.join(&config.genesis);
+    let text = fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?));
+    let text = match text {
+        Ok(text) => text,
+        Err(source) => return Err(GenesisFile::Read { path, source }),
+    };
+    Genesis::from_json(&text).map_err(|source| GenesisFile::Wrong { path, source })
+}

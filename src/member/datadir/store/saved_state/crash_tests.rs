@@ -1,0 +1,201 @@
+//! Cuts the power at random moments while `records` executes, evicts and saves in steps.
+//!
+//! The page file is real, and loses any of its unsynced blocks. The database loses any number of
+//! its newest unflushed commits. Every restart must find the exact state of one commit that is not
+//! older than the last flush, with all of its pages intact.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::mpsc::Receiver;
+
+use consortium_application::records::Records;
+use consortium_application::{Block, kv};
+use consortium_crypto::Digest;
+use consortium_storage::{TableOptions, Tapped, open_tables};
+use consortium_testing::tiered;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::store::TABLES;
+use crate::store::evictor::Eviction;
+use crate::store::page_store::CacheOptions;
+
+/// The state is several times larger than the cache, and its keys are overwritten often.
+const CACHE_BYTES: usize = 24 << 10;
+const KEYS: u32 = 120;
+const UNSYNCED_BYTES_MAX: usize = 64 << 10;
+
+/// What survives a crash, apart from the page file.
+#[derive(Default)]
+struct History {
+    commits: Arc<Mutex<Vec<Batch>>>,
+    flushed_commits: usize,
+    flushed_height: u64,
+    roots: BTreeMap<u64, Digest>,
+}
+
+impl History {
+    /// Returns a database that contains the commits so far, and records later ones.
+    fn tables(&self, dir: &Path) -> Box<dyn Tables> {
+        let options = TableOptions {
+            tables: TABLES.map(str::to_owned).to_vec(),
+            cache_bytes: 1 << 20,
+        };
+        let tables = open_tables(&dir.join("unused"), "memory", &options).expect("it opens");
+        for batch in self.commits.lock().expect("one thread").iter() {
+            tables.commit(batch.clone()).expect("committed");
+        }
+        let commits = Arc::clone(&self.commits);
+        let commit = move |tables: &dyn Tables, batch: Batch| {
+            commits.lock().expect("one thread").push(batch.clone());
+            tables.commit(batch)
+        };
+        Box::new(Tapped { tables, commit })
+    }
+
+    fn flushed(&mut self, height: u64) {
+        self.flushed_commits = self.commits.lock().expect("one thread").len();
+        self.flushed_height = height;
+    }
+
+    fn lose_power(&mut self, rng: &mut ChaCha8Rng) {
+        let mut commits = self.commits.lock().expect("one thread");
+        let kept = rng.random_range(self.flushed_commits..=commits.len());
+        commits.truncate(kept);
+    }
+}
+
+/// One process, from its start to the crash.
+struct Member {
+    records: Records,
+    pages: PageFile,
+    tables: Box<dyn Tables>,
+    state: SavedState,
+    /// The heights of the last executed block, the commit in progress and the last commit.
+    executed: u64,
+    begun: Option<u64>,
+    committed: u64,
+}
+
+impl Member {
+    fn start(dir: &Path, cache: CacheOptions, history: &mut History) -> Self {
+        let (tables, mut records) = (history.tables(dir), Records::new());
+        let pages = PageFile::open(dir).expect("it opens");
+        records.use_pages(Arc::new(PageStore::with_cache(pages.clone(), cache)));
+        let standing = tables.get(META, STANDING).expect("readable");
+        let height = standing.map_or(0, |it| u64::from_be_bytes(it.try_into().expect("8 bytes")));
+        assert!(height >= history.flushed_height, "a flush was lost");
+        if height > 0 {
+            reopen(&mut records, &*tables, Height(height), &|| true).expect("it reopens");
+            assert_eq!(records.state_digest(), history.roots[&height]);
+        }
+        pages.reclaim(true).expect("all pages are intact");
+        let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
+        let used = state.use_pages(&mut records, pages.clone(), &*tables);
+        used.expect("saved");
+        pages.limit_unsynced(UNSYNCED_BYTES_MAX);
+        history.flushed(height);
+        Self {
+            records,
+            pages,
+            tables,
+            state,
+            executed: height,
+            begun: None,
+            committed: height,
+        }
+    }
+
+    fn execute(&mut self, rng: &mut ChaCha8Rng, history: &mut History) {
+        let put = |_| {
+            let key = &rng.random_range(0..KEYS).to_be_bytes();
+            let bytes_max = if rng.random_bool(0.05) { 9000 } else { 1500 };
+            let value = &vec![rng.random(); rng.random_range(1..bytes_max)];
+            let put = kv::Operation::Put { key, value }.to_bytes();
+            put.expect("within bounds")
+        };
+        let puts = Vec::from_iter((0..6).map(put));
+        self.executed += 1;
+        let height = self.executed;
+        self.records.execute(&Block {
+            height,
+            timestamp_us: height,
+            operations: &Vec::from_iter(puts.iter().map(Vec::as_slice)),
+            sealed: true,
+        });
+        self.records.release(height);
+        history.roots.insert(height, self.records.state_digest());
+        let changes = StateChanges::drain(&mut self.records, |_| ());
+        self.state.changed(Height(height), changes);
+        self.state.join_images(Height(height));
+    }
+
+    /// Begins a commit, writes some of its pages, or finishes it.
+    fn save(&mut self, rng: &mut ChaCha8Rng) {
+        let Some(height) = self.begun else {
+            let ready = self.state.ready(Height(self.executed));
+            self.begun = ready.inspect(|at| self.state.begin(*at)).map(|at| at.0);
+            return;
+        };
+        // A member that is stopping finishes its commit early.
+        if self.state.unwritten_bytes() > 0 && rng.random_bool(0.9) {
+            let written = self.state.write_pages(rng.random_range(1..16 << 10));
+            return written.expect("written");
+        }
+        let mut batch = Batch::new();
+        self.state.put(&*self.tables, &mut batch).expect("written");
+        batch.put(META, STANDING, height.to_be_bytes());
+        self.tables.commit(batch).expect("committed");
+        (self.begun, self.committed) = (None, height);
+    }
+
+    fn step(&mut self, evictions: &Receiver<Eviction>, rng: &mut ChaCha8Rng, to: &mut History) {
+        match rng.random_range(0..10) {
+            0..3 => {
+                // Evictions wait at most until the next block, so that their queue never fills.
+                evictions.try_iter().for_each(|eviction| eviction());
+                self.execute(rng, to);
+            }
+            3 => evictions.try_iter().take(1).for_each(|eviction| eviction()),
+            4 => {
+                to.flushed(self.committed);
+                self.state.flushed();
+            }
+            5 => self.state.runs.tidy(&*self.tables).expect("merged"),
+            _ => self.save(rng),
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
+    let mut crashes_within_a_commit = 0;
+    for seed in 0..tiered(6, 300) {
+        println!("seed {seed}");
+        let dir = tempfile::tempdir().expect("a directory");
+        let (rng, history) = (
+            &mut ChaCha8Rng::seed_from_u64(seed),
+            &mut History::default(),
+        );
+        for _ in 0..8 {
+            let cache = CacheOptions {
+                bytes: Some(CACHE_BYTES),
+                ..CacheOptions::default()
+            };
+            let mut member = Member::start(dir.path(), cache.clone(), history);
+            let (_connection, evictions) = cache.evictor.connect();
+            for _ in 0..rng.random_range(1..100) {
+                member.step(&evictions, rng, history);
+            }
+            assert!(member.pages.unsynced_bytes_max() <= UNSYNCED_BYTES_MAX as u64);
+            crashes_within_a_commit += usize::from(member.begun.is_some());
+            let lost = member.pages.lose_power(|| rng.random_bool(0.7));
+            lost.expect("written");
+            history.lose_power(rng);
+        }
+        let last = Member::start(dir.path(), CacheOptions::default(), history);
+        assert!(last.committed > 0, "nothing was ever committed");
+    }
+    assert!(crashes_within_a_commit > 0);
+}

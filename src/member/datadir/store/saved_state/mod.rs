@@ -1,0 +1,338 @@
+//! Saves the application's state in the local database, and loads it again.
+//!
+//! Most applications hand over their changed entries, which are stored in sorted runs
+//! (`state_runs`). A *paged* application, such as `records`, instead keeps its rows in the
+//! database's page file, so that each is written once and a start does not read them. It hands over
+//! an [`Image`] of its state, and the runs contain only the small entries that describe the image.
+//!
+//! Invariants:
+//! - A page is durable before the commit that makes the entries that refer to it take effect.
+//! - An image is kept until a later one is durable, so that its pages are not overwritten while a
+//!   restart could still need them.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use consortium_application::{Application, Change, Image, Paged, RestoreError, UnstoredPages};
+use consortium_committee::Height;
+use consortium_storage::{Batch, PAGE_FILE, PageFile, TableError, Tables};
+
+use super::application_entries::ApplicationEntries;
+use super::index::META;
+use super::page_store::PageStore;
+use super::state_runs::StateRuns;
+use super::table_writer::STANDING;
+
+/// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
+/// stored the rows of `records` in the runs, and such a database is converted at startup.
+pub const PAGED: &[u8] = b"runs-paged";
+
+/// The changes that an application hands over after a sealed block.
+pub enum StateChanges {
+    /// The changed entries.
+    Entries(Vec<Change>),
+    /// The state of a paged application.
+    Image(Box<Image>),
+}
+
+impl StateChanges {
+    /// Takes the changes since the previous call. `watch` sees the changed entries in any case.
+    pub fn drain(application: &mut dyn Application, watch: impl FnOnce(&[Change])) -> Self {
+        let changes = application.drain_changes();
+        watch(&changes);
+        match application.paged().and_then(Paged::image) {
+            Some(image) => Self::Image(Box::new(image)),
+            None => Self::Entries(changes),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Entries(changes) => changes.len(),
+            Self::Image(image) => image.changed_keys(),
+        }
+    }
+}
+
+impl From<Vec<Change>> for StateChanges {
+    fn from(changes: Vec<Change>) -> Self {
+        Self::Entries(changes)
+    }
+}
+
+/// Passes the page file of the database in `dir` to a paged application, and returns that file.
+/// Returns `None` for any other application.
+pub fn open_pages(
+    application: &mut dyn Application,
+    dir: &Path,
+) -> Result<Option<PageFile>, TableError> {
+    let Some(paged) = application.paged() else {
+        return Ok(None);
+    };
+    let pages = PageFile::open(dir)?;
+    paged.use_pages(Arc::new(PageStore::new(pages.clone())));
+    Ok(Some(pages))
+}
+
+/// Returns whether the database contains an [`Image`].
+pub fn is_paged(tables: &dyn Tables) -> Result<bool, TableError> {
+    Ok(tables.get(META, STANDING)?.is_some() && tables.get(META, PAGED)?.is_some())
+}
+
+/// Loads the image in the database, which is the state at `height`, into `application`. This claims
+/// its pages from the file of [`open_pages`].
+pub fn reopen(
+    application: &mut dyn Application,
+    tables: &dyn Tables,
+    height: Height,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<(), RestoreError> {
+    let not_paged = || io::Error::other("the database belongs to a different application");
+    let paged = application.paged().ok_or_else(not_paged)?;
+    let entries = ApplicationEntries::new(tables, should_continue);
+    paged.reopen(&mut entries.map_err(io::Error::other)?, height.0)
+}
+
+/// Replaces the runs with a complete image of `application`, and returns that image. The database
+/// is unchanged if this fails or is interrupted, and is durable when it returns.
+pub fn save_whole(
+    application: &mut dyn Paged,
+    pages: &PageFile,
+    runs: &mut StateRuns,
+    tables: &dyn Tables,
+) -> Result<Image, TableError> {
+    let (mut image, mut batch) = (application.whole_image(), Batch::new());
+    let store = PageStore::new(pages.clone());
+    runs.replace(tables, &mut batch, |put| {
+        image.save(None, &store, put).map_err(not_written)
+    })?;
+    pages.sync()?;
+    batch.put(META, PAGED, [1]);
+    tables.commit(batch)?;
+    tables.flush()?;
+    Ok(image)
+}
+
+fn not_written(error: io::Error) -> TableError {
+    TableError::Engine {
+        engine: PAGE_FILE,
+        act: "write",
+        what: error.to_string(),
+    }
+}
+
+/// Buffers the application's changes, and adds them to the commits of the database.
+pub(crate) struct SavedState {
+    pub(crate) runs: StateRuns,
+    /// The changes up to each sealed height, oldest first.
+    waiting: VecDeque<(Height, StateChanges)>,
+    /// The changes of the commit that has begun, and the pages that it has yet to write.
+    saving: Option<StateChanges>,
+    unstored: UnstoredPages,
+    pages: Option<PageFile>,
+    /// The last image that was flushed, followed by those that have been committed since.
+    images: Vec<Image>,
+}
+
+impl SavedState {
+    pub(crate) fn new(runs: StateRuns) -> Self {
+        Self {
+            runs,
+            waiting: VecDeque::new(),
+            saving: None,
+            unstored: UnstoredPages::default(),
+            pages: None,
+            images: Vec::new(),
+        }
+    }
+
+    /// Continues from the state of a paged application, which must be the state in the database.
+    /// The database is converted if it contains no image yet.
+    pub(crate) fn use_pages(
+        &mut self,
+        application: &mut dyn Paged,
+        pages: PageFile,
+        tables: &dyn Tables,
+    ) -> Result<(), TableError> {
+        self.images = if is_paged(tables)? {
+            Vec::from_iter(application.image())
+        } else {
+            vec![save_whole(application, &pages, &mut self.runs, tables)?]
+        };
+        self.pages = Some(pages);
+        Ok(())
+    }
+
+    /// Returns the page file, if the application is paged.
+    pub(crate) fn pages(&self) -> Option<&PageFile> {
+        self.pages.as_ref()
+    }
+
+    /// Buffers the changes up to the sealed height `height`, and returns their number.
+    pub(crate) fn changed(&mut self, height: Height, changes: StateChanges) -> usize {
+        let count = changes.len();
+        self.waiting.push_back((height, changes));
+        count
+    }
+
+    /// Joins the images up to the applied block `top`, because only the newest of them can be
+    /// committed and the others would keep replaced pages in memory.
+    pub(crate) fn join_images(&mut self, top: Height) {
+        while self.pages.is_some() && self.waiting.get(1).is_some_and(|(at, _)| *at <= top) {
+            if let Some((_, StateChanges::Image(earlier))) = self.waiting.pop_front()
+                && let Some((_, StateChanges::Image(later))) = self.waiting.front_mut()
+            {
+                later.include(*earlier);
+            }
+        }
+    }
+
+    /// Returns the number of sealed heights whose changes are buffered separately.
+    pub(crate) fn seals(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns the number of buffered changes.
+    pub(crate) fn pending(&self) -> usize {
+        self.waiting.iter().map(|(_, changes)| changes.len()).sum()
+    }
+
+    /// Returns the highest height up to `top` whose changes have arrived.
+    pub(crate) fn ready(&self, top: Height) -> Option<Height> {
+        // A ledger that continues another ledger has an initial state, which is buffered at
+        // height 0. There is no block to commit at that height.
+        let mut heights = self.waiting.iter().rev().map(|(height, _)| *height);
+        heights.find(|height| *height > Height(0) && *height <= top)
+    }
+
+    /// Sets the changes up to `height` aside for [`SavedState::put`]. Later ones can be buffered
+    /// meanwhile.
+    pub(crate) fn begin(&mut self, height: Height) {
+        assert!(self.saving.is_none(), "one commit must follow another");
+        self.join_images(height);
+        let mut entries = Vec::new();
+        while let Some((_, changes)) = self.waiting.pop_front_if(|(at, _)| *at <= height) {
+            match changes {
+                StateChanges::Entries(changes) => entries.extend(changes),
+                StateChanges::Image(image) => {
+                    self.unstored = image.unstored(self.images.last());
+                    self.saving = Some(StateChanges::Image(image));
+                    return;
+                }
+            }
+        }
+        self.saving = Some(entries.into());
+    }
+
+    /// Returns the size of the pages that [`SavedState::put`] would still have to write.
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unstored.bytes()
+    }
+
+    /// Writes about `bytes_max` of those pages.
+    pub(crate) fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
+        let Some(pages) = &self.pages else {
+            return Ok(());
+        };
+        let store = PageStore::new(pages.clone());
+        self.unstored.write(bytes_max, &store).map_err(not_written)
+    }
+
+    /// Adds the changes that [`SavedState::begin`] set aside to `batch`, after making the pages
+    /// that they need durable.
+    pub(crate) fn put(&mut self, tables: &dyn Tables, batch: &mut Batch) -> Result<(), TableError> {
+        let mut image = match self.saving.take().expect("a commit must have begun") {
+            StateChanges::Image(image) => *image,
+            StateChanges::Entries(entries) => {
+                self.runs.add(entries, batch);
+                return Ok(());
+            }
+        };
+        self.unstored = UnstoredPages::default();
+        let pages = self.pages.as_ref();
+        let pages = pages.expect("a paged application must have been given the page file");
+        let (saved, store) = (self.images.last(), PageStore::new(pages.clone()));
+        self.runs.add_sorted(tables, batch, |put| {
+            image.save(saved, &store, put).map_err(not_written)
+        })?;
+        self.images.push(image);
+        pages.sync()
+    }
+
+    /// Frees the pages that only earlier commits need. Call this after the database was flushed.
+    pub(crate) fn flushed(&mut self) {
+        self.images.drain(..self.images.len().saturating_sub(1));
+    }
+}
+
+/// After a failure, other threads may still be evicting pages. They must not get the space of the
+/// images, which the next start needs.
+impl Drop for SavedState {
+    fn drop(&mut self) {
+        self.pages.iter().for_each(PageFile::reject_writes);
+    }
+}
+
+#[cfg(test)]
+mod crash_tests;
+
+#[cfg(test)]
+mod tests {
+    use consortium_application::records::Records;
+    use consortium_application::{Block, kv};
+
+    use super::*;
+    use crate::testing::open_redb;
+
+    /// Overwrites one key in the block at `height`, and returns the changes.
+    fn overwrite(records: &mut Records, height: u64) -> StateChanges {
+        let (key, value) = (&b"key"[..], &height.to_be_bytes()[..]);
+        let put = kv::Operation::Put { key, value }.to_bytes();
+        records.execute(&Block {
+            height,
+            timestamp_us: height,
+            operations: &[&put.expect("within bounds")],
+            sealed: true,
+        });
+        records.release(height);
+        StateChanges::drain(records, |_| ())
+    }
+
+    #[test]
+    fn the_pages_of_the_last_flush_are_not_overwritten_even_after_the_writer_has_failed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (tables, mut records) = (open_redb(dir.path()), Records::new());
+        let pages = open_pages(&mut records, dir.path()).expect("it opens");
+        let pages = pages.expect("records is paged");
+        let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
+        let saved = state.use_pages(&mut records, pages.clone(), &*tables);
+        saved.expect("saved");
+        let mut flushed = records.state_digest();
+        for height in 1..=13 {
+            state.changed(Height(height), overwrite(&mut records, height));
+            let mut batch = Batch::new();
+            state.begin(Height(height));
+            state.put(&*tables, &mut batch).expect("written");
+            // The last three commits are lost.
+            if height <= 10 {
+                batch.put(META, STANDING, *b"somewhere");
+                tables.commit(batch).expect("committed");
+                state.flushed();
+                flushed = records.state_digest();
+            }
+        }
+        let file = std::fs::metadata(dir.path().join(PAGE_FILE));
+        assert_eq!(file.expect("it exists").len(), 4 * 4096, "space is reused");
+        drop(state);
+        let evicted = pages.write(&[&[7; 4096][..]; 4]);
+
+        let mut records = Records::new();
+        let pages = open_pages(&mut records, dir.path()).expect("it opens");
+        reopen(&mut records, &*tables, Height(10), &|| true).expect("intact");
+        pages.expect("paged").reclaim(true).expect("intact");
+        assert_eq!(records.state_digest(), flushed);
+        assert!(evicted.is_err());
+    }
+}

@@ -1,0 +1,63 @@
+//! The list of the local database's tables, and the transactions that it remembers at startup.
+
+use consortium_blocks::Parameters;
+use consortium_committee::Height;
+use consortium_replica::ledger::Memory;
+use consortium_storage::{Direction, Range, TableError, Tables};
+
+use super::application_entries::UNREAD;
+use super::result_rows::{decode_results, expiry};
+use super::table_writer::remembered_from;
+use super::{index, receipt_tiles};
+
+/// The names of all tables.
+pub const TABLES: [&str; 10] = [
+    index::META,
+    index::BLOCKS,
+    index::CERTIFICATES,
+    index::BATCHES,
+    index::RESULTS,
+    index::SEQUENCES,
+    index::STATE,
+    receipt_tiles::TILES,
+    index::RUNS,
+    index::LONG_RESULTS,
+];
+
+/// Loads the executed transactions that have not expired at height `tip`. Also returns the highest
+/// expiry among them. Stops if `should_continue` returns false.
+pub fn remembered(
+    tables: &dyn Tables,
+    tip: Height,
+    parameters: &Parameters,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<Result<(Memory, Height), String>, TableError> {
+    let span = u64::from(parameters.expiry_blocks_max);
+    let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
+    let (mut entries, mut until) = (Memory::default(), Height(0));
+    loop {
+        if !should_continue() {
+            return Ok(Err(UNREAD.into()));
+        }
+        let range = Range::starting_at(&from);
+        let rows = tables.scan(index::RESULTS, &range, Direction::Forward, 64)?;
+        let Some((last, _)) = rows.last() else { break };
+        from = last.clone();
+        from.push(0);
+        for (_, row) in rows {
+            // Most rows contain only expired transactions, so skip them without decoding.
+            if expiry(&row).is_some_and(|expiry| expiry < tip) {
+                continue;
+            }
+            let kept = match decode_results(&row) {
+                Ok(kept) => kept,
+                Err(error) => return Ok(Err(error.to_string())),
+            };
+            for one in kept.into_iter().filter(|one| one.executed.expiry >= tip) {
+                until = until.max(one.executed.expiry);
+                entries.put(&(one.client, one.client_sequence), &one.executed);
+            }
+        }
+    }
+    Ok(Ok((entries, until)))
+}

@@ -1,0 +1,5 @@
+//! Tests of the settings, keys and snapshots in a member's directory.
+
+mod files;
+mod seat_keys;
+mod snapshot_store;
