@@ -182,7 +182,7 @@ const VOUCHERS: &[&str] = &[
     "src/fsm/repair.rs",
     "src/member/host/recovery/replay.rs",
     "src/member/node/intake/verifier.rs",
-    "src/member/node/single_member.rs",
+    "src/member/node/start/single_member.rs",
 ];
 
 /// Tags of votes, which only the voter signs.

@@ -185,7 +185,8 @@ impl State {
             say(format!(
                 "note: the member cannot monitor this process, because {} cannot be written: \
                  {error}",
-                dir.join(consortium_node::replication::FOLDER).display()
+                dir.join(consortium_node::jobs::replication::FOLDER)
+                    .display()
             ));
         }
     }

@@ -5,7 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use consortium_datadir::member_dir;
-use consortium_node::trusted_time::{self, CLOCK_FILE};
+use consortium_node::clock::trusted_time::{self, CLOCK_FILE};
 
 use super::folders;
 use crate::blocks::time;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use consortium_api::JobReport;
-use consortium_node::replication::{self, StatusFile};
+use consortium_node::jobs::replication::{self, StatusFile};
 use serde::{Deserialize, Serialize};
 
 /// The status of one `share` or `apply` process.

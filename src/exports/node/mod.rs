@@ -149,7 +149,7 @@ pub mod recovery {
 
 #[doc(hidden)]
 pub mod replication {
-    pub use consortium_node::replication::{FOLDER, StatusFile, read};
+    pub use consortium_node::jobs::replication::{FOLDER, StatusFile, read};
 }
 
 #[doc(hidden)]

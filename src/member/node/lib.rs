@@ -24,48 +24,24 @@
 
 #[doc(hidden)]
 pub mod access;
-mod clock;
-mod directory;
 #[doc(hidden)]
-pub mod forgettable;
+pub mod clock;
+mod directory;
+mod forgettable;
 mod handle;
-mod held_states;
 mod http;
-mod http_server;
-mod identity;
 mod intake;
 #[doc(hidden)]
 pub mod jobs;
-mod launch;
-mod links;
-mod member_files;
-mod messages;
-mod open_files;
-mod outbound;
 #[doc(hidden)]
 pub mod overlay;
 mod peers;
-mod progress;
-#[doc(hidden)]
-pub mod recovery;
-mod removal;
+mod recovery;
 mod replica;
-#[doc(hidden)]
-pub mod replication;
-mod served_books;
-mod signals;
-#[cfg(any(test, feature = "lab"))]
-mod single_member;
-mod spawner;
 mod start;
 mod status;
 mod sync;
-mod timers;
-#[doc(hidden)]
-pub mod trusted_time;
-mod unverified_vote;
-mod usage_history;
-mod wakeup;
+mod threads;
 
 pub use self::handle::Handle;
 #[doc(hidden)]
@@ -73,16 +49,16 @@ pub use self::http::audit_log::AuditLog;
 #[doc(hidden)]
 pub use self::http::process_metrics::encode_with_process;
 #[doc(hidden)]
-pub use self::http_server::HttpServer;
+pub use self::http::server::HttpServer;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
-pub use self::launch::{Launch, run};
-pub use self::member_files::Options;
-pub use self::progress::Progress;
+pub use self::start::launch::{Launch, run};
+pub use self::start::member_files::Options;
 #[doc(hidden)]
-pub use self::signals::outlive_hangups;
+pub use self::start::signals::outlive_hangups;
 #[cfg(any(test, feature = "lab"))]
-pub use self::single_member::order_alone;
+pub use self::start::single_member::order_alone;
 pub use self::start::{Node, check_member};
+pub use self::status::progress::Progress;
 
 #[cfg(test)]
 mod tests;

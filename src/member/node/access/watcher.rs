@@ -27,7 +27,7 @@ use tracing::{info, warn};
 use super::self_signed::needed_hosts;
 use super::tokens::{self, TOKENS_FILE, Token};
 use super::{Exposure, TlsFiles, Vouched, first_host, requires_credentials};
-use crate::spawner::no_thread;
+use crate::threads::no_thread;
 
 /// How often the files are checked and the writes are logged.
 const INTERVAL: Duration = Duration::from_millis(200);

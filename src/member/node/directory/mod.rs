@@ -28,9 +28,9 @@ pub use self::gossip::fuzz_statement_frame;
 pub(crate) use self::state::Admission;
 pub use self::state::STATEMENTS_FILE;
 use self::state::State;
-use crate::identity::MemberIdentity;
 use crate::status::SharedStatus;
 use crate::status::report::Report;
+use crate::threads::identity::MemberIdentity;
 
 /// The pause between two rounds. It bounds the delay of a revocation, and a peer's share of work.
 const ROUND: Duration = Duration::from_millis(100);

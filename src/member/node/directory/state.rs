@@ -21,8 +21,8 @@ use consortium_net::PeerId;
 use super::book::{Book, Rejected};
 use super::gossip::{Mail, Offer};
 use super::roster::Roster;
-use crate::identity::MemberIdentity;
 use crate::status::SharedStatus;
+use crate::threads::identity::MemberIdentity;
 
 /// The file with the statements, in the member's directory.
 pub const STATEMENTS_FILE: &str = "access.json";

@@ -15,7 +15,7 @@ use consortium_net::PeerId;
 
 use super::frame::{Frame, MARK};
 use super::holdings::Holdings;
-use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
+use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// A bounded queue in which each key appears at most once.
 #[derive(Debug, Default)]

@@ -24,7 +24,7 @@ use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUG
 use super::frame::{Frame, MARK};
 use super::released::ReleaseScan;
 use super::{Found, Holdings, Watch};
-use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
+use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
 struct Member {

@@ -19,7 +19,7 @@ use serde_json::Map;
 
 use crate::forgettable::Found;
 use crate::handle::Parts;
-use crate::held_states::State;
+use crate::handle::held_states::State;
 
 /// The number of copies that a response names.
 const LOCATIONS_MAX: usize = 8;

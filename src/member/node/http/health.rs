@@ -12,7 +12,7 @@ use consortium_net::{Presence, Reach};
 use super::peer_warnings::OFF_MS;
 use crate::clock::Clock;
 use crate::handle::Parts;
-use crate::removal::is_member;
+use crate::peers::removal::is_member;
 use crate::status::heights::KnownHeights;
 use crate::status::members::{self, Standing};
 

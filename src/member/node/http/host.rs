@@ -28,7 +28,7 @@ use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
-use crate::messages::ToReplica;
+use crate::threads::messages::ToReplica;
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -286,7 +286,7 @@ impl api::Host for Handle {
     }
 
     fn replication(&self) -> Answer<'_, api::Replication> {
-        self.read(|parts| Ok(crate::replication::response(&parts.dir)))
+        self.read(|parts| Ok(crate::jobs::replication::response(&parts.dir)))
     }
 
     fn report_job(&self, signed: api::SignedJobReport) -> Answer<'_, ()> {

@@ -18,8 +18,8 @@ use consortium_net::{PeerRoute, Route};
 
 use crate::clock::Clock;
 use crate::handle::Parts;
-use crate::messages::ToReplica;
 use crate::overlay::board::{ORDER_LASTS, Order, OverlayState};
+use crate::threads::messages::ToReplica;
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {

@@ -16,8 +16,8 @@ use consortium_datadir::store::proofs;
 
 use super::closed::{self, Dropped};
 use super::values::{certified, provable, unanswered};
+use crate::handle::held_states::{HELD_FOR, State};
 use crate::handle::{Handle, Parts};
-use crate::held_states::{HELD_FOR, State};
 
 /// Returns the state at `height`, or the newest certified state if `height` is `None`.
 fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {

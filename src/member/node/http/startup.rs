@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consortium_api as api;
 
 use super::metrics;
-use crate::progress::Progress;
+use crate::status::progress::Progress;
 
 /// The HTTP backend of a member that is still starting.
 pub(crate) struct StartingMember {

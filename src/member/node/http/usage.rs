@@ -19,7 +19,7 @@ use prometheus_client::registry::Registry;
 
 use crate::clock::Clock;
 use crate::handle::Parts;
-use crate::usage_history::DAY_US;
+use crate::status::usage_history::DAY_US;
 
 /// A warning appears when the free room falls below the total room divided by this number.
 const WARNING_PARTS: u64 = 5;

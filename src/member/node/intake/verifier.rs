@@ -35,10 +35,10 @@ use tokio::sync::oneshot;
 
 use super::pending_replies::{PendingReplies, Promise, Refused, Response};
 use super::signature_cache::SignatureCache;
-use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
 use crate::status::latest::Latest;
-use crate::unverified_vote::UnverifiedVote;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
+use crate::threads::unverified_vote::UnverifiedVote;
+use crate::threads::wakeup::WakingSender;
 
 /// A client's signed group of transactions that is waiting to be verified.
 pub(crate) struct Submission {

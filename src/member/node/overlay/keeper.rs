@@ -18,9 +18,9 @@ use consortium_net::{DatagramStats, Net};
 
 use super::board::{Board, OverlayState};
 use super::files;
-use crate::messages::ToReplica;
 use crate::status::SharedStatus;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// The interval at which the files are read.
 const READ_EVERY: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use consortium_membership::{Notice, Overlay};
 use consortium_net::OverlayOptions;
 
 use self::keeper::Keeper;
-use super::links::SPARSE_OVERLAYS;
+use crate::peers::links::SPARSE_OVERLAYS;
 
 /// The overlay's configuration, as read from a member's directory.
 #[derive(Default)]

@@ -20,7 +20,7 @@ use consortium_storage::{
 };
 
 use super::{Opening, Start};
-use crate::progress::Progress;
+use crate::status::progress::Progress;
 
 /// Opens the log and passes its records to the scanner `scan`. Fails if a file is missing or
 /// unreadable, or belongs to another chain.

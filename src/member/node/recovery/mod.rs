@@ -34,8 +34,8 @@ use consortium_storage::{
 
 use self::log_scan::{discard_up_to, read_log};
 use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
-use super::progress::Progress;
 use super::sync::state_sync;
+use crate::status::progress::Progress;
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {

@@ -12,7 +12,7 @@ use consortium_datadir::store::saved_state::StateChanges;
 use consortium_datadir::store::table_writer::TableWriter;
 use consortium_host::recovery::{self, Replay, Replayed};
 
-use crate::progress::Progress;
+use crate::status::progress::Progress;
 
 /// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);

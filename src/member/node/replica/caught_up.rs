@@ -8,8 +8,8 @@ use consortium_machine::Time;
 use consortium_membership::register::{Marks, Operation, Register};
 
 use super::own_transaction::OwnTransaction;
-use crate::identity::MemberIdentity;
 use crate::intake::verifier::SubmissionQueue;
+use crate::threads::identity::MemberIdentity;
 
 /// Submits [`Operation::CaughtUp`] until the ledger's membership list shows that this member has
 /// caught up.

@@ -35,10 +35,10 @@ use consortium_storage::PackError;
 use super::recent_blocks::RecentBlocks;
 use super::scrubber::{self, Scrubber};
 use crate::clock::Clock;
-use crate::messages::{CheckpointWork, TableNote, ToReplica};
 use crate::status::{self, SharedStatus};
 use crate::sync::sync_server::SharedLeases;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{CheckpointWork, TableNote, ToReplica};
+use crate::threads::wakeup::WakingSender;
 
 /// How long to wait for the notifier to index a block that has been executed.
 const LAG_MAX: Duration = Duration::from_secs(60);

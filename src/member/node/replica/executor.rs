@@ -14,9 +14,9 @@ use consortium_host::{execute, extra_work};
 use consortium_replica::Execute;
 
 use crate::forgettable::Watch;
-use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 use crate::status::latest::Latest;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
+use crate::threads::wakeup::WakingSender;
 
 /// The application's state at the previous certified block is normally kept for readers. That state
 /// is released immediately if the next certified block is more than this many blocks later. Such a
@@ -107,7 +107,7 @@ mod tests {
     use consortium_application::kv::{Kv, Operation};
 
     use super::*;
-    use crate::wakeup::{self, Wakeup};
+    use crate::threads::wakeup::{self, Wakeup};
 
     fn put(height: u64) -> ApplicationWork {
         let (key, value) = (b"key", &height.to_be_bytes()[..]);

@@ -18,11 +18,11 @@ use consortium_replica::Command;
 
 use super::next_identity::NextIdentity;
 use super::own_transaction::OwnTransaction;
-use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Checks, SubmissionQueue};
-use crate::messages::{KeyWork, ToReplica};
 use crate::status::SharedStatus;
-use crate::wakeup::WakingSender;
+use crate::threads::identity::MemberIdentity;
+use crate::threads::messages::{KeyWork, ToReplica};
+use crate::threads::wakeup::WakingSender;
 
 /// The state of the `keys` thread.
 pub(crate) struct KeyWorker {

@@ -4,8 +4,8 @@ use consortium_host::save_barrier::Group;
 use consortium_replica::log_records;
 use consortium_storage::GroupCommit;
 
-use crate::messages::ToReplica;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// The log, and the queue on which it reports its results.
 pub(crate) struct LogPort {

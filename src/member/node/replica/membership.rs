@@ -17,13 +17,13 @@ use consortium_replica::{Consortium, Wanted};
 
 use super::caught_up::CaughtUpReporter;
 use super::upgrade::UpgradeReporter;
-use crate::messages::{KeyWork, SyncRequest};
 use crate::peers::Peers;
-use crate::removal::frames::{Frame, Mailbox};
-use crate::removal::is_member;
-use crate::removal::own::OwnRemoval;
+use crate::peers::removal::frames::{Frame, Mailbox};
+use crate::peers::removal::is_member;
+use crate::peers::removal::own::OwnRemoval;
 use crate::status::SharedStatus;
 use crate::sync::request_queue::RequestSender;
+use crate::threads::messages::{KeyWork, SyncRequest};
 
 /// The tasks that depend on the membership register: updating connections, handling removals and
 /// reporting that we have caught up.

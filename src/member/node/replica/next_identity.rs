@@ -20,8 +20,8 @@ use consortium_datadir::keys::{KeyError, succession};
 use consortium_net::{self as net, Net, Peer};
 use consortium_replica::Message;
 
-use crate::outbound::send;
-use crate::removal::{Cause, is_member, own};
+use crate::peers::outbound::send;
+use crate::peers::removal::{Cause, is_member, own};
 use crate::status::SharedStatus;
 
 /// How often the member looks for an offered key.

@@ -19,9 +19,9 @@ use consortium_replica::{Applied, Event};
 
 use super::driver::offer;
 use crate::intake::pending_replies::PendingReplies;
-use crate::messages::{CheckpointWork, KeyWork, News, TableNote};
 use crate::status::SharedStatus;
 use crate::sync::state_sync;
+use crate::threads::messages::{CheckpointWork, KeyWork, News, TableNote};
 
 /// The state of the `notifier` thread.
 pub(crate) struct Notifier {

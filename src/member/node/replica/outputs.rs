@@ -13,14 +13,14 @@ use consortium_replica::hosted::Job;
 
 use super::log_port::LogPort;
 use super::membership::Membership;
+use crate::clock::trusted_time::TrustedTime;
 use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::Checks;
-use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest};
-use crate::outbound::{lane, send};
+use crate::peers::outbound::{lane, send};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
-use crate::trusted_time::TrustedTime;
+use crate::threads::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest};
 
 /// On a quiet ledger, a message for at most this many members is written to their sockets during
 /// the turn. More writes would hold up the next input, so they are left to the network's threads.

@@ -9,9 +9,9 @@ use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::identity::MemberIdentity;
 use crate::intake::pending_replies::{Promise, Refused, Response};
 use crate::intake::verifier::{Submission, SubmissionQueue};
+use crate::threads::identity::MemberIdentity;
 
 /// Submits this member's own transactions, with at most one attempt pending at a time.
 pub(crate) struct OwnTransaction {

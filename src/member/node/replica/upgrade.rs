@@ -11,8 +11,8 @@ use consortium_replica::Ledger;
 use consortium_storage::StoreError;
 
 use super::own_transaction::OwnTransaction;
-use crate::identity::MemberIdentity;
 use crate::intake::verifier::SubmissionQueue;
+use crate::threads::identity::MemberIdentity;
 
 /// How often the member reads the operator's consent, and looks at the consents of the others.
 const LOOK_EVERY: Span = Span::from_ms(400);

@@ -7,8 +7,15 @@
 //! - No vote is sent before the consensus key is bound to its log.
 //! - The data is fully checked before the first of the member's threads starts.
 
+pub(crate) mod launch;
+pub(crate) mod member_files;
 mod network;
+mod open_files;
 mod shared;
+pub(crate) mod signals;
+#[cfg(any(test, feature = "lab"))]
+pub(crate) mod single_member;
+mod spawner;
 mod threads;
 mod workers;
 
@@ -35,19 +42,19 @@ use consortium_replica::serve::Archive;
 use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
 use consortium_storage::Store;
 
+use self::member_files::{MemberFiles, Options, Validated, is_empty_dir};
+use self::signals::signalled;
 use super::clock::Clock;
 use super::handle::Handle;
 use super::http::peer_warnings;
-use super::member_files::{MemberFiles, Options, Validated, is_empty_dir};
-use super::messages::ToReplica;
 use super::overlay::prepare;
-use super::progress::Progress;
 use super::recovery::Recovered;
 use super::replica::checkpointer::fits_checkpoints;
-use super::signals::signalled;
 use super::status::SharedStatus;
 use super::sync::state_sync::{self, Setup};
-use super::wakeup::WakingSender;
+use crate::status::progress::Progress;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);

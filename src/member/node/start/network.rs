@@ -9,16 +9,16 @@ use consortium_datadir::keys;
 use consortium_net::{self as net, Net};
 use consortium_replica::Command;
 
+use super::member_files::{MemberFiles, Options};
 use super::shared::Shared;
 use crate::directory::Directory;
 use crate::forgettable::{self, Holdings};
 use crate::intake::verifier::IntakeThreads;
-use crate::member_files::{MemberFiles, Options};
-use crate::messages::ToReplica;
 use crate::peers::Peers;
-use crate::removal::frames::Mailbox;
+use crate::peers::removal::frames::Mailbox;
 use crate::status::SharedStatus;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// The maximum number of network threads. A member starts one thread for every two processors,
 /// because more threads would spend their time waking each other.

@@ -12,23 +12,23 @@ use consortium_datadir::store::index::Index;
 use consortium_net::Net;
 use consortium_replica::Consortium;
 
+use super::member_files::{MemberFiles, Options};
 use crate::clock::Clock;
 use crate::directory::Directory;
 use crate::forgettable::Holdings;
+use crate::handle::served_books::ServedBooks;
 use crate::handle::{Counts, Handle, Parts};
-use crate::identity::MemberIdentity;
 use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::{Checks, DroppedFrames, SubmissionQueue};
-use crate::member_files::{MemberFiles, Options};
-use crate::messages::ToReplica;
 use crate::overlay::board::{Board, OverlayState};
-use crate::removal::frames::Mailbox;
-use crate::served_books::ServedBooks;
+use crate::peers::removal::frames::Mailbox;
 use crate::status::SharedStatus;
 use crate::status::latest::Latest;
+use crate::status::usage_history::UsageHistory;
 use crate::sync::sync_server::SharedLeases;
-use crate::usage_history::UsageHistory;
-use crate::wakeup::{Wakeup, WakingSender};
+use crate::threads::identity::MemberIdentity;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::{Wakeup, WakingSender};
 
 /// The settings and the shared state, which exist before any thread starts.
 pub(super) struct Shared {

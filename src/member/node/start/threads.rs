@@ -14,20 +14,21 @@ use consortium_datadir::keys;
 use consortium_replica::{Consortium, PrefetchedBlocks};
 use consortium_storage::{GroupCommit, GroupOptions};
 
+use super::member_files::{MemberFiles, Options};
 use super::network::{self, FrameRouter};
 use super::shared::{Senders, Shared};
+use super::spawner::Spawner;
 use super::workers::Workers;
 use super::{Node, resume};
 use crate::clock::Clock;
+use crate::clock::trusted_time::TrustedTime;
 use crate::handle::Counts;
 use crate::intake::verifier::IntakeThreads;
-use crate::links::Links;
-use crate::member_files::{MemberFiles, Options};
-use crate::messages::{INBOX_MAX, TO_REPLICA_MAX};
 use crate::overlay::{self, Prepared};
 use crate::peers::Peers;
+use crate::peers::links::Links;
+use crate::peers::removal::own::OwnRemoval;
 use crate::recovery::Recovered;
-use crate::removal::own::OwnRemoval;
 use crate::replica::caught_up::CaughtUpReporter;
 use crate::replica::driver::{Driver, OverlayPorts, Sources, SparseLinks};
 use crate::replica::log_port::LogPort;
@@ -37,11 +38,11 @@ use crate::replica::notifier;
 use crate::replica::outputs::OutputPorts;
 use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::upgrade::UpgradeReporter;
-use crate::spawner::{Spawner, no_thread};
 use crate::status::latest::Latest;
 use crate::sync::request_queue::Missed;
-use crate::trusted_time::TrustedTime;
-use crate::wakeup::waking_queue;
+use crate::threads::messages::{INBOX_MAX, TO_REPLICA_MAX};
+use crate::threads::no_thread;
+use crate::threads::wakeup::waking_queue;
 
 /// Starts all threads of a member. `prefetched` contains the blocks that were fetched with a
 /// checkpoint. If this fails, no vote has been sent.

@@ -22,13 +22,9 @@ use consortium_replica::PrefetchedBlocks;
 use consortium_replica::hosted::Job;
 
 use super::shared::{Senders, Shared};
+use super::spawner::Spawner;
 use crate::clock::Clock;
 use crate::forgettable::{self, Watch};
-use crate::messages::{
-    APPLICATION_WORK_MAX, ApplicationWork, BLOCK_REQUESTS_MAX, BlockRequest, CHECKPOINT_WORK_MAX,
-    CheckpointWork, InboxItem, JOBS_MAX, KEY_WORK_MAX, KeyWork, NEWS_MAX, News, OVERLAY_STATES_MAX,
-    TABLE_NOTES_MAX, TableNote, ToReplica,
-};
 use crate::overlay::keeper::Keeper;
 use crate::replica::checkpointer::{Checkpointer, retention};
 use crate::replica::executor::Executor;
@@ -39,11 +35,15 @@ use crate::replica::own_transaction::OwnTransaction;
 use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::scrubber::Scrubber;
 use crate::replica::write_behind::WriteBehind;
-use crate::spawner::Spawner;
 use crate::sync::prefetched_blocks::PrefetchedServer;
 use crate::sync::request_queue::{RequestSender, sync_queue};
 use crate::sync::sync_server::{SyncServer, quota};
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{
+    APPLICATION_WORK_MAX, ApplicationWork, BLOCK_REQUESTS_MAX, BlockRequest, CHECKPOINT_WORK_MAX,
+    CheckpointWork, InboxItem, JOBS_MAX, KEY_WORK_MAX, KeyWork, NEWS_MAX, News, OVERLAY_STATES_MAX,
+    TABLE_NOTES_MAX, TableNote, ToReplica,
+};
+use crate::threads::wakeup::WakingSender;
 
 type Started<T> = Result<SyncSender<T>, NodeError>;
 

@@ -10,7 +10,9 @@ pub(crate) mod heights;
 pub(crate) mod lag;
 pub(crate) mod latest;
 pub(crate) mod members;
+pub(crate) mod progress;
 pub(crate) mod report;
+pub(crate) mod usage_history;
 pub(crate) mod view_health;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +39,7 @@ use self::heights::Heights;
 use self::lag::{Lag, OwnPosition};
 use self::report::Report;
 use self::view_health::ViewHealth;
-use super::removal::{Cause, Removal};
+use crate::peers::removal::{Cause, Removal};
 
 #[derive(Debug)]
 struct State {

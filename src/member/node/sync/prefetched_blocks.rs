@@ -14,10 +14,10 @@ use consortium_net::Net;
 use consortium_replica::{Message, PrefetchedBlocks};
 
 use crate::intake::verifier::Checks;
-use crate::messages::{BlockRequest, InboxItem};
-use crate::outbound::send;
+use crate::peers::outbound::send;
 use crate::status::SharedStatus;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{BlockRequest, InboxItem};
+use crate::threads::wakeup::WakingSender;
 
 /// How often the thread checks whether the replica has applied all prefetched blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

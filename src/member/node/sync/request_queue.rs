@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use consortium_committee::MemberId;
 
-use crate::messages::{SYNC_REQUESTS_MAX, SYNC_REQUESTS_OF_ONE_MAX, SyncRequest};
+use crate::threads::messages::{SYNC_REQUESTS_MAX, SYNC_REQUESTS_OF_ONE_MAX, SyncRequest};
 
 /// The numbers of queued requests, per member and in total.
 #[derive(Clone, Debug, Default)]

@@ -24,11 +24,11 @@ use consortium_replica::{Block, Message as Frame, Standing, Wanted, serve};
 
 use super::request_queue::RequestQueue;
 use crate::clock::Clock;
-use crate::messages::SyncRequest;
-use crate::outbound::{lane, send};
-use crate::removal::frames::Mailbox;
-use crate::removal::serve::Truncated;
+use crate::peers::outbound::{lane, send};
+use crate::peers::removal::frames::Mailbox;
+use crate::peers::removal::serve::Truncated;
 use crate::status::SharedStatus;
+use crate::threads::messages::SyncRequest;
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
 /// sync servers grant them, and the checkpointer respects them.

@@ -7,9 +7,9 @@ use consortium_membership::register::Operation;
 
 use super::register::{Members, id, key};
 use crate::Refused;
-use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::replica::caught_up::CaughtUpReporter;
+use crate::threads::identity::MemberIdentity;
 
 /// Member 3, which has asked for a seat with consensus key 21.
 struct Rejoining {

@@ -19,12 +19,12 @@ use consortium_host::snapshots::Retention;
 use consortium_replica::{Ledger, Record};
 
 use crate::clock::Clock;
-use crate::messages::{CheckpointWork, TableNote};
 use crate::replica::checkpointer::{Checkpointer, fits_checkpoints};
 use crate::status::SharedStatus;
 use crate::status::view_health::tests::overview;
 use crate::sync::sync_server::SharedLeases;
-use crate::wakeup;
+use crate::threads::messages::{CheckpointWork, TableNote};
+use crate::threads::wakeup;
 
 /// Blocks from one checkpoint block to the next; each names the snapshot of two blocks before.
 const PERIOD: u64 = 8;

@@ -8,7 +8,7 @@ use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{Marks, Motion, Operation, Place, Register, Request};
 
-use crate::removal::Cause;
+use crate::peers::removal::Cause;
 
 const WORLD: Digest = Digest([0xee; 32]);
 

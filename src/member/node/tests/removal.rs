@@ -16,8 +16,8 @@ use tempfile::TempDir;
 
 use super::checkpoints::parameters;
 use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
-use crate::removal::serve::Truncated;
-use crate::removal::{Cause, Removal};
+use crate::peers::removal::serve::Truncated;
+use crate::peers::removal::{Cause, Removal};
 use crate::{Node, Options, Promise};
 
 /// Founders, of which the last one is removed.

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::cluster::{PATIENCE, group, prepare_as, put, start_all, wait_until_executed};
 use crate::Promise;
-use crate::messages::ToReplica;
+use crate::threads::messages::ToReplica;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stalled_log_stops_neither_timers_nor_the_network() {

@@ -19,9 +19,9 @@ use consortium_replica::log_records::Name;
 use consortium_replica::{Command, Decided, Execution, Ledger};
 use consortium_storage::{Batch, Direction, Position, Range, Tables, Tapped};
 
-use crate::messages::{TableNote, ToReplica};
 use crate::replica::write_behind::WriteBehind;
-use crate::wakeup;
+use crate::threads::messages::{TableNote, ToReplica};
+use crate::threads::wakeup;
 
 /// Rows of each table: more than go in one commit.
 const ROWS: u64 = 700;

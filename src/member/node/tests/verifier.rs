@@ -12,7 +12,7 @@ use consortium_crypto::{Digest, SecretKey, Verifier};
 use consortium_replica::{FrameChecker, HearError, Heard, Message, Opened};
 
 use crate::intake::signature_cache::SignatureCache;
-use crate::wakeup::{self, Wakeup};
+use crate::threads::wakeup::{self, Wakeup};
 
 const CHAIN: Digest = Digest([7; 32]);
 

@@ -15,7 +15,7 @@ use consortium_datadir::init::member_dir;
 use consortium_datadir::{NodeError, keys};
 
 use super::cluster::{PATIENCE, executed, prepare_as, put, start, start_all};
-use crate::progress::Progress;
+use crate::status::progress::Progress;
 use crate::{Node, Options, Promise};
 
 fn rotating() -> Parameters {

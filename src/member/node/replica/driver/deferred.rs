@@ -9,7 +9,7 @@ use consortium_machine::{Span, Time};
 use consortium_replica::Event;
 use consortium_replica::log_records::Name;
 
-use crate::messages::News;
+use crate::threads::messages::News;
 
 /// The longest time for which an update is held back.
 const DELAY_MAX: Span = Span::from_ms(10);

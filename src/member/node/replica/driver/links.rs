@@ -7,8 +7,8 @@ use consortium_machine::{Span, Time, To};
 use consortium_replica::{Change, Command, Event, Message, Overview};
 
 use super::Driver;
-use crate::links::{CONNECT_MAX, Links, Plan, Situation};
-use crate::messages::News;
+use crate::peers::links::{CONNECT_MAX, Links, Plan, Situation};
+use crate::threads::messages::News;
 
 /// How often the needed links are determined.
 const PLAN_EVERY: Span = Span::from_ms(500);

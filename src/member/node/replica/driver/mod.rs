@@ -34,14 +34,14 @@ use self::surplus_votes::SurplusVotes;
 use self::turns::Runner;
 use super::outputs::OutputPorts;
 use crate::clock::Clock;
-use crate::messages::{
+use crate::clock::timers::Timers;
+use crate::clock::trusted_time::Readings;
+use crate::peers::outbound::send_overlay;
+use crate::status::SharedStatus;
+use crate::threads::messages::{
     ApplicationWork, CheckedGroup, InboxItem, KeyWork, News, SyncRequest, ToReplica,
 };
-use crate::outbound::send_overlay;
-use crate::status::SharedStatus;
-use crate::timers::Timers;
-use crate::trusted_time::Readings;
-use crate::unverified_vote::UnverifiedVote;
+use crate::threads::unverified_vote::UnverifiedVote;
 
 /// A time so late that all deferred updates are due.
 const AT_ONCE: Time = Time(u64::MAX);

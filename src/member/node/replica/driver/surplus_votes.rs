@@ -17,7 +17,7 @@ use consortium_fsm as fsm;
 use consortium_machine::Input;
 use consortium_replica::{Command, Consortium, Heard};
 
-use crate::unverified_vote::UnverifiedVote;
+use crate::threads::unverified_vote::UnverifiedVote;
 
 /// The newest surplus votes of each member.
 #[derive(Default)]

@@ -25,7 +25,7 @@ use consortium_machine::{Span, Time};
 use consortium_storage::LogError;
 
 use super::{Drained, Driver, Sources};
-use crate::wakeup::{SharedWork, Wakeup};
+use crate::threads::wakeup::{SharedWork, Wakeup};
 
 /// The maximum number of inputs in a turn of the `replica` thread.
 const TURN_INPUTS_MAX: usize = 512;

@@ -28,9 +28,9 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use self::pace::Pace;
-use crate::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
 use crate::status::SharedStatus;
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
+use crate::threads::wakeup::WakingSender;
 
 /// The maximum time for which an update is buffered before it is committed. A longer time writes a
 /// frequently changed page less often, but leaves more of the log to replay after a crash.

@@ -17,7 +17,7 @@ use consortium_datadir::store::BOOTSTRAP;
 use consortium_datadir::store::snapshot_store::{self, SnapshotStore, SnapshotStoreError};
 use consortium_storage::{SealedError, read_sealed, write_sealed};
 
-use crate::progress::Progress;
+use crate::status::progress::Progress;
 
 pub(crate) const WANTED: &str = "wanted";
 pub(crate) const TARGET: &str = "target";

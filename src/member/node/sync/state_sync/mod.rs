@@ -43,11 +43,11 @@ pub(crate) use self::files::{anchor, forget_anchor, want, wanted};
 use self::pack_flusher::PackFlusher;
 use super::sync_server::quota;
 use crate::clock::Clock;
-use crate::outbound::{send, send_overlay};
+use crate::clock::timers::Timers;
 use crate::overlay::Prepared;
-use crate::progress::Progress;
-use crate::removal::frames::Frame as RemovalFrame;
-use crate::timers::Timers;
+use crate::peers::outbound::{send, send_overlay};
+use crate::peers::removal::frames::Frame as RemovalFrame;
+use crate::status::progress::Progress;
 
 /// The capacity of the input queue. If it is full, the network waits.
 const INPUTS_MAX: usize = 1024;

@@ -18,14 +18,14 @@ use consortium_datadir::{keys, read_genesis};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::access::{self, Exposure};
-use super::directory::Admission;
-use super::http::startup::StartingMember;
+use super::Node;
 use super::member_files::{Options, name_of};
-use super::progress::Progress;
 use super::signals::{outlive_hangups, signalled};
-use super::spawner::no_thread;
-use super::start::Node;
+use crate::access::{self, Exposure};
+use crate::directory::Admission;
+use crate::http::startup::StartingMember;
+use crate::status::progress::Progress;
+use crate::threads::no_thread;
 
 /// How long the threads may take to shut down.
 const END_MAX: Duration = Duration::from_secs(6);

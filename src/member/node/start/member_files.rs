@@ -26,11 +26,11 @@ use consortium_replica::newcomer_overlay::NewcomerOverlay;
 use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engine, log_records};
 use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
-use super::identity::{MemberIdentity, client_key};
 use super::open_files::make_room;
-use super::overlay;
-use super::progress::Progress;
-use super::recovery::{self, Opening, Recovered};
+use crate::overlay;
+use crate::recovery::{self, Opening, Recovered};
+use crate::status::progress::Progress;
+use crate::threads::identity::{MemberIdentity, client_key};
 
 /// The options for starting a [`Node`](crate::Node).
 #[derive(Debug)]

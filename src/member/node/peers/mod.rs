@@ -13,6 +13,10 @@
 //! The stages are not stored. After a restart, the removed members and their addresses are
 //! recovered from the register's audit trail and the history of views.
 
+pub(crate) mod links;
+pub(crate) mod outbound;
+pub(crate) mod removal;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::{Body, Genesis};
@@ -26,7 +30,7 @@ use consortium_net::Peer;
 use consortium_replica::Ledger;
 use consortium_replica::serve::Archive;
 
-use super::removal::{Removal, is_member};
+use self::removal::{Removal, is_member};
 
 /// The number of former members that are remembered. Older ones are treated as strangers.
 const FORMER_MAX: usize = 64;

@@ -25,8 +25,8 @@ use consortium_machine::{Input, Machine, Outbox, Output, Span, Time};
 use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log_records};
 use consortium_storage::Log;
 
-use crate::member_files::{MemberFiles, Options};
-use crate::progress::Progress;
+use super::member_files::{MemberFiles, Options};
+use crate::status::progress::Progress;
 
 /// Each transaction expires this many blocks after it is submitted.
 const EXPIRY_BLOCKS: u64 = 5_000;

@@ -3,6 +3,9 @@
 //! Timers use the monotonic clock, so setting the system time does not affect them. Only timestamps
 //! follow the wall clock.
 
+pub(crate) mod timers;
+pub mod trusted_time;
+
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use consortium_machine::Time;

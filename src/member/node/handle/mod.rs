@@ -4,6 +4,9 @@
 //! replica's thread. Everything else reads shared state or the disk. `http` builds the HTTP API on
 //! top of it.
 
+pub(crate) mod held_states;
+pub(crate) mod served_books;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -22,21 +25,21 @@ use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
+use self::held_states::HeldStates;
+use self::served_books::ServedBooks;
 use super::directory::Directory;
 use super::forgettable::Holdings;
-use super::held_states::HeldStates;
-use super::identity::MemberIdentity;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
-use super::messages::ToReplica;
 use super::overlay::board::Board;
 use super::status::SharedStatus;
 use super::status::commit_latency::CommitLatency;
 use super::status::latest::Latest;
 use super::sync::request_queue::Missed;
-use super::usage_history::UsageHistory;
-use super::wakeup::WakingSender;
-use crate::served_books::ServedBooks;
+use crate::status::usage_history::UsageHistory;
+use crate::threads::identity::MemberIdentity;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// The counters that are kept outside the replica.
 #[derive(Debug)]

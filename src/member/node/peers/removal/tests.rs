@@ -12,9 +12,9 @@ use consortium_replica::{Message, Wanted};
 use super::frames::{Frame, Mailbox};
 use super::own::OwnRemoval;
 use super::*;
-use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::peers::Peers;
 use crate::tests::register::{Members, id, key};
+use crate::threads::messages::SYNC_REQUESTS_OF_ONE_MAX;
 
 const REMOVAL: Removal = Removal {
     height: Height(9),

@@ -14,8 +14,8 @@ use consortium_replica::{Message, Wanted};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
-use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
-use crate::wakeup::Wakeup;
+use crate::threads::messages::SYNC_REQUESTS_OF_ONE_MAX;
+use crate::threads::wakeup::Wakeup;
 
 /// The first bytes of a [`Frame`]. Other messages have their type number in this position, and no
 /// type has this number.

@@ -13,9 +13,9 @@
 //! - Nothing that a former member sends reaches the replica, the overlay or the forgettable values.
 //! - Only `serve` and the notice in `frames` send anything to a former member.
 
-pub(super) mod frames;
-pub(super) mod own;
-pub(super) mod serve;
+pub(crate) mod frames;
+pub(crate) mod own;
+pub(crate) mod serve;
 #[cfg(test)]
 mod tests;
 

@@ -7,6 +7,8 @@
 //! Files are not synced, because that would compete with the log. If a power loss empties one, its
 //! name alone still shows that the job is not running.
 
+pub mod replication;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};

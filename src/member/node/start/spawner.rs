@@ -7,7 +7,8 @@ use std::thread::{self, JoinHandle};
 use consortium_datadir::error::NodeError;
 use consortium_storage::damaged_tables;
 
-use super::status::SharedStatus;
+use crate::status::SharedStatus;
+use crate::threads::no_thread;
 
 /// The nice value of background threads. On a busy processor, they get about a tenth of a normal
 /// thread's share.
@@ -98,10 +99,4 @@ impl Drop for PanicGuard {
                 .fail(format!("thread {} failed", self.name));
         }
     }
-}
-
-/// Converts the error from starting a thread.
-pub(crate) fn no_thread(source: std::io::Error) -> NodeError {
-    let what = "cannot start a thread".into();
-    NodeError::System { what, source }
 }
