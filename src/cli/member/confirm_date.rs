@@ -4,7 +4,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use consortium_node::trusted_time::{self, CLOCK_FILE};
+use consortium_datadir::member_dir;
+use consortium_node::clock::trusted_time::{self, CLOCK_FILE};
 
 use super::folders;
 use crate::blocks::time;
@@ -12,7 +13,6 @@ use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, say};
 use crate::machine::Time;
-use crate::node::member_dir;
 
 /// A date means midnight in UTC, from which today in any time zone is less than two days away.
 const DIFFERENCE_MAX: Duration = Duration::from_hours(48);

@@ -14,6 +14,7 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_replica::{Denied, Executed};
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
@@ -27,8 +28,7 @@ use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
-use crate::messages::ToReplica;
-use crate::store::proofs::{self, LookupError};
+use crate::threads::messages::ToReplica;
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -286,7 +286,7 @@ impl api::Host for Handle {
     }
 
     fn replication(&self) -> Answer<'_, api::Replication> {
-        self.read(|parts| Ok(crate::replication::response(&parts.dir)))
+        self.read(|parts| Ok(crate::jobs::replication::response(&parts.dir)))
     }
 
     fn report_job(&self, signed: api::SignedJobReport) -> Answer<'_, ()> {

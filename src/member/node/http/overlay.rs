@@ -19,8 +19,8 @@ use consortium_overlays::{PeerReport, UserEvent};
 
 use crate::clock::Clock;
 use crate::handle::Parts;
-use crate::messages::ToReplica;
 use crate::overlay::board::{ORDER_LASTS, Order, OverlayState};
+use crate::threads::messages::ToReplica;
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {

@@ -7,8 +7,15 @@
 //! - No vote is sent before the consensus key is bound to its log.
 //! - The data is fully checked before the first of the member's threads starts.
 
+pub(crate) mod launch;
+pub(crate) mod member_files;
 mod network;
+mod open_files;
 mod shared;
+pub(crate) mod signals;
+#[cfg(any(test, feature = "lab"))]
+pub(crate) mod single_member;
+mod spawner;
 mod threads;
 mod workers;
 
@@ -21,33 +28,33 @@ use std::time::Duration;
 use consortium_bootstrap::Pin;
 use consortium_committee::Height;
 use consortium_crypto::threshold;
+use consortium_datadir::config::load_beside_config;
+use consortium_datadir::contacts::Contacts;
+use consortium_datadir::error::{NodeError, RootError, UNFIT, no_entropy};
+use consortium_datadir::member_dir::{DirError, MemberInfo, identify_with, selftest};
+use consortium_datadir::store::index::Index;
+use consortium_datadir::store::proofs::Certified;
+use consortium_datadir::store::view_chain::{self, Opened};
+use consortium_datadir::{Tip, keys};
 use consortium_net::{self as net, Net};
 use consortium_replica::newcomer_overlay::NewcomerOverlay;
 use consortium_replica::serve::Archive;
 use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
 use consortium_storage::Store;
 
+use self::member_files::{MemberFiles, Options, Validated, is_empty_dir};
+use self::signals::signalled;
 use super::clock::Clock;
-use super::config::Settings;
-use super::contacts::Contacts;
-use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
 use super::http::peer_warnings;
-use super::member_dir::{DirError, MemberInfo, identify_with};
-use super::member_files::{MemberFiles, Options, Validated, is_empty_dir};
-use super::messages::ToReplica;
 use super::overlay::prepare;
-use super::progress::Progress;
 use super::recovery::Recovered;
 use super::replica::checkpointer::fits_checkpoints;
-use super::signals::signalled;
-use super::status::{SharedStatus, Tip};
-use super::store::index::Index;
-use super::store::proofs::Certified;
-use super::store::view_chain::{self, Opened};
+use super::status::SharedStatus;
 use super::sync::state_sync::{self, Setup};
-use super::wakeup::WakingSender;
-use super::{keys, selftest};
+use crate::status::progress::Progress;
+use crate::threads::messages::ToReplica;
+use crate::threads::wakeup::WakingSender;
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
@@ -84,7 +91,7 @@ impl Node {
         options: Options,
         progress: &Progress,
     ) -> Result<Self, NodeError> {
-        consortium_replica::set_hash_secret(keys::entropy().map_err(NodeError::no_entropy)?);
+        consortium_replica::set_hash_secret(keys::entropy().map_err(no_entropy)?);
         let mut files = MemberFiles::open(&options)?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
@@ -158,7 +165,7 @@ impl Node {
 /// Fails if the member could not start with its settings, keys, genesis file and data directory.
 pub fn check_member(options: &Options) -> Result<MemberInfo, DirError> {
     Validated::read(options)?;
-    let mut settings = Settings::load_beside_config(&options.dir)?;
+    let mut settings = load_beside_config(&options.dir)?;
     settings.config = options.config.clone();
     identify_with(&options.dir, settings)
 }
@@ -241,7 +248,7 @@ fn catch_up(
         listen,
         overlay: (overlay, prepared.unwrap_or_default()),
         progress,
-        seed: keys::entropy().map_err(NodeError::no_entropy)?,
+        seed: keys::entropy().map_err(no_entropy)?,
     })
 }
 
@@ -252,7 +259,7 @@ fn replica_options(
     options: &Options,
     clock: Clock,
 ) -> Result<consortium_replica::Options, NodeError> {
-    let rng_seed = keys::entropy().map_err(NodeError::no_entropy)?;
+    let rng_seed = keys::entropy().map_err(no_entropy)?;
     let first_counter = (clock.now().0 / 1_000) << 20;
     Ok(files.replica(&options.config, rng_seed, first_counter))
 }

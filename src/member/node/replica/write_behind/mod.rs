@@ -21,16 +21,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_datadir::store::table_writer::{Pruning, TableWriter};
 use consortium_replica::Command;
 use consortium_storage::TableError;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
 use self::pace::Pace;
-use crate::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
 use crate::status::SharedStatus;
-use crate::store::table_writer::{Pruning, TableWriter};
-use crate::wakeup::WakingSender;
+use crate::threads::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
+use crate::threads::wakeup::WakingSender;
 
 /// The maximum time for which an update is buffered before it is committed. A longer time writes a
 /// frequently changed page less often, but leaves more of the log to replay after a crash.

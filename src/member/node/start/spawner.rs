@@ -1,0 +1,102 @@
+//! Starts a member's threads, so that a panic in any of them is reported and stops the member.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use consortium_datadir::error::NodeError;
+use consortium_storage::damaged_tables;
+
+use crate::status::SharedStatus;
+use crate::threads::no_thread;
+
+/// The nice value of background threads. On a busy processor, they get about a tenth of a normal
+/// thread's share.
+const NICE: i32 = 10;
+
+/// The threads that have been started.
+pub(super) struct Spawner {
+    shared_status: Arc<SharedStatus>,
+    tables_dir: PathBuf,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Spawner {
+    /// Creates a spawner whose threads report panics to `shared_status`. `tables_dir` is the
+    /// directory of the local database.
+    pub(super) fn new(shared_status: Arc<SharedStatus>, tables_dir: PathBuf) -> Self {
+        Self {
+            shared_status,
+            tables_dir,
+            threads: Vec::new(),
+        }
+    }
+
+    /// Starts a thread that runs `work`.
+    pub(super) fn start(
+        &mut self,
+        name: &'static str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> Result<(), NodeError> {
+        let guard = PanicGuard {
+            shared_status: Arc::clone(&self.shared_status),
+            tables_dir: self.tables_dir.clone(),
+            name,
+        };
+        let spawned = thread::Builder::new().name(name.into()).spawn(move || {
+            let _guard = guard;
+            work();
+        });
+        self.threads.push(spawned.map_err(no_thread)?);
+        Ok(())
+    }
+
+    /// Starts a thread with low priority, for work that consensus does not wait for.
+    pub(super) fn start_background(
+        &mut self,
+        name: &'static str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> Result<(), NodeError> {
+        self.start(name, move || {
+            lower_priority(name);
+            work();
+        })
+    }
+
+    /// Returns the threads' join handles.
+    pub(super) fn threads(self) -> Vec<JoinHandle<()>> {
+        self.threads
+    }
+}
+
+/// Lowers the priority of the calling thread. This is done only on Linux, because on other systems
+/// the nice value applies to the whole process.
+fn lower_priority(name: &str) {
+    let is_per_thread = cfg!(target_os = "linux");
+    if is_per_thread && let Err(error) = rustix::process::setpriority_process(None, NICE) {
+        tracing::warn!(%error, name, "cannot lower the thread's priority");
+    }
+}
+
+/// A guard that stops the member if its thread panics.
+struct PanicGuard {
+    shared_status: Arc<SharedStatus>,
+    tables_dir: PathBuf,
+    name: &'static str,
+}
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
+        }
+        // An application panics if it cannot read one of its pages, which a restart repairs.
+        if damaged_tables(&self.tables_dir) {
+            tracing::warn!("the local database is damaged; restarting to rebuild it");
+            self.shared_status.restart();
+        } else {
+            self.shared_status
+                .fail(format!("thread {} failed", self.name));
+        }
+    }
+}
