@@ -87,8 +87,11 @@ impl Hedge {
                 }
                 Err(error) if denials.note(&error) => {}
                 Err(error) => {
-                    rejections += usize::from(error.is_rejection());
-                    closed += usize::from(error.has_code(CLOSED_CODE));
+                    // A faulty member can send any code with any status.
+                    if error.is_rejection() {
+                        rejections += 1;
+                        closed += usize::from(error.has_code(CLOSED_CODE));
+                    }
                     if best_error.as_ref().map(weight) < Some(weight(&error)) {
                         best_error = Some(error);
                     }

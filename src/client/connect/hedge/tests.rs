@@ -172,3 +172,15 @@ async fn all_are_asked_side_by_side_and_a_silent_one_is_passed_over() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_key_with_a_temporary_status_is_an_ordinary_failure() {
+    let question = |member: usize, _| async move {
+        if member > 0 {
+            return Ok(member);
+        }
+        let problem = Problem::new(503, CLOSED_CODE, "the key is closed", "help");
+        Err(AskError::Problem(problem))
+    };
+    assert_eq!(Hedge::new(4).first(LIMIT, question).await, Ok((1, 1)));
+}
