@@ -84,7 +84,9 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
 pub(super) fn is_torn(file: &Path, offset: u64) -> bool {
     let look = || {
         let file = File::open(file)?;
-        let mut rest = vec![0; usize::try_from(file.metadata()?.len() - offset).unwrap_or(0)];
+        // The file may have shrunk since the record was read.
+        let rest_bytes = file.metadata()?.len().saturating_sub(offset);
+        let mut rest = vec![0; usize::try_from(rest_bytes).unwrap_or(0)];
         file.read_exact_at(&mut rest, offset)?;
         Ok::<_, std::io::Error>(rest)
     };
