@@ -184,7 +184,7 @@ impl Swim {
             let left = match self.table.liveness(&id) {
                 Liveness::Left => continue,
                 Liveness::Dead => &mut dead,
-                Liveness::Unknown | Liveness::Alive | Liveness::Suspect => &mut living,
+                Liveness::Unknown | Liveness::Alive | Liveness::Suspect | _ => &mut living,
             };
             if *left > 0 && self.probe(now, id, out) {
                 *left -= 1;
@@ -226,9 +226,9 @@ impl Swim {
 
     fn ping(&mut self, now: Time, to: MemberId, number: u64, by_link: bool, out: &mut Out) {
         let tells = match self.table.liveness(&to) {
-            Liveness::Unknown | Liveness::Alive => false,
-            Liveness::Suspect => self.settings.buddy == 1,
             Liveness::Dead | Liveness::Left => true,
+            Liveness::Suspect => self.settings.buddy == 1,
+            Liveness::Unknown | Liveness::Alive | _ => false,
         };
         let outgoing = Outgoing {
             by_link,
