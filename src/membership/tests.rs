@@ -2,7 +2,7 @@
 
 use consortium_blocks::{Founder, Genesis, Parameters};
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::internal::{simulated_key, simulated_verifier};
+use consortium_crypto::internal::simulated_key;
 use consortium_crypto::{Digest, Domain, SecretKey};
 
 use super::*;
