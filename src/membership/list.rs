@@ -5,9 +5,11 @@
 //! whereas the overlays report who is currently reachable.
 //!
 //! Invariants:
-//! - Members are sorted by id, and each appears once.
-//! - The height of a roster only increases.
-//! - A reader of the feed either sees every change or gets a [`MissedError`].
+//! - Members are sorted by id, and each appears once. Deserializing a list does not check this.
+//!   Enforced by `new`.
+//! - The height of a roster only increases. Enforced by `replace`.
+//! - A reader of the feed either sees every change or gets a [`MissedError`]. Tested by
+//!   `who_was_away_for_too_long_is_told_so`.
 
 use std::collections::VecDeque;
 
@@ -104,11 +106,13 @@ impl List {
                 return Err(ListError::Twice { id: pair[0].id });
             }
         }
-        let other = |member: &&Listed| MemberId::of(&member.identity) != member.id;
-        match members.iter().find(other) {
-            Some(member) => Err(ListError::Identity { id: member.id }),
-            None => Ok(Self { height, members }),
+
+        let has_wrong_id = |member: &&Listed| MemberId::of(&member.identity) != member.id;
+        if let Some(member) = members.iter().find(has_wrong_id) {
+            return Err(ListError::Identity { id: member.id });
         }
+
+        Ok(Self { height, members })
     }
 
     /// Returns the list at height 0, which consists of the founders. All of them are on the first
@@ -131,6 +135,7 @@ impl List {
             Status::Excluded => member.is_seated,
             Status::Joining | Status::CaughtUp | Status::Seated | Status::Leaving => true,
         };
+
         let members = register.members().filter(|(_, member)| is_listed(member));
         let listed = members.map(|(id, member)| Listed {
             id: *id,
@@ -143,6 +148,7 @@ impl List {
             tags: member.tags.clone(),
             is_seated: member.is_seated,
         });
+
         Self::new(height, listed.collect())
     }
 
@@ -239,10 +245,12 @@ impl Roster {
     ///
     /// Returns [`ListError::Height`] unless `list` is at a greater height.
     pub fn replace(&mut self, list: List) -> Result<(), ListError> {
-        let (tip, got) = (self.list.height, list.height);
+        let tip = self.list.height;
+        let got = list.height;
         if got <= tip {
             return Err(ListError::Height { tip, got });
         }
+
         let mut found = Vec::new();
         for before in &self.list.members {
             match list.get(&before.id) {
@@ -253,10 +261,12 @@ impl Roster {
                 Some(_) => {}
             }
         }
+
         let is_new = |member: &&Listed| self.list.get(&member.id).is_none();
         let joined = list.members.iter().filter(is_new);
         found.extend(joined.map(|member| (member.id, ChangeKind::Joined(member.clone()))));
         found.sort_by_key(|(id, _)| *id);
+
         for (id, what) in found {
             self.next += 1;
             self.changes.push_back(Change {
@@ -265,9 +275,11 @@ impl Roster {
                 what,
             });
         }
+
         while self.changes.len() > CHANGES_KEPT_MAX {
             self.changes.pop_front();
         }
+
         self.list = list;
         Ok(())
     }
@@ -282,6 +294,7 @@ impl Roster {
         if from < oldest {
             return Err(MissedError { from, oldest });
         }
+
         let skipped = usize::try_from(from - oldest).unwrap_or(usize::MAX);
         let places = (oldest..).zip(&self.changes);
         Ok(places.skip(skipped))

@@ -36,13 +36,16 @@ impl Absence {
     /// number.
     pub fn of(member: MemberId, accusations: &[Accusation]) -> Option<Self> {
         let mut by_incarnation: BTreeMap<u64, BTreeMap<MemberId, Signature>> = BTreeMap::new();
-        let is_against = |one: &&Accusation| one.accused == member && one.accuser != member;
-        for one in accusations.iter().filter(is_against) {
-            let signatures = by_incarnation.entry(one.incarnation).or_default();
-            signatures.insert(one.accuser, one.signature);
+        let is_against =
+            |accusation: &&Accusation| accusation.accused == member && accusation.accuser != member;
+        for accusation in accusations.iter().filter(is_against) {
+            let signatures = by_incarnation.entry(accusation.incarnation).or_default();
+            signatures.insert(accusation.accuser, accusation.signature);
         }
-        let mut all = by_incarnation.into_iter();
-        let (incarnation, signatures) = all.rfind(|(_, them)| them.len() >= ACCUSERS_MIN)?;
+
+        let (incarnation, signatures) = by_incarnation
+            .into_iter()
+            .rfind(|(_, signatures)| signatures.len() >= ACCUSERS_MIN)?;
         Some(Self {
             member,
             incarnation,
@@ -69,6 +72,7 @@ impl Absence {
     pub(super) fn write<'a>(&self, out: &'a mut Writer) -> &'a mut Writer {
         let count = u8::try_from(self.signatures.len())
             .expect("the number of accusers must fit in one byte");
+
         out.digest(&self.member.0);
         out.raw(&self.incarnation.to_le_bytes()).u8(count);
         for (accuser, signature) in &self.signatures {
@@ -80,6 +84,7 @@ impl Absence {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let member = read_member(reader)?;
         let incarnation = reader.u64()?;
+
         let mut signatures = BTreeMap::new();
         for _ in 0..reader.u8()? {
             let accuser = read_member(reader)?;
@@ -89,6 +94,7 @@ impl Absence {
             signatures.insert(accuser, Signature(reader.array()?));
         }
         Malformed::unless((ACCUSERS_MIN..=ACCUSERS_MAX).contains(&signatures.len()))?;
+
         Ok(Self {
             member,
             incarnation,
@@ -107,6 +113,7 @@ impl Register {
         absence: &Absence,
     ) -> Result<Done, Refusal> {
         self.voter(signer)?;
+
         for accusation in absence.accusations() {
             let accuser = self.having_vote(&accusation.accuser, Refusal::BadEvidence);
             let key = accuser.map_err(|_| Refusal::BadEvidence)?.identity;
@@ -114,6 +121,7 @@ impl Register {
                 return Err(Refusal::BadEvidence);
             }
         }
+
         self.propose(place, signer, Motion::Exclude(absence.member))
     }
 }

@@ -141,7 +141,8 @@ impl Act {
             Act::MoveAbsence(absence) => absence.write(out.u8(22)),
             Act::MoveShares(change) => change.write(out.u8(32)),
             Act::MoveInvitation(invitation) => {
-                invitation.write(out.u8(if invitation.address.is_some() { 34 } else { 33 }))
+                let tag = if invitation.address.is_some() { 34 } else { 33 };
+                invitation.write(out.u8(tag))
             }
             Act::LimitClient(name, limit) => {
                 write_limits::write(limit.as_ref(), out.u8(35).bytes(name.as_bytes()))
@@ -163,7 +164,8 @@ impl Act {
         let act = match reader.array()? {
             [OWN, 19] => {
                 let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
-                let (key, signature) = (read_public(reader)?, Signature(reader.array()?));
+                let key = read_public(reader)?;
+                let signature = Signature(reader.array()?);
                 Self::ListClient(name, Consent { key, signature })
             }
             [OWN, 20] => Self::StrikeClient(read_text(reader, NAME_BYTES_MAX, is_signer_name)?),
@@ -182,6 +184,7 @@ impl Act {
             }
             _ => return Err(Malformed),
         };
+
         Malformed::unless(reader.is_empty())?;
         Ok(act)
     }

@@ -64,13 +64,12 @@ impl Register {
     /// Fails if removing a member would leave no candidate for a committee. `number` is the
     /// member's admission number, which identifies it across changes of its identity key.
     pub(super) fn check_rest(&self, number: u32) -> Result<(), Refusal> {
-        let stays = |member: &&Member| member.number != number && member.is_drawable();
-        let goes = |member: &&Member| member.number == number && member.is_drawable();
-        let mut all = self.members.values();
-        if !self.members.values().any(|member| goes(&member)) {
-            return Ok(());
+        let stays = |member: &Member| member.number != number && member.is_drawable();
+        let goes = |member: &Member| member.number == number && member.is_drawable();
+        if self.members.values().any(goes) && !self.members.values().any(stays) {
+            return Err(Refusal::LastMember);
         }
-        all.find(stays).map(|_| ()).ok_or(Refusal::LastMember)
+        Ok(())
     }
 
     /// Fails if the register has no room for another member of this encoded size and weight.
@@ -79,7 +78,7 @@ impl Register {
             && self.number < u32::MAX
             && self.list_bytes() + bytes <= LIST_BYTES_MAX
             && self.positions() + weight as usize <= POSITIONS_MAX;
-        fits.then_some(()).ok_or(Refusal::Full)
+        if fits { Ok(()) } else { Err(Refusal::Full) }
     }
 
     /// Handles a request to join. An applicant that is already invited joins immediately, and any
@@ -99,39 +98,43 @@ impl Register {
                 return Err(Refusal::AlreadyListed);
             }
         };
+
         let former = self.requests.get(&id).map(|asked| asked.request.key.key);
         let key = request.key.key;
-        if key == *signer || former != Some(key) && self.uses(&key) || self.is_consensus(signer) {
+        let is_key_taken = former != Some(key) && self.uses(&key);
+        if key == *signer || is_key_taken || self.is_consensus(signer) {
             return Err(Refusal::KeyUsed);
         }
+
         let height = place.height;
         if let Some(mut member) = invited {
             if !member.may_join_as(&request.name) {
                 return Err(Refusal::AlreadyInvited);
             }
+
             let before = member.bytes();
             member.join(request, height);
             if self.list_bytes() - before + member.bytes() > LIST_BYTES_MAX {
                 return Err(Refusal::Full);
             }
-            self.check_proof(
-                place,
-                signer,
-                &member
-                    .key
-                    .expect("a member that has joined must have a key")
-                    .proof,
-            )?;
+            let certified = member
+                .key
+                .expect("a member that has joined must have a key");
+            self.check_proof(place, signer, &certified.proof)?;
+
             self.members.insert(id, member);
             self.note_joined(height, id, id, key);
             return Ok(Done::Effective);
         }
+
         let request_to_evict = self.request_to_evict(height, &id)?;
         self.check_proof(place, signer, &request.key)?;
+
         self.drop_over(height);
         if let Some(other) = request_to_evict {
             self.drop_request(height, &other);
         }
+
         let identity = *signer;
         let asked = Asked {
             identity,
@@ -141,6 +144,7 @@ impl Register {
         if self.binds_ballots() {
             return Ok(self.file_request(asked));
         }
+
         let ballot = Motion::Invite(*signer).ballot();
         let open = || Ballot::new(Motion::Invite(*signer), height, None);
         self.ballots.entry(ballot).or_insert_with(open);
@@ -155,10 +159,11 @@ impl Register {
     fn request_to_evict(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let aged = self.aged_height(height);
         let stays = |asked: &Asked| !asked.is_over(aged);
-        let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
-        if self.requests.contains_key(id) || standing.clone().count() < REQUESTS_MAX {
+        let pending = self.requests.iter().filter(|(_, asked)| stays(asked));
+        if self.requests.contains_key(id) || pending.clone().count() < REQUESTS_MAX {
             return Ok(None);
         }
+
         let is_untouched = |asked: &Asked| {
             let about = |ballot: &&Ballot| ballot.motion.newcomer() == Some(&asked.identity);
             self.ballots
@@ -166,19 +171,23 @@ impl Register {
                 .filter(about)
                 .all(Ballot::is_untouched)
         };
-        let weak = standing.filter(|(_, asked)| is_untouched(asked));
-        let oldest = weak.min_by_key(|(id, asked)| (asked.height, **id));
+
+        let untouched = pending.filter(|(_, asked)| is_untouched(asked));
+        let oldest = untouched.min_by_key(|(id, asked)| (asked.height, **id));
         oldest.map(|(id, _)| Some(*id)).ok_or(Refusal::Full)
     }
 
     /// Removes an applicant's request to join. The ballot on admitting the applicant is removed
     /// too, unless a member proposed the admission.
     pub(super) fn drop_request(&mut self, height: Height, id: &MemberId) {
-        if let Some(asked) = self.take_request(height, id) {
-            let ballot = Motion::Invite(asked.identity).ballot();
-            if self.ballots.get(&ballot).is_some_and(|b| b.by.is_none()) {
-                self.ballots.remove(&ballot);
-            }
+        let Some(asked) = self.take_request(height, id) else {
+            return;
+        };
+
+        let ballot_id = Motion::Invite(asked.identity).ballot();
+        let ballot = self.ballots.get(&ballot_id);
+        if ballot.is_some_and(|ballot| ballot.by.is_none()) {
+            self.ballots.remove(&ballot_id);
         }
     }
 
@@ -190,6 +199,7 @@ impl Register {
         for id in over.collect::<Vec<_>>() {
             self.drop_request(height, &id);
         }
+
         self.ballots.retain(|_, ballot| !ballot.is_over(aged));
     }
 
@@ -210,14 +220,19 @@ impl Register {
         identity: &PublicKey,
         proof: &KeyProof,
     ) -> Result<(), Refusal> {
-        let holds = self.is_proved(place, identity, proof);
-        holds.then_some(()).ok_or(Refusal::BadProof)
+        if self.is_proved(place, identity, proof) {
+            Ok(())
+        } else {
+            Err(Refusal::BadProof)
+        }
     }
 
     /// Returns whether `key` is a consensus key of a member, of the current committee or of a
     /// pending request to join.
     pub(super) fn is_consensus(&self, key: &PublicKey) -> bool {
-        self.members.values().any(|m| m.consensus() == Some(*key))
+        self.members
+            .values()
+            .any(|member| member.consensus() == Some(*key))
             || self
                 .requests
                 .values()
@@ -232,6 +247,7 @@ impl Register {
             let number = self.having_vote(&id, Refusal::NotListed)?.number;
             self.check_rest(number)?;
         }
+
         self.depart(place.height, id, id);
         Ok(Done::Effective)
     }
@@ -257,7 +273,12 @@ impl Register {
     fn is_needed(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
-        is_seated || has(&self.base) || self.frozen.as_ref().is_some_and(|s| has(&s.footing))
+        is_seated
+            || has(&self.base)
+            || self
+                .frozen
+                .as_ref()
+                .is_some_and(|slate| has(&slate.footing))
     }
 
     /// Excludes the member with this serial number, which it was given at admission. A member that
@@ -289,8 +310,10 @@ impl Register {
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
         let evidence = Evidence::from_bytes(evidence).map_err(|_| Refusal::BadEvidence)?;
+
         let view = View::new(self.view, self.chain, self.seats.clone(), &self.chain);
         let view = view.map_err(|_| Refusal::BadEvidence)?;
+
         let accused = view
             .member(evidence.accused())
             .ok_or(Refusal::BadEvidence)?;
@@ -300,6 +323,7 @@ impl Register {
         }
         let number = member.number;
         self.check_rest(number)?;
+
         let law = Law {
             view: &view,
             bounds: place.bounds,
@@ -307,6 +331,7 @@ impl Register {
             verifier: place.verifier,
         };
         let (_, kind) = evidence.check(&law).map_err(|_| Refusal::BadEvidence)?;
+
         self.exclude(place.height, by, number, Some(kind));
         Ok(Done::Effective)
     }
@@ -325,6 +350,7 @@ impl Register {
         if self.list_bytes() - before.len() + address.len() > LIST_BYTES_MAX {
             return Err(Refusal::Full);
         }
+
         self.member_mut(&id).address = address;
         self.note(place.height, Some(id), Some(id), Deed::Address);
         Ok(Done::Effective)
@@ -341,6 +367,7 @@ impl Register {
         proof: KeyProof,
     ) -> Result<Done, Refusal> {
         let id = self.voter(signer)?;
+
         let member = &self.members[&id];
         let is_own = member.consensus() == Some(proof.key);
         if self.uses(identity) || proof.key == *identity || !is_own && self.uses(&proof.key) {
@@ -350,6 +377,7 @@ impl Register {
             return Err(Refusal::UnderBallot);
         }
         self.check_retired_keys(member.number, place.height, RETIRED_KEYS_FOR_IDENTITY_MAX)?;
+
         let heir = Member {
             identity: *identity,
             key: Some(Certified::admitted(proof)),
@@ -364,6 +392,7 @@ impl Register {
         };
         self.check_room(heir.bytes(), heir.weight)?;
         self.check_proof(place, identity, &proof)?;
+
         let to = MemberId::of(identity);
         self.members.insert(to, heir);
         for other in self.members.values_mut() {
@@ -371,6 +400,7 @@ impl Register {
                 other.replaces = Some(to);
             }
         }
+
         self.note(place.height, Some(id), Some(id), Deed::Identity(to));
         self.note(place.height, Some(id), Some(to), Deed::Key(proof.key));
         self.depart(place.height, id, id);
@@ -382,8 +412,9 @@ impl Register {
             Motion::Exclude(member) | Motion::Replace(member, _) => member == id,
             Motion::Invite(_) | Motion::Weight(..) | Motion::Client(..) | Motion::Rules(_) => false,
         };
+
         let aged = self.aged_height(height);
-        let mut open = self.ballots.values().filter(|b| !b.is_over(aged));
+        let mut open = self.ballots.values().filter(|ballot| !ballot.is_over(aged));
         open.any(is_against)
     }
 
@@ -405,6 +436,7 @@ impl Register {
         if !place.marks.has(height, digest) {
             return Err(Refusal::BadMark);
         }
+
         let member = self.member_mut(&id);
         member.status = Status::CaughtUp;
         let replaced = member.replaces.take();
@@ -414,6 +446,7 @@ impl Register {
             Some(id),
             Deed::Status(Status::CaughtUp),
         );
+
         // The new member was admitted to replace an old one. Do not remove the old member if it is
         // the last candidate for a committee.
         if let Some(old) = replaced
@@ -432,11 +465,14 @@ impl Register {
         proof: KeyProof,
     ) -> Result<Done, Refusal> {
         let id = self.voter(signer)?;
+
         if self.uses(&proof.key) {
             return Err(Refusal::KeyUsed);
         }
+
         self.check_rest(self.members[&id].number)?;
         self.check_proof(place, signer, &proof)?;
+
         let member = self.member_mut(&id);
         member.key = Some(Certified::admitted(proof));
         member.status = Status::Joining;
@@ -456,10 +492,12 @@ impl Register {
         if member.key.is_none() {
             return Err(Refusal::NoKey);
         }
+
         // Allow one request per member and view, to limit how often it can force a view change.
         if !self.renewals.insert(id) {
             return Err(Refusal::NoChange);
         }
+
         self.note(place.height, Some(id), Some(id), Deed::Renewal);
         Ok(Done::Effective)
     }

@@ -163,9 +163,10 @@ impl Holder {
     fn of(entry: &Entry, members: &BTreeMap<MemberId, Member>) -> Self {
         let member = |id: Option<MemberId>| {
             let found = id.and_then(|id| members.get(&id));
-            found.map_or(Self::Decisions, |it| Self::Member(it.number))
+            found.map_or(Self::Decisions, |member| Self::Member(member.number))
         };
         let is_about_stranger = entry.member.is_some_and(|id| !members.contains_key(&id));
+
         match entry.deed {
             Deed::View(_) => Self::Views,
             Deed::Dropped => Self::Removals,
@@ -191,7 +192,10 @@ impl Holder {
 /// Returns the values that occur most often in `holders`.
 pub(super) fn largest_holders<T: Ord>(holders: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut counts = BTreeMap::<T, usize>::new();
-    holders.for_each(|holder| *counts.entry(holder).or_default() += 1);
+    for holder in holders {
+        *counts.entry(holder).or_default() += 1;
+    }
+
     let most = counts.values().copied().max();
     counts.retain(|_, count| Some(*count) == most);
     counts.into_keys().collect()
@@ -208,37 +212,42 @@ impl Audit {
         let first = self.next - self.entries.len() as u64;
         (0..self.entries.len()).map(move |index| {
             let origin = self.origins.get(index);
-            let place = origin.map_or(first + index as u64, |it| it.place);
+            let place = origin.map_or(first + index as u64, |origin| origin.place);
             (place, &self.entries[index])
         })
     }
 
     /// Returns the index of the entry that must make room for the newest one, from format 4.
     fn surplus(&self, members: &BTreeMap<MemberId, Member>) -> Option<usize> {
-        let holders = || self.origins.iter().map(|it| it.holder);
-        let own = holders()
-            .next_back()
-            .filter(|_| self.entries.len() > AUDIT_MAX)?;
-        let current = BTreeSet::from_iter(members.values().map(|it| it.number));
-        let share = (AUDIT_MAX / (current.len() + OTHER_HOLDERS)).max(1);
-        if holders().filter(|it| *it == own).count() > share {
-            return holders().position(|it| it == own);
+        if self.entries.len() <= AUDIT_MAX {
+            return None;
         }
+        let holders = || self.origins.iter().map(|origin| origin.holder);
+        let own = holders().next_back()?;
+
+        let current = BTreeSet::from_iter(members.values().map(|member| member.number));
+        let share = (AUDIT_MAX / (current.len() + OTHER_HOLDERS)).max(1);
+        if holders().filter(|holder| *holder == own).count() > share {
+            return holders().position(|holder| holder == own);
+        }
+
         if self.entries.len() <= 2 * AUDIT_MAX {
             return None;
         }
+
         // The trail gets this long only through changes of the membership.
-        let is_former = |it| matches!(it, Holder::Member(number) if !current.contains(&number));
+        let is_former =
+            |holder| matches!(holder, Holder::Member(number) if !current.contains(&number));
         holders().position(is_former).or_else(|| {
             let largest = largest_holders(holders());
-            holders().position(|it| largest.contains(&it))
+            holders().position(|holder| largest.contains(&holder))
         })
     }
 
     /// Returns whether a membership has ended since the last view before the entry at `index`.
     fn follows_removal(&self, index: usize) -> bool {
         let earlier = self.entries.iter().zip(&self.origins).take(index).rev();
-        let mut same_view = earlier.take_while(|(it, _)| !matches!(it.deed, Deed::View(_)));
+        let mut same_view = earlier.take_while(|(entry, _)| !matches!(entry.deed, Deed::View(_)));
         same_view.any(|(_, origin)| origin.holder == Holder::Removals)
     }
 
@@ -256,43 +265,49 @@ impl Register {
 
     /// Removes the entry `id` from the list of members, and records that in the audit trail.
     pub(super) fn drop_member(&mut self, height: Height, by: Option<MemberId>, id: MemberId) {
-        let number = self.members.remove(&id).map(|it| it.number);
+        let number = self.members.remove(&id).map(|member| member.number);
+
         // A member that has only changed its identity key is still there.
-        let stays = |number: &u32| self.members.values().any(|it| it.number == *number);
+        let stays = |number: &u32| self.members.values().any(|member| member.number == *number);
         let holder = number.filter(stays).map(Holder::Member);
-        let (member, deed) = (Some(id), Deed::Dropped);
-        self.record_as(
-            Entry {
-                height,
-                by,
-                member,
-                deed,
-            },
-            holder,
-        );
+
+        let entry = Entry {
+            height,
+            by,
+            member: Some(id),
+            deed: Deed::Dropped,
+        };
+        self.record_as(entry, holder);
     }
 
     /// Like [`Register::record`]. `given` is the holder, if it does not follow from the entry.
     fn record_as(&mut self, entry: Entry, given: Option<Holder>) {
-        let (audit, members) = (&mut self.audit, &self.members);
+        let audit = &mut self.audit;
+        let members = &self.members;
         audit.next += 1;
         audit.entries.push_back(entry);
+
         if !self.rules_in_effect.has(Feature::FairAuditTrail) {
             if audit.entries.len() > AUDIT_MAX {
                 audit.entries.pop_front();
             }
             return;
         }
+
         // The entries of earlier formats get their origins together with the first new entry.
         for index in audit.origins.len()..audit.entries.len() {
             let place = audit.next - (audit.entries.len() - index) as u64;
-            let given = given.filter(|_| place + 1 == audit.next);
-            let mut holder = given.unwrap_or_else(|| Holder::of(&audit.entries[index], members));
+            let is_newest = place + 1 == audit.next;
+            let mut holder = match given {
+                Some(holder) if is_newest => holder,
+                Some(_) | None => Holder::of(&audit.entries[index], members),
+            };
             if holder == Holder::Views && audit.follows_removal(index) {
                 holder = Holder::Removals;
             }
             audit.origins.push_back(Origin { place, holder });
         }
+
         if let Some(index) = audit.surplus(members) {
             audit.origins.remove(index);
             audit.entries.remove(index);

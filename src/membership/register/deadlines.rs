@@ -5,8 +5,10 @@
 //! a block's operations, so the operations themselves need no time.
 //!
 //! Invariants:
-//! - The noted times rise with their heights, so the first one is the next to expire.
+//! - The noted times never decrease with their heights, because block times never do. The first one
+//!   is therefore the next to expire. Enforced by `note_times`.
 //! - What is open when a ledger switches to format 4 counts as opened by the block of the switch.
+//!   Tested by `a_ballot_that_is_open_at_the_switch_gets_14_days_and_an_expired_one_stays_expired`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,12 +39,15 @@ impl Register {
             // A ballot that is bound to a request ends with that request.
             Some(ballot) => {
                 let is_bound = self.invited_name(id).is_none();
-                let newcomer = ballot.motion.member().filter(|_| is_bound);
-                let asked = newcomer.and_then(|it| self.requests.get(&it));
-                asked.map_or(ballot.opened, |it| it.height.min(ballot.opened))
+                let asked = match ballot.motion.member() {
+                    Some(newcomer) if is_bound => self.requests.get(&newcomer),
+                    Some(_) | None => None,
+                };
+                asked.map_or(ballot.opened, |asked| asked.height.min(ballot.opened))
             }
             None => self.roster.as_ref()?.ballots.get(id)?.opened,
         };
+
         let opened_us = self.times_and_limits()?.opened_us.get(&opened)?;
         Some(opened_us.saturating_add(BALLOT_LIFETIME_US))
     }
@@ -65,21 +70,25 @@ impl Register {
         if height != self.since && !times.values().next().is_some_and(is_due) {
             return None;
         }
+
         let mut next = self.clone();
         let is_open = |opened: Height| match times.get(&opened) {
             Some(opened_us) => !is_due(opened_us),
             // It is from before the switch, so it may already have expired by its age in blocks.
             None => opened.plus(BALLOT_BLOCKS_MAX) >= height && !is_due(&previous_us),
         };
+
         let is_over = |(_, asked): &(&MemberId, &Asked)| !is_open(asked.height);
         let over = next.requests.iter().filter(is_over).map(|(id, _)| *id);
         for id in over.collect::<Vec<_>>() {
             next.drop_request(height, &id);
         }
+
         next.ballots.retain(|_, ballot| is_open(ballot.opened));
         next.drop_ended_invitations();
         let ballots = &mut Arc::make_mut(next.roster.as_mut()?).ballots;
         ballots.retain(|_, ballot| is_open(ballot.opened));
+
         next.note_times(previous_us);
         Some(next)
     }
@@ -88,14 +97,17 @@ impl Register {
     /// those that have ended. Call it after the operations of a block.
     #[doc(hidden)]
     pub fn note_times(&mut self, time_us: u64) {
-        let Some(noted) = self.times_and_limits().map(|it| &it.opened_us) else {
+        let Some(noted) = self.times_and_limits().map(|stored| &stored.opened_us) else {
             return;
         };
-        let heights = (self.ballots.values().map(|it| it.opened))
-            .chain(self.requests.values().map(|it| it.height))
-            .chain(self.application_ballots().map(|(_, it)| it.opened));
+
+        let of_ballots = self.ballots.values().map(|ballot| ballot.opened);
+        let of_requests = self.requests.values().map(|asked| asked.height);
+        let of_application = self.application_ballots().map(|(_, ballot)| ballot.opened);
+        let heights = of_ballots.chain(of_requests).chain(of_application);
         let time = |height| (height, noted.get(&height).copied().unwrap_or(time_us));
         let times: BTreeMap<Height, u64> = heights.map(time).collect();
+
         if times != *noted {
             self.times_and_limits_mut().opened_us = times;
         }

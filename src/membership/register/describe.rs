@@ -15,15 +15,18 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
     if !is_own(operation) {
         return to_json(operation);
     }
+
     let bytes = hex::encode(operation);
     let Ok(act) = Act::from_bytes(operation) else {
         let name = Operation::from_bytes(operation).map(|own| own.name());
         return json!({ "ledger": name.unwrap_or("malformed"), "bytes": bytes });
     };
+
     // Older clients compare their own rendering with the members', and cannot decode these.
     if act.first_format() >= 4 {
         return json!({ "ledger": "malformed", "bytes": bytes });
     }
+
     // Older clients reject fields that they do not know, so a new operation must add none.
     let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
     match act {
@@ -40,7 +43,9 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
             shown["name"] = invitation.name.into();
         }
         Act::MoveAbsence(absence) => {
-            let accusers = absence.accusations().map(|one| one.accuser.to_string());
+            let accusers = absence
+                .accusations()
+                .map(|accusation| accusation.accuser.to_string());
             shown["member"] = absence.member().to_string().into();
             shown["accusers"] = accusers.collect();
         }
@@ -56,6 +61,7 @@ pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> V
     if !is_own(operation) {
         return keys(operation);
     }
+
     match Act::from_bytes(operation) {
         Ok(Act::MoveApplication(moved)) => keys(&moved),
         Ok(

@@ -8,9 +8,10 @@
 //!
 //! Invariants:
 //! - Each transaction sees the members as of the start of the block, and the clients and votes as
-//!   the previous transaction left them.
-//! - A rejected operation changes nothing.
-//! - The register is not modified until [`Register::install`].
+//!   the previous transaction left them. Enforced by `Draft`.
+//! - A rejected operation changes nothing. Tested by
+//!   `nobody_lists_a_key_that_did_not_consent_or_is_somebody_else`.
+//! - The register is not modified until [`Register::install`]. Enforced by `Draft`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -98,6 +99,7 @@ impl<'a> Draft<'a> {
     /// Processes the block's next transaction and returns how it is to be executed.
     pub fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
         self.next.index += 1;
+
         if self.is_limited(key, operation) {
             return Course::Settled(LimitRefusal::Limited.with(Bytes::new()));
         }
@@ -107,6 +109,7 @@ impl<'a> Draft<'a> {
         if self.drafted.roster.is_none() {
             return Course::Register;
         }
+
         self.last = None;
         let course = match Act::from_bytes(operation) {
             Ok(act) if act.first_format() > self.register.rules_in_effect().format() => {
@@ -119,6 +122,7 @@ impl<'a> Draft<'a> {
                 Ok(_) | Err(_) => Ok(Course::Register),
             },
         };
+
         course.unwrap_or_else(|Refused(code)| {
             let bytes = Bytes::new();
             Course::Settled(Outcome { code, bytes })
@@ -128,15 +132,20 @@ impl<'a> Draft<'a> {
     /// Returns the changes, if any, to pass to [`Register::install`] once the block has its
     /// results.
     pub fn finish(self) -> Option<Drafted> {
-        let pair = self.drafted.roster.as_ref();
-        let (new, old) = pair.zip(self.register.roster.as_ref())?;
-        (!Arc::ptr_eq(new, old)).then_some(self.drafted)
+        let new = self.drafted.roster.as_ref()?;
+        let old = self.register.roster.as_ref()?;
+        if Arc::ptr_eq(new, old) {
+            return None;
+        }
+        Some(self.drafted)
     }
 
     /// Returns whether `key` has a limit that rejects `operation` whatever the application says.
     fn is_limited(&self, key: &PublicKey, operation: &[u8]) -> bool {
-        let rosters = (self.drafted.roster.as_ref(), self.register.roster.as_ref());
-        let (Some(roster), Some(before)) = rosters else {
+        let Some(roster) = &self.drafted.roster else {
+            return false;
+        };
+        let Some(before) = &self.register.roster else {
             return false;
         };
         if roster.times_and_limits.limits.is_empty()
@@ -147,6 +156,7 @@ impl<'a> Draft<'a> {
         let Some(holder) = roster.names.present.get(key) else {
             return false;
         };
+
         // The application gets the limits from the start of the block, so a key that has received
         // both its name and its limit since then must wait for the next block.
         let limit = roster.limit_of(holder);
@@ -155,9 +165,12 @@ impl<'a> Draft<'a> {
     }
 
     fn signer(&mut self, key: &PublicKey) -> Signer {
-        if let Some(last) = self.last.as_ref().filter(|last| last.key() == Some(key)) {
+        if let Some(last) = &self.last
+            && last.key() == Some(key)
+        {
             return last.clone();
         }
+
         let signer = match &self.drafted.roster {
             Some(roster) => {
                 let holder = roster.names.present.get(key);
@@ -188,11 +201,13 @@ impl<'a> Draft<'a> {
     fn act(&mut self, key: &PublicKey, act: Act) -> Result<Course, Refused> {
         let member = self.voter(key)?;
         let ballot = act.ballot();
+
         match act {
             Act::ListClient(name, consent) => self.list(member, name, &consent)?,
             Act::StrikeClient(name) => {
                 let client = self.client(&member, &name).ok_or(ClientRefusal::NoClient)?;
-                let (until, rules) = (self.next, self.register.rules_in_effect());
+                let until = self.next;
+                let rules = self.register.rules_in_effect();
                 self.roster_mut().names.end(&client, until, rules);
             }
             Act::LimitClient(name, limit) => {
@@ -210,9 +225,10 @@ impl<'a> Draft<'a> {
             Act::MoveShares(change) => {
                 let id = ballot.expect("a proposal to change shares must have a ballot id");
                 if self.open(&id).is_none() {
-                    self.roster()
-                        .quotas
-                        .changed(&change, &self.roster().names)?;
+                    // Reject a change that would already fail now, before a ballot is opened.
+                    let roster = self.roster();
+                    roster.quotas.changed(&change, &roster.names)?;
+
                     let operation = Act::MoveShares(change).to_bytes();
                     self.propose(member.number, id, operation.into())?;
                     self.note(key, id, Say::Opened);
@@ -228,13 +244,17 @@ impl<'a> Draft<'a> {
     /// Returns the key of `member`'s client called `name`.
     fn client(&self, member: &Holder, name: &str) -> Option<PublicKey> {
         let mut clients = self.roster().names.clients();
-        let is_meant =
-            |it: &Holder| it.number == member.number && it.client.as_deref() == Some(name);
-        clients.find(|(_, it)| is_meant(it)).map(|(key, _)| *key)
+        let is_meant = |holder: &Holder| {
+            holder.number == member.number && holder.client.as_deref() == Some(name)
+        };
+        clients
+            .find(|(_, holder)| is_meant(holder))
+            .map(|(key, _)| *key)
     }
 
     fn list(&mut self, member: Holder, name: String, consent: &Consent) -> Result<(), Refused> {
-        let (names, Consent { key, signature }) = (&self.roster().names, consent);
+        let names = &self.roster().names;
+        let Consent { key, signature } = consent;
         match self.client(&member, &name) {
             Some(listed) if listed == *key => return Err(Refusal::NoChange.into()),
             Some(_) => return Err(ClientRefusal::NameTaken.into()),
@@ -243,15 +263,21 @@ impl<'a> Draft<'a> {
         if names.present.contains_key(key) || self.register.uses(key) {
             return Err(Refusal::KeyUsed.into());
         }
-        let own = names.clients().filter(|(_, it)| it.number == member.number);
+
+        let own = names
+            .clients()
+            .filter(|(_, holder)| holder.number == member.number);
         if own.count() >= CLIENTS_PER_MEMBER_MAX || names.clients().count() >= NAMED_CLIENTS_MAX {
             return Err(Refusal::Full.into());
         }
-        (self.register).check_retired_keys(member.number, self.next.height, RETIRED_KEYS_MAX)?;
+        self.register
+            .check_retired_keys(member.number, self.next.height, RETIRED_KEYS_MAX)?;
+
         let statement = Consent::statement(&self.register.chain, &member.member, &name);
         if !self.verifier.is_valid(key, &statement, signature) {
             return Err(ClientRefusal::NoConsent.into());
         }
+
         let client = Holder {
             client: Some(name),
             since: self.next,
@@ -278,6 +304,7 @@ impl<'a> Draft<'a> {
         if open.count() >= BALLOTS_MAX {
             return Err(Refusal::Full);
         }
+
         let ballot = ApplicationBallot {
             operation,
             opened,
@@ -285,6 +312,7 @@ impl<'a> Draft<'a> {
             approvals: BTreeSet::new(),
             rejections: BTreeSet::new(),
         };
+
         let ballots = &mut self.roster_mut().ballots;
         ballots.retain(|_, ballot| !ballot.is_over(aged));
         ballots.insert(id, ballot);
@@ -295,13 +323,15 @@ impl<'a> Draft<'a> {
     fn vote(&mut self, key: &PublicKey, id: &Digest, is_approval: bool) -> Result<Course, Refused> {
         let number = self.voter(key)?.number;
         let mut ballot = self.open(id).ok_or(Refusal::NoBallot)?.clone();
+
         let (side, other, say) = if is_approval {
             (&mut ballot.approvals, &ballot.rejections, Say::Approved)
         } else {
             (&mut ballot.rejections, &ballot.approvals, Say::Rejected)
         };
         let is_new = side.insert(number);
-        let (votes, majority) = (self.register.of_numbers(side), self.register.majority());
+        let votes = self.register.of_numbers(side);
+        let majority = self.register.majority();
         let is_over = if is_approval {
             votes.len() >= majority.needed
         } else {
@@ -310,17 +340,19 @@ impl<'a> Draft<'a> {
         if other.contains(&number) || !is_new && !is_over {
             return Err(Refusal::AlreadyVoted.into());
         }
+
         let quotas = match Act::from_bytes(&ballot.operation) {
-            Ok(Act::MoveShares(change)) if is_over && is_approval => Some(
-                self.roster()
-                    .quotas
-                    .changed(&change, &self.roster().names)?,
-            ),
+            Ok(Act::MoveShares(change)) if is_over && is_approval => {
+                let roster = self.roster();
+                Some(roster.quotas.changed(&change, &roster.names)?)
+            }
             Ok(_) | Err(_) => None,
         };
+
         if is_new {
             self.note(key, *id, say);
         }
+
         if !is_over {
             let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
             let open = Done::Open {
@@ -331,12 +363,14 @@ impl<'a> Draft<'a> {
             self.roster_mut().ballots.insert(*id, ballot);
             return Ok(settled(open));
         }
+
         self.roster_mut().ballots.remove(id);
         self.note(key, *id, if is_approval { Say::Passed } else { Say::Fell });
         if let Some(quotas) = quotas {
             self.roster_mut().quotas = quotas;
             return Ok(settled(Done::Effective));
         }
+
         Ok(if is_approval {
             Course::Application(ballot.operation, Signer::Vote)
         } else {

@@ -7,7 +7,10 @@
 //!
 //! Invariants:
 //! - A key that was invited under a name can join under no other, and likewise for an address.
+//!   Tested by `a_key_that_was_invited_under_a_name_joins_under_no_other`. Tested by
+//!   `a_key_that_was_invited_with_an_address_joins_with_no_other`.
 //! - The ballot is independent of the key's requests, and of the other ballots about the key.
+//!   Tested by `votes_for_one_name_count_for_no_other_name_and_for_no_request`.
 
 use std::sync::Arc;
 
@@ -80,13 +83,24 @@ impl Invitation {
     pub(super) fn read(reader: &mut Reader<'_>, has_address: bool) -> Result<Self, Malformed> {
         let identity = read_public(reader)?;
         let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
+
         let is_valid = |text: &str| !text.is_empty() && is_address(text);
-        let address = has_address.then(|| read_text(reader, ADDRESS_BYTES_MAX, is_valid));
-        let address = address.transpose()?;
-        let replaces = (!reader.is_empty()).then(|| read_member(reader));
+        let address = if has_address {
+            Some(read_text(reader, ADDRESS_BYTES_MAX, is_valid)?)
+        } else {
+            None
+        };
+        let replaces = if reader.is_empty() {
+            None
+        } else {
+            Some(read_member(reader)?)
+        };
+
         Ok(Self {
+            identity,
+            name,
+            replaces,
             address,
-            ..Self::new(identity, name, replaces.transpose()?)
         })
     }
 }
@@ -119,6 +133,7 @@ impl Register {
         let Operation::Join(request) = operation else {
             return None;
         };
+
         let member = self.members.get(&MemberId::of(signer))?;
         let is_other = member.status == Status::Invited && !member.may_join_at(&request.address);
         is_other.then(|| LimitRefusal::OtherAddress.with(member.address.clone()))
@@ -133,11 +148,13 @@ impl Register {
     ) -> Result<Done, Refusal> {
         let id = invitation.ballot();
         if !self.is_open(&id, place.height) {
-            let (motion, name) = (invitation.motion(), invitation.name);
+            let motion = invitation.motion();
+            let name = invitation.name;
             let address = invitation.address.unwrap_or_default();
             let terms = Terms { name, address };
             let by = self.make_room_for_ballot(place, signer, &motion, Some(&terms))?;
             self.open_ballot(place.height, by, id, motion);
+
             if let Some(roster) = self.roster.as_mut().map(Arc::make_mut) {
                 roster.invitations.insert(id, terms.name);
                 if !terms.address.is_empty() {
@@ -148,20 +165,26 @@ impl Register {
                 }
             }
         }
+
         self.vote(place, signer, &id, true)
     }
 
     /// Forgets the names and addresses of the invitations whose ballots have ended.
     pub(super) fn drop_ended_invitations(&mut self) {
         let is_open = |id: &Digest| self.ballots.contains_key(id);
-        let roster = self.roster.as_mut();
-        if let Some(roster) = roster.filter(|it| !it.invitations.keys().all(is_open)) {
-            let roster = Arc::make_mut(roster);
-            roster.invitations.retain(|id, _| is_open(id));
-            roster
-                .times_and_limits
-                .addresses
-                .retain(|id, _| is_open(id));
+        let Some(roster) = &mut self.roster else {
+            return;
+        };
+        // `Arc::make_mut` copies a shared roster, so it is called only if something has ended.
+        if roster.invitations.keys().all(is_open) {
+            return;
         }
+
+        let roster = Arc::make_mut(roster);
+        roster.invitations.retain(|id, _| is_open(id));
+        roster
+            .times_and_limits
+            .addresses
+            .retain(|id, _| is_open(id));
     }
 }

@@ -41,11 +41,13 @@ impl Marks {
         if !block.height.0.is_multiple_of(MARK_EVERY) {
             return;
         }
+
         let last = self.0.back();
         assert!(
             last.is_none_or(|last| last.height < block.height),
             "blocks must be recorded in height order"
         );
+
         self.0.push_back(block);
         if self.0.len() > MARKS_MAX {
             self.0.pop_front();

@@ -157,7 +157,10 @@ impl Member {
             tags,
             key,
         } = request;
-        (self.name, self.address, self.tags) = (name, address, tags);
+
+        self.name = name;
+        self.address = address;
+        self.tags = tags;
         self.key = Some(Certified::admitted(key));
         self.admitted = height;
         self.status = Status::Joining;
@@ -183,7 +186,11 @@ impl Member {
     /// Returns the member's entry for a reconfiguration block, or `None` if it has no vote or no
     /// key.
     pub fn listed(&self) -> Option<body::Listed> {
-        let certified = self.key.filter(|_| self.status.has_vote())?;
+        if !self.status.has_vote() {
+            return None;
+        }
+
+        let certified = self.key?;
         Some(body::Listed {
             identity: self.identity,
             name: self.name.clone(),

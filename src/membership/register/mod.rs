@@ -6,11 +6,16 @@
 //! next view.
 //!
 //! Invariants:
-//! - The state depends only on the decided blocks, and every part of it has a size limit.
-//! - A rejected operation changes nothing.
-//! - At least one member is always eligible for a committee.
-//! - No two members share a key, and no identity key is also a consensus key.
-//! - A tally counts only members that currently have a vote.
+//! - The state depends only on the decided blocks. Enforced by `Register`.
+//! - Every part of the state has a size limit. Tested by
+//!   `any_sequence_of_operations_and_views_keeps_the_bounds`.
+//! - A rejected operation changes nothing. Tested by
+//!   `any_sequence_of_operations_and_views_keeps_the_bounds`.
+//! - At least one member is always eligible for a committee. Enforced by `check_rest`.
+//! - No two members share a key, and no identity key is also a consensus key. Tested by
+//!   `any_sequence_of_operations_and_views_keeps_the_bounds`.
+//! - A tally counts only members that currently have a vote. Tested by
+//!   `votes_of_those_who_left_do_not_count`.
 
 mod absence;
 mod act;
@@ -241,6 +246,7 @@ impl Register {
             Clients::Open => None,
             Clients::Listed(keys) => Some(keys.iter().copied().collect()),
         };
+
         let mut register = Self {
             chain: genesis.chain(),
             view: ViewId(0),
@@ -262,18 +268,17 @@ impl Register {
             rules_in_effect: genesis.rules(),
             since: Height(0),
         };
+
         register.recall(&genesis.founders);
-        register.roster = genesis.knows_acts().then(|| {
-            let (names, ballots) = (Names::genesis(&register.members), BTreeMap::new());
-            let quotas = Quotas::default();
-            Arc::new(Roster {
-                names,
-                ballots,
-                quotas,
+        if genesis.knows_acts() {
+            register.roster = Some(Arc::new(Roster {
+                names: Names::genesis(&register.members),
+                ballots: BTreeMap::new(),
+                quotas: Quotas::default(),
                 invitations: BTreeMap::new(),
                 times_and_limits: TimesAndLimits::default(),
-            })
-        });
+            }));
+        }
         register.base = register.footing();
         register
     }
@@ -303,15 +308,20 @@ impl Register {
                 Ok(_) | Err(_) => Err(Refusal::Malformed),
             },
         };
+
         if done.is_ok() {
             self.drop_ended_invitations();
         }
+
         // Every change of membership adds an audit entry, so the names of members need updating
         // only if the audit trail has grown.
-        if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {
+        if self.audit.count() > noted
+            && let Some(roster) = &mut self.roster
+        {
             let names = &mut Arc::make_mut(roster).names;
             names.follow(&self.members, place.height.next(), self.rules_in_effect);
         }
+
         match done {
             Ok(done) => Outcome {
                 code: 0,
@@ -339,14 +349,17 @@ impl Register {
         let is_near = self.members.len() + self.ballots.len() >= members_max;
         let before = is_near.then(|| self.clone());
         let outcome = self.execute(place, signer, operation);
-        let Some(before) = before.filter(|_| self.members.len() > members_max) else {
-            return outcome;
-        };
-        *self = before;
-        Outcome {
-            code: Refusal::Full.code(),
-            bytes: Bytes::new(),
+
+        if let Some(before) = before
+            && self.members.len() > members_max
+        {
+            *self = before;
+            return Outcome {
+                code: Refusal::Full.code(),
+                bytes: Bytes::new(),
+            };
         }
+        outcome
     }
 
     /// Returns whether an executed ledger operation was an accepted request for a snapshot.
@@ -368,7 +381,8 @@ impl Register {
     /// Puts `rules` into effect for the blocks from the height `since`.
     #[doc(hidden)]
     pub fn switch_to(&mut self, rules: LedgerRules, since: Height) {
-        (self.rules_in_effect, self.since) = (rules, since);
+        self.rules_in_effect = rules;
+        self.since = since;
     }
 
     /// Returns the current view.
@@ -423,7 +437,10 @@ impl Register {
 
     /// Returns the number of voting members and the number of approvals that a motion needs.
     pub fn majority(&self) -> Majority {
-        let voters = self.members.values().filter(|m| m.status.has_vote());
+        let voters = self
+            .members
+            .values()
+            .filter(|member| member.status.has_vote());
         Majority::of(voters.count())
     }
 
@@ -448,11 +465,15 @@ impl Register {
     /// Returns the number of client keys that may submit, or `None` if any key may.
     pub fn clients_count(&self) -> Option<usize> {
         let listed = self.clients.as_ref()?;
-        let Some(roster) = self.roster.as_ref().filter(|_| self.admits_named_clients()) else {
-            return Some(listed.len());
-        };
-        let named = roster.names.clients();
-        Some(listed.len() - 1 + named.filter(|(key, _)| !listed.contains(key)).count())
+        if self.admits_named_clients()
+            && let Some(roster) = &self.roster
+        {
+            // The entry `Clients::MEMBERS` stands for the named clients and is not a key itself.
+            let named = roster.names.clients();
+            let unlisted = named.filter(|(key, _)| !listed.contains(key)).count();
+            return Some(listed.len() - 1 + unlisted);
+        }
+        Some(listed.len())
     }
 
     /// Returns the clients that may submit, or `None` if any client may.

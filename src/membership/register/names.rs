@@ -4,10 +4,12 @@
 //! bounded history of former names. See `docs/reference/formats.md`.
 //!
 //! Invariants:
-//! - A member name is assigned once. It passes only to a member that replaces its holder.
-//! - A key has at most one name at a time.
+//! - A member name is assigned once. It passes only to a member that replaces its holder. Tested by
+//!   `the_name_of_a_member_that_left_is_never_given_again_and_its_clients_are_plain_keys`.
+//! - A key has at most one name at a time. Enforced by `Names`.
 //! - If a key's former name has been dropped from the history, the key is reported without a name.
-//!   It is never given someone else's.
+//!   It is never given someone else's. Tested by
+//!   `the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,7 +84,8 @@ pub(super) struct Holder {
 
 impl Holder {
     pub(super) fn signer(&self, key: &PublicKey) -> Signer {
-        let (key, member) = (*key, self.member.as_str().into());
+        let key = *key;
+        let member = self.member.as_str().into();
         match self.client.as_deref().map(Arc::from) {
             Some(name) => Signer::Client { key, member, name },
             None => Signer::Member { key, member },
@@ -132,6 +135,7 @@ impl Names {
         let voters = members.values().filter(|member| member.status.has_vote());
         let voters: BTreeMap<u32, &Member> = voters.map(|voter| (voter.number, voter)).collect();
         let called = self.call(members, &voters);
+
         let holder = |number: u32, client: Option<String>| {
             let member = called.get(&number)?.clone();
             Some(Holder {
@@ -147,10 +151,11 @@ impl Names {
         // member's name then replaces the client's name.
         let identities = voters
             .values()
-            .map(|m| (m.identity, holder(m.number, None)));
+            .map(|voter| (voter.identity, holder(voter.number, None)));
         let all = clients.chain(identities);
         let wanted: BTreeMap<PublicKey, Holder> =
             all.filter_map(|(key, new)| Some((key, new?))).collect();
+
         let stays = |key: &PublicKey, old: &Holder| {
             let new = wanted.get(key);
             new.is_some_and(|new| (&new.member, &new.client) == (&old.member, &old.client))
@@ -159,6 +164,7 @@ impl Names {
         for key in gone.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.end(&key, since, rules);
         }
+
         for (key, holder) in wanted {
             self.present.entry(key).or_insert(holder);
         }
@@ -179,6 +185,7 @@ impl Names {
             let give = || give(&mut self.taken, &voter.name, *number);
             called.entry(*number).or_insert_with(give);
         }
+
         // A member that replaces another one inherits its name. Record that name now, because the
         // old member may leave before the new one has caught up.
         let mut before = std::mem::take(&mut self.heirs);
@@ -196,27 +203,30 @@ impl Names {
                 called.insert(member.number, name);
             }
         }
+
         called
     }
 
     /// Records that `key` loses its name at the position `until`, and moves the name to the history
     /// of former names.
     pub(super) fn end(&mut self, key: &PublicKey, until: Moment, rules: LedgerRules) {
-        let holder = self.present.remove(key);
-        if let Some(holder) = holder.filter(|holder| holder.since < until) {
+        if let Some(holder) = self.present.remove(key)
+            && holder.since < until
+        {
             self.former.insert((*key, until), holder);
         }
         if self.former.len() <= FORMER_NAMES_MAX {
             return;
         }
+
         let account = |holder: &Holder| rules.has(Feature::FairAuditTrail).then_some(holder.number);
         let largest = largest_holders(self.former.values().map(account));
         let former = self.former.iter();
         let candidates = former.filter(|(_, holder)| largest.contains(&account(holder)));
-        if let Some(oldest) = candidates
+        let oldest = candidates
             .map(|(at, _)| *at)
-            .min_by_key(|(_, until)| *until)
-        {
+            .min_by_key(|(_, until)| *until);
+        if let Some(oldest) = oldest {
             self.former.remove(&oldest);
         }
     }
@@ -229,9 +239,11 @@ impl Names {
             }
             moment
         };
+
         for holder in self.present.values_mut().chain(self.former.values_mut()) {
             holder.since = shift(holder.since);
         }
+
         let former = std::mem::take(&mut self.former).into_iter();
         let former = former.map(|((key, until), holder)| ((key, shift(until)), holder));
         self.former = former.collect();
@@ -253,7 +265,9 @@ impl Names {
 
     /// Iterates over the named clients of all members.
     pub(super) fn clients(&self) -> impl Iterator<Item = (&PublicKey, &Holder)> + Clone {
-        self.present.iter().filter(|(_, it)| it.client.is_some())
+        self.present
+            .iter()
+            .filter(|(_, holder)| holder.client.is_some())
     }
 
     /// Returns whether any client has been registered or any key has lost its name.
@@ -266,15 +280,18 @@ impl Names {
         for (key, holder) in &self.present {
             holder.hash_into(out.raw(key.as_bytes()));
         }
+
         out.number(self.former.len() as u64);
         for ((key, until), holder) in &self.former {
             out.raw(key.as_bytes()).number(until.height.0);
             holder.hash_into(out.number(until.index.into()));
         }
+
         out.number(self.taken.len() as u64);
         for name in &self.taken {
             out.text(name);
         }
+
         out.number(self.heirs.len() as u64);
         for (number, name) in &self.heirs {
             out.number((*number).into()).text(name);
@@ -327,7 +344,9 @@ impl Register {
     /// index, so the later ones move down.
     #[doc(hidden)]
     pub fn skip_postponed(&mut self, height: Height, indices: &[u32]) {
-        if let Some(roster) = self.roster.as_mut().filter(|_| !indices.is_empty()) {
+        if !indices.is_empty()
+            && let Some(roster) = &mut self.roster
+        {
             Arc::make_mut(roster).names.skip(height, indices);
         }
     }
@@ -356,18 +375,25 @@ impl Register {
     pub fn name_lookup(&self) -> impl Fn(&PublicKey) -> Signer + use<> {
         let roster = self.roster.clone();
         move |key| {
-            let holder = roster.as_ref().and_then(|it| it.names.present.get(key));
+            let holder = roster
+                .as_ref()
+                .and_then(|roster| roster.names.present.get(key));
             holder.map_or(Signer::Key(*key), |holder| holder.signer(key))
         }
     }
 
     fn signer_between(&self, key: &PublicKey, from: Moment, to: Moment) -> Signer {
         let signer = match &self.roster {
-            Some(roster) => roster.names.between(key, from, to).map(|it| it.signer(key)),
+            Some(roster) => roster
+                .names
+                .between(key, from, to)
+                .map(|holder| holder.signer(key)),
             None => {
                 let member = self.members.get(&MemberId::of(key));
                 let holder = member.and_then(|member| self.legacy_holder(member));
-                holder.filter(|it| it.since <= to).map(|it| it.signer(key))
+                holder
+                    .filter(|holder| holder.since <= to)
+                    .map(|holder| holder.signer(key))
             }
         };
         signer.unwrap_or(Signer::Key(*key))
@@ -376,18 +402,21 @@ impl Register {
     /// Returns a member's name on a version 1 ledger. Only founders' names are known to be unique,
     /// so other members are named by number.
     fn legacy_holder(&self, member: &Member) -> Option<Holder> {
-        let Member {
-            number, admitted, ..
-        } = *member;
+        if !member.status.has_vote() {
+            return None;
+        }
+
+        let number = member.number;
         let name = self.founders.0.get(number as usize).cloned();
-        member.status.has_vote().then(|| Holder {
+        let first_height = match member.admitted {
+            Height(0) => Height(0),
+            admitted => admitted.next(),
+        };
+        Some(Holder {
             number,
             member: name.unwrap_or_else(|| numbered(number)),
             client: None,
-            since: Moment::start(match admitted {
-                Height(0) => admitted,
-                later => later.next(),
-            }),
+            since: Moment::start(first_height),
         })
     }
 
@@ -401,6 +430,7 @@ impl Register {
                 self.members.values().filter_map(named).collect()
             }
         };
+
         all.sort_by(|(_, a), (_, b)| (&a.member, &a.client).cmp(&(&b.member, &b.client)));
         let named = |(key, holder): &(PublicKey, Holder)| Named {
             signer: holder.signer(key),
@@ -415,9 +445,10 @@ impl Register {
         let all = self.roster.iter().flat_map(|roster| {
             let former = roster.names.former.iter();
             former
-                .map(|((key, _), it)| (key, it))
+                .map(|((key, _), holder)| (key, holder))
                 .chain(&roster.names.present)
         });
+
         let members = all.filter(|(_, holder)| holder.client.is_none());
         members.map(|(key, holder)| (MemberId::of(key), holder.member.as_str()))
     }
@@ -426,18 +457,24 @@ impl Register {
     #[doc(hidden)]
     pub fn name_changes(&self) -> impl Iterator<Item = NameChange<'_>> {
         let all = self.roster.iter().flat_map(|roster| {
-            let former = roster.names.former.iter().flat_map(|((key, until), it)| {
-                [(key, it, it.since, true), (key, it, *until, false)]
-            });
-            former.chain(
-                roster
-                    .names
-                    .clients()
-                    .map(|(key, it)| (key, it, it.since, true)),
-            )
+            let former = roster
+                .names
+                .former
+                .iter()
+                .flat_map(|((key, until), holder)| {
+                    [
+                        (key, holder, holder.since, true),
+                        (key, holder, *until, false),
+                    ]
+                });
+            let clients = roster.names.clients();
+            let present = clients.map(|(key, holder)| (key, holder, holder.since, true));
+            former.chain(present)
         });
+
         all.filter_map(|(key, holder, Moment { height, index }, is_named)| {
-            let (member, client) = (holder.member.as_str(), holder.client.as_deref()?);
+            let member = holder.member.as_str();
+            let client = holder.client.as_deref()?;
             Some(NameChange {
                 height,
                 index,
@@ -453,9 +490,13 @@ impl Register {
     #[doc(hidden)]
     pub fn lost_name(&self, key: &PublicKey) -> Option<(Signer, Height)> {
         let names = &self.roster.as_ref()?.names;
+        if names.present.contains_key(key) {
+            return None;
+        }
+
         let later = names.former.range((*key, Moment::default())..);
         let ((_, until), holder) = later.take_while(|((other, _), _)| other == key).last()?;
-        (!names.present.contains_key(key)).then(|| (holder.signer(key), until.height))
+        Some((holder.signer(key), until.height))
     }
 
     /// Returns the names of the voting members.
@@ -468,7 +509,11 @@ impl Register {
             }
             None => Some(self.legacy_holder(member)?.member.into()),
         };
-        let voters = self.members.values().filter(|m| m.status.has_vote());
+
+        let voters = self
+            .members
+            .values()
+            .filter(|member| member.status.has_vote());
         voters.filter_map(name).collect()
     }
 }

@@ -18,10 +18,14 @@ impl Register {
     /// Returns the members that are currently eligible for a committee, and the rules of the draw.
     pub fn footing(&self) -> Footing {
         let stake = |(id, member): (&MemberId, &Member)| {
-            let key = member.consensus().filter(|_| member.is_drawable())?;
+            if !member.is_drawable() {
+                return None;
+            }
+            let key = member.consensus()?;
             let weight = member.weight;
             Some((*id, Stake { weight, key }))
         };
+
         Footing {
             members: self.members.iter().filter_map(stake).collect(),
             rules: self.rules,
@@ -90,8 +94,9 @@ impl Register {
         let is_new = |(id, stake): (&MemberId, &Stake)| self.base.members.get(id) != Some(stake);
         let goes = |id: &MemberId| {
             let member = self.members.get(id);
-            member.is_none_or(|m| !m.status.has_vote() || m.weight == 0)
+            member.is_none_or(|member| !member.status.has_vote() || member.weight == 0)
         };
+
         !self.renewals.is_empty()
             || now.rules != self.base.rules
             || now.members.iter().any(is_new)
@@ -119,6 +124,7 @@ impl Register {
             Some(fresh) => Some(fresh.key),
             None => listed.get(&seat.member).map(|member| member.admitted.key),
         };
+
         self.view = block.next;
         self.renewals.clear();
         let seats = block.seats.iter().map(|seat| SeatKey {
@@ -126,11 +132,18 @@ impl Register {
             key: seat_key(seat),
         });
         self.seats = seats.collect();
-        self.threshold = made.filter(|_| block.threshold.is_some());
+
+        self.threshold = if block.threshold.is_some() {
+            made
+        } else {
+            None
+        };
         self.generation = None;
+
         let frozen = self.frozen.take();
         let footing = frozen.map_or_else(|| self.footing(), |slate| slate.footing);
         self.base = footing;
+
         self.renew_keys(block);
         self.seat(height, &listed);
         self.note(height, None, None, Deed::View(block.next));
@@ -143,6 +156,7 @@ impl Register {
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
+
             // Record the key from this block only if the member has not replaced its key in the
             // meantime. The member may have rejoined with a newer key after this committee's
             // candidates were fixed. In that case, it no longer has the secret for the key in this
@@ -178,6 +192,7 @@ impl Register {
                 | Status::Excluded => {}
             }
         }
+
         for id in gone {
             self.drop_member(height, None, id);
         }

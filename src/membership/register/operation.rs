@@ -204,6 +204,7 @@ impl fmt::Display for Motion {
                     crashed_ppm,
                     one_in,
                 } = risk;
+
                 write!(
                     f,
                     "rotation_blocks {rotation_blocks} assemble_blocks {assemble_blocks} "
@@ -300,13 +301,15 @@ impl Operation {
             14 => Self::Move(Motion::Client(read_public(reader)?, read_bool(reader)?)),
             15 => Self::Move(Motion::Rules(read_rules(reader)?)),
             17 => {
-                let (next, assemble) = (ViewId(reader.u64()?), read_digest(reader)?);
+                let next = ViewId(reader.u64()?);
+                let assemble = read_digest(reader)?;
                 Self::Threshold(Call { next, assemble }, read_step(reader)?)
             }
             16 => Self::Renew,
             18 => Self::Snapshot,
             _ => return Err(Malformed),
         };
+
         Malformed::unless(reader.is_empty())?;
         Ok(operation)
     }
@@ -422,11 +425,13 @@ fn read_key(reader: &mut Reader<'_>) -> Result<KeyProof, Malformed> {
 fn read_request(reader: &mut Reader<'_>) -> Result<Request, Malformed> {
     let name = read_text(reader, NAME_BYTES_MAX, is_name)?;
     let address = read_text(reader, ADDRESS_BYTES_MAX, is_address)?;
+
     let count = usize::from(reader.u8()?);
     Malformed::unless(count <= TAGS_MAX)?;
     let tags = (0..count).map(|_| read_text(reader, NAME_BYTES_MAX, is_name));
     let tags: Vec<String> = tags.collect::<Result<_, _>>()?;
     Malformed::unless(is_tags(&tags))?;
+
     Ok(Request {
         name,
         address,
@@ -466,6 +471,7 @@ fn read_rules(reader: &mut Reader<'_>) -> Result<ViewRules, Malformed> {
         },
         everyone_below: EVERYONE_BELOW,
     };
+
     if !reader.is_empty() {
         // The default value is encoded by omitting it, so that each value has one encoding.
         rules.everyone_below = reader.u32()?;

@@ -58,6 +58,7 @@ impl ShareChange {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let is_account = |text: &str| text == UNNAMED || consortium_blocks::is_name(text);
         let account = read_text(reader, NAME_BYTES_MAX, is_account)?;
+
         let mut shares = BTreeMap::new();
         for _ in 0..reader.u8()? {
             let resource = Resource::ALL.get(usize::from(reader.u8()?));
@@ -70,6 +71,7 @@ impl ShareChange {
             };
             shares.insert(resource, share);
         }
+
         Malformed::unless(!shares.is_empty())?;
         Ok(Self { account, shares })
     }
@@ -104,11 +106,16 @@ impl Quotas {
     /// Returns the shares as they would be after `change`. Former members' shares are dropped.
     pub(super) fn changed(&self, change: &ShareChange, names: &Names) -> Result<Self, Refusal> {
         let exists = |account: &str| {
-            account == UNNAMED || names.present.values().any(|it| it.member == account)
+            account == UNNAMED
+                || names
+                    .present
+                    .values()
+                    .any(|holder| holder.member == account)
         };
         if !exists(&change.account) {
             return Err(Refusal::NoMember);
         }
+
         let mut after = self.clone();
         for (resource, share) in &change.shares {
             after.shares.set(*resource, &change.account, *share);
@@ -116,7 +123,12 @@ impl Quotas {
         if after == *self {
             return Err(Refusal::NoChange);
         }
-        for (resource, account, _) in self.shares.iter().filter(|(_, it, _)| !exists(it)) {
+
+        for (resource, account, _) in self
+            .shares
+            .iter()
+            .filter(|(_, account, _)| !exists(account))
+        {
             after.shares.set(resource, account, None);
         }
         if after.shares.iter().count() > VOTED_SHARES_MAX {
@@ -130,6 +142,7 @@ impl Quotas {
         for (resource, account, share) in self.shares.iter() {
             out.number(resource as u64).text(account).number(share);
         }
+
         out.number(self.charges.len() as u64);
         for ((charge, until), count) in &self.charges {
             match charge {
@@ -149,13 +162,13 @@ impl Register {
     /// Returns the shares that the members have set by vote.
     pub fn shares(&self) -> Shares {
         let roster = self.roster.as_ref();
-        roster.map_or_else(Shares::default, |it| it.quotas.shares.clone())
+        roster.map_or_else(Shares::default, |roster| roster.quotas.shares.clone())
     }
 
     /// Iterates over the keys that have a name, each with its member's serial number and name.
     #[doc(hidden)]
     pub fn accounts(&self) -> impl Iterator<Item = (&PublicKey, u32, &str)> {
-        let holders = self.roster.iter().flat_map(|it| &it.names.present);
+        let holders = self.roster.iter().flat_map(|roster| &roster.names.present);
         holders.map(|(key, holder)| (key, holder.number, holder.member.as_str()))
     }
 
@@ -170,7 +183,7 @@ impl Register {
     pub fn charged(&self, charge: Charge, height: Height) -> u64 {
         let range = (charge, height)..=(charge, Height(u64::MAX));
         let roster = self.roster.iter();
-        let charges = roster.flat_map(|it| it.quotas.charges.range(range.clone()));
+        let charges = roster.flat_map(|roster| roster.quotas.charges.range(range.clone()));
         charges.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
@@ -191,7 +204,10 @@ impl Register {
     /// Iterates over the keys that have a [`Charge::Former`] in the block at `height`.
     #[doc(hidden)]
     pub fn former_keys(&self, height: Height) -> impl Iterator<Item = &PublicKey> {
-        let charges = self.roster.iter().flat_map(|it| it.quotas.charges.keys());
+        let charges = self
+            .roster
+            .iter()
+            .flat_map(|roster| roster.quotas.charges.keys());
         let keys = charges.filter_map(move |(charge, until)| match charge {
             Charge::Former(key) => (*until >= height).then_some(key),
             Charge::Departed(_) | Charge::Reserve(_) | Charge::Retired(_) => None,

@@ -129,7 +129,9 @@ impl LimitRefusal {
     /// Returns the outcome with this code and the result `bytes`.
     #[doc(hidden)]
     pub fn with(self, bytes: impl Into<Bytes>) -> Outcome {
-        let (code, bytes) = (self.code(), bytes.into());
-        Outcome { code, bytes }
+        Outcome {
+            code: self.code(),
+            bytes: bytes.into(),
+        }
     }
 }

@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - A ballot that is bound to a request ends when the request changes or is removed. If it had
-//!   votes, the audit trail records that it failed.
+//!   votes, the audit trail records that it failed. Tested by
+//!   `a_ballot_to_replace_a_member_ends_with_the_request_that_it_is_bound_to`.
 //! - A request enters the audit trail only once a member has voted on it, so that strangers cannot
-//!   displace the members' history.
+//!   displace the members' history. Tested by
+//!   `a_request_enters_the_audit_trail_with_its_first_vote`.
 
 use consortium_blocks::Feature;
 use consortium_committee::{Height, MemberId};
@@ -23,8 +25,10 @@ impl Register {
 
     /// Returns the pending request of the key that `motion` would admit, if ballots are bound.
     fn bound_request(&self, motion: &Motion) -> Option<&Asked> {
-        let newcomer = motion.newcomer().filter(|_| self.binds_ballots())?;
-        self.requests.get(&MemberId::of(newcomer))
+        if !self.binds_ballots() {
+            return None;
+        }
+        self.requests.get(&MemberId::of(motion.newcomer()?))
     }
 
     /// Returns the id that a new ballot on `motion` gets.
@@ -32,6 +36,7 @@ impl Register {
         let Some(asked) = self.bound_request(motion) else {
             return motion.ballot();
         };
+
         let mut hasher = Hasher::new(Domain::Operation);
         hasher.update(&Operation::Move(motion.clone()).to_bytes());
         hasher.update(&Operation::Join(asked.request.clone()).to_bytes());
@@ -44,8 +49,11 @@ impl Register {
         if !self.binds_ballots() || self.ballots.contains_key(id) {
             return *id;
         }
+
         let is_meant = |motion: &Motion| motion.newcomer().is_some() && motion.ballot() == *id;
-        let found = self.unnamed_ballots().find(|(_, it)| is_meant(&it.motion));
+        let found = self
+            .unnamed_ballots()
+            .find(|(_, ballot)| is_meant(&ballot.motion));
         found.map_or(*id, |(bound, _)| *bound)
     }
 
@@ -58,14 +66,16 @@ impl Register {
     /// Returns the ids of the ballots that would admit `identity` under whatever name it asks for.
     fn ballots_about(&self, identity: &PublicKey) -> Vec<Digest> {
         let ballots = self.unnamed_ballots();
-        let about = ballots.filter(|(_, it)| it.motion.newcomer() == Some(identity));
+        let about = ballots.filter(|(_, ballot)| ballot.motion.newcomer() == Some(identity));
         about.map(|(id, _)| *id).collect()
     }
 
     /// Removes the ballot `id` because its request has ended. A stranger cannot fill the audit
     /// trail in this way, because each entry needs a member's vote.
     fn end_ballot(&mut self, height: Height, id: Digest) {
-        if let Some(ballot) = self.ballots.remove(&id).filter(|it| !it.is_untouched()) {
+        if let Some(ballot) = self.ballots.remove(&id)
+            && !ballot.is_untouched()
+        {
             let member = ballot.motion.member();
             self.note(height, None, member, Deed::Ballot(id, Say::Fell));
         }
@@ -74,8 +84,10 @@ impl Register {
     /// Stores a checked request, and returns the tally of the ballot on admitting its applicant.
     /// Expired ballots and requests must already have been removed.
     pub(super) fn file_request(&mut self, asked: Asked) -> Done {
-        let (identity, height) = (asked.identity, asked.height);
+        let identity = asked.identity;
+        let height = asked.height;
         let id = MemberId::of(&identity);
+
         let former = self.requests.get(&id);
         if former.is_none_or(|former| former.request != asked.request) {
             let earlier = self.ballots_about(&identity);
@@ -83,6 +95,7 @@ impl Register {
             if is_first && !earlier.is_empty() {
                 self.note(height, Some(id), Some(id), Deed::Requested);
             }
+
             for ballot in earlier {
                 if !is_first {
                     self.end_ballot(height, ballot);
@@ -93,6 +106,7 @@ impl Register {
                 }
             }
         }
+
         let motion = Motion::Invite(identity);
         let mut ballot = self.resolve_ballot(&motion.ballot());
         if !self.ballots.contains_key(&ballot) {

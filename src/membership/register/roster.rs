@@ -34,6 +34,7 @@ impl Roster {
 
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         self.names.hash_into(out);
+
         out.number(self.ballots.len() as u64);
         // Hash each ballot's id but not its operation, because the id is already the digest of that
         // operation.
@@ -47,6 +48,7 @@ impl Roster {
                 }
             }
         }
+
         if !self.quotas.is_empty() {
             self.quotas.hash_into(out);
         }

@@ -118,10 +118,8 @@ impl Register {
             let whole = std::mem::take(&mut rows[1].1);
             let mut pieces = whole.chunks(PIECE_BYTES).map(<[u8]>::to_vec);
             let keys = [ROW_KEYS[1]].into_iter().chain(CONTINUED_KEYS);
-            rows.splice(
-                1..2,
-                keys.map(|key| (key, pieces.next().unwrap_or_default())),
-            );
+            let split = keys.map(|key| (key, pieces.next().unwrap_or_default()));
+            rows.splice(1..2, split);
             assert!(
                 pieces.next().is_none(),
                 "the clients, names and ballots must fit in the database rows reserved for them"
@@ -137,13 +135,18 @@ impl Register {
         let Some(roster) = &self.roster else {
             return clients;
         };
-        let (names, ballots) = (codec::encode(&roster.names), codec::encode(&roster.ballots));
-        let (mut row, rules) = (Vec::new(), self.rules_in_effect);
+
+        let names = codec::encode(&roster.names);
+        let ballots = codec::encode(&roster.ballots);
+
+        let mut row = Vec::new();
+        let rules = self.rules_in_effect;
         if rules.format() >= 3 {
             row.extend([WITH_RULES, rules.format()]);
             row.extend(rules.revision().to_le_bytes());
             row.extend(self.since.0.to_le_bytes());
         }
+
         row.push(WITH_ROSTER);
         let mut parts = vec![clients, names, ballots];
         let later = [
@@ -153,6 +156,7 @@ impl Register {
             codec::encode(&self.audit.origins),
         ];
         parts.extend(later.into_iter().take(later_parts(roster, &self.audit)));
+
         for part in parts {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
@@ -183,10 +187,13 @@ impl Register {
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
         let generation: Option<Generation> = codec::decode(generation, ENCODED_BYTES_MAX)?;
         let threshold: Option<ThresholdKey> = codec::decode(threshold, ENCODED_BYTES_MAX)?;
-        let (got, want) = (core.chain, *chain);
+
+        let got = core.chain;
+        let want = *chain;
         if got != want {
             return Err(RowsError::OtherChain { got, want });
         }
+
         Ok(Self {
             chain: core.chain,
             view: core.view,
@@ -216,14 +223,19 @@ impl Register {
     pub fn hash_into(&self, hasher: &mut Hasher) {
         let mut out = Fields(hasher);
         out.raw(self.chain.as_bytes()).number(self.view.0);
+
         out.number(self.seats.len() as u64);
         for seat in &self.seats {
             out.raw(seat.member.0.as_bytes())
                 .optional(seat.key.as_ref());
         }
+
         out.number(self.number.into());
         out.number(self.members.len() as u64);
-        self.members.values().for_each(|member| out.member(member));
+        for member in self.members.values() {
+            out.member(member);
+        }
+
         out.number(self.requests.len() as u64);
         for asked in self.requests.values() {
             let request = &asked.request;
@@ -231,32 +243,42 @@ impl Register {
             out.text(&request.name).text(&request.address);
             out.tags(&request.tags).key(&request.key);
         }
+
         out.number(self.ballots.len() as u64);
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.map_or(u64::MAX, u64::from));
             for side in [&ballot.approvals, &ballot.rejections] {
                 out.number(side.len() as u64);
-                side.iter().for_each(|number| {
+                for number in side {
                     out.number((*number).into());
-                });
+                }
             }
         }
-        out.number(self.clients.as_ref().map_or(u64::MAX, |c| c.len() as u64));
+
+        out.number(
+            self.clients
+                .as_ref()
+                .map_or(u64::MAX, |clients| clients.len() as u64),
+        );
         for client in self.clients.iter().flatten() {
             out.raw(client.as_bytes());
         }
+
         out.rules(&self.rules).footing(&self.base);
         out.number(self.frozen.is_some().into());
         if let Some(slate) = &self.frozen {
             out.number(slate.height.0).raw(slate.digest().as_bytes());
             out.footing(&slate.footing);
         }
+
         out.number(self.renewals.len() as u64);
         for member in &self.renewals {
             out.raw(member.0.as_bytes());
         }
+
         out.number(self.audit.count());
+
         out.number(self.generation.is_some().into());
         if let Some(generation) = &self.generation {
             generation.hash_into(out.0);
@@ -265,6 +287,7 @@ impl Register {
         if let Some(threshold) = &self.threshold {
             threshold.hash_into(out.0);
         }
+
         if let Some(roster) = &self.roster {
             roster.hash_into(&mut out);
         }
@@ -284,6 +307,7 @@ fn split_rules(row: &[u8]) -> Result<(LedgerRules, Height, &[u8]), DecodeError> 
         Malformed::unless(rules.format() >= 3)?;
         Ok((rules, since, &row[row.len() - reader.rest().len()..]))
     };
+
     match row {
         [WITH_RULES, rest @ ..] => {
             read(Reader::new(rest)).map_err(|Malformed| DecodeError::Malformed {
@@ -304,6 +328,7 @@ fn split_roster<'a>(
     let Some(rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));
     };
+
     let mut reader = Reader::new(rest);
     let mut parts = [&[][..]; 3];
     for part in &mut parts {
@@ -313,10 +338,12 @@ fn split_roster<'a>(
                 reason: "the database row that stores the clients is truncated".into(),
             })?;
     }
+
     let mut later = Vec::new();
     while !reader.is_empty() {
         later.push(reader.prefixed().or(Err(DecodeError::NotCanonical))?);
     }
+
     let [clients, names, ballots] = parts;
     let roster = Roster {
         names: codec::decode(names, ENCODED_BYTES_MAX)?,
@@ -326,6 +353,7 @@ fn split_roster<'a>(
         times_and_limits: decode_or_default(later.get(2))?,
     };
     audit.origins = decode_or_default(later.get(3))?;
+
     if later.len() != later_parts(&roster, audit) || !audit.is_consistent() {
         return Err(DecodeError::NotCanonical);
     }
@@ -349,7 +377,9 @@ fn decode_or_default<T>(part: Option<&&[u8]>) -> Result<T, DecodeError>
 where
     T: Default + Serialize + DeserializeOwned,
 {
-    part.map_or(Ok(T::default()), |it| codec::decode(it, ENCODED_BYTES_MAX))
+    part.map_or(Ok(T::default()), |bytes| {
+        codec::decode(bytes, ENCODED_BYTES_MAX)
+    })
 }
 
 /// Feeds fields into a hasher in a canonical form.
@@ -371,17 +401,17 @@ impl Fields<'_> {
 
     fn tags(&mut self, tags: &[String]) -> &mut Self {
         self.number(tags.len() as u64);
-        tags.iter().for_each(|tag| {
+        for tag in tags {
             self.text(tag);
-        });
+        }
         self
     }
 
     fn optional(&mut self, key: Option<&PublicKey>) -> &mut Self {
         self.number(key.is_some().into());
-        key.into_iter().for_each(|key| {
+        if let Some(key) = key {
             self.raw(key.as_bytes());
-        });
+        }
         self
     }
 
@@ -398,12 +428,14 @@ impl Fields<'_> {
             .text(&member.address)
             .tags(&member.tags);
         self.number(member.weight.into()).number(member.admitted.0);
+
         self.number(member.key.is_some().into());
         if let Some(certified) = &member.key {
             self.key(&certified.proof)
                 .number(certified.view.0)
                 .raw(certified.assemble.as_bytes());
         }
+
         self.text(member.status.name())
             .number(member.is_seated.into());
         let replaced = member.replaces.map(|id| PublicKey(id.0));

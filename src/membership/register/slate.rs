@@ -114,6 +114,7 @@ impl Slate {
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::List);
         hasher.update(&[LIST_VERSION]);
+
         hasher.update(&(self.listed.len() as u64).to_le_bytes());
         for member in &self.listed {
             hasher.update(member.identity.as_bytes());
@@ -122,14 +123,17 @@ impl Slate {
                 hasher.update(text.as_bytes());
             }
             hasher.update(&u64::from(member.weight).to_le_bytes());
+
             let proof = &member.admitted;
             hasher.update(proof.key.as_bytes());
             hasher
                 .update(&proof.possession.0)
                 .update(&proof.certified.0);
+
             let id = MemberId::of(&member.identity);
             hasher.update(&[self.footing.members.contains_key(&id).into()]);
         }
+
         let ViewRules {
             rotation_blocks,
             assemble_blocks,

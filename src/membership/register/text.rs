@@ -11,5 +11,7 @@ pub fn is_tags(tags: &[String]) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._:=/".contains(c);
     let is_tag =
         |tag: &String| (1..=TAG_BYTES_MAX).contains(&tag.len()) && tag.chars().all(is_plain);
-    tags.len() <= TAGS_MAX && tags.iter().all(is_tag) && tags.windows(2).all(|two| two[0] < two[1])
+    tags.len() <= TAGS_MAX
+        && tags.iter().all(is_tag)
+        && tags.windows(2).all(|pair| pair[0] < pair[1])
 }

@@ -12,9 +12,11 @@
 //!
 //! Invariants:
 //! - A key is used only if n − f members confirm valid shares and join the new committee. At least
-//!   f + 1 of those are correct, which is enough to sign.
-//! - Anyone can verify a complaint.
+//!   f + 1 of those are correct, which is enough to sign. Tested by
+//!   `a_key_is_held_only_by_seats_with_the_keys_that_it_was_made_for`.
+//! - Anyone can verify a complaint. Enforced by `judge`.
 //! - The key combines f + 1 dealings without a valid complaint, so at least one dealer is correct.
+//!   Tested by `a_dealer_that_is_shown_to_have_dealt_wrongly_is_left_out`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,6 +106,7 @@ impl Generation {
         hasher.update(chain.as_bytes());
         hasher.update(&call.next.0.to_le_bytes());
         hasher.update(call.assemble.as_bytes());
+
         Self {
             call,
             from,
@@ -183,6 +186,7 @@ impl Generation {
         if !self.takes(seat, self.stage(height)) {
             return None;
         }
+
         let party = Party::new(secret, &self.context);
         let receivers = self.receivers();
         let terms = self.terms(&receivers);
@@ -191,6 +195,7 @@ impl Generation {
             .keys
             .get(&seat)
             .is_some_and(|point| key.starts_with(point));
+
         let step = match self.stage(height) {
             Stage::Keys => Step::Key(key),
             Stage::Dealing if is_ours => Step::Deal(party.deal(&terms, seat)?),
@@ -227,6 +232,7 @@ impl Generation {
         if step.stage() != stage || !self.takes(seat, stage) {
             return Err(Refusal::NotAsked);
         }
+
         let receivers = self.receivers();
         let terms = self.terms(&receivers);
         let is_good = match step {
@@ -239,6 +245,7 @@ impl Generation {
             }
             Step::Judge(complaints) => return Ok(self.judge(&receivers, seat, &complaints)),
         };
+
         if is_good {
             Ok(Done::Effective)
         } else {
@@ -254,6 +261,7 @@ impl Generation {
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
         let place = place.expect("a member that checks its shares must have published a key");
+
         let mut all_hold = true;
         for Complaint { dealer, opening } in complaints {
             let terms = self.terms(receivers);
@@ -265,6 +273,7 @@ impl Generation {
             }
             self.guilty.insert(*dealer);
         }
+
         self.judged.insert(seat, all_hold);
         if all_hold {
             Done::Effective
@@ -276,17 +285,23 @@ impl Generation {
     /// Returns the key if generation has finished by `height` and succeeded. This costs (f + 1)²
     /// curve point operations.
     pub fn key(&self, height: Height) -> Option<ThresholdKey> {
-        let (f, receivers) = (self.sizes().f, self.receivers());
+        let f = self.sizes().f;
+        let receivers = self.receivers();
         let good = self.judged.iter().filter(|(_, holds)| **holds);
         let holders: BTreeSet<u16> = good.map(|(seat, _)| *seat).collect();
         let is_over = self.stage(height) == Stage::Over;
-        let standing = self.dealings.iter();
-        let standing = standing.filter(|(dealer, _)| !self.guilty.contains(dealer));
-        let dealings = standing.map(|(dealer, dealing)| (*dealer, dealing.clone()));
+
+        let valid = self
+            .dealings
+            .iter()
+            .filter(|(dealer, _)| !self.guilty.contains(dealer));
+        let dealings = valid.map(|(dealer, dealing)| (*dealer, dealing.clone()));
         let dealings: Vec<(u16, Bytes)> = dealings.take(f + 1).collect();
+
         if !is_over || holders.len() < self.need() || dealings.len() <= f {
             return None;
         }
+
         let dealt = dealings.iter().map(|(_, dealing)| &dealing[..]);
         let public = self.terms(&receivers).public(dealt)?;
         Some(ThresholdKey {
@@ -304,6 +319,7 @@ impl Generation {
         hasher.update(self.context.as_bytes());
         hasher.update(&self.from.0.to_le_bytes());
         hasher.update(&self.wait.to_le_bytes());
+
         for parts in [&self.keys, &self.dealings] {
             hasher.update(&(parts.len() as u64).to_le_bytes());
             for (seat, bytes) in parts {
@@ -312,11 +328,13 @@ impl Generation {
                 hasher.update(bytes);
             }
         }
+
         hasher.update(&(self.judged.len() as u64).to_le_bytes());
         for (seat, holds) in &self.judged {
             hasher.update(&seat.to_le_bytes());
             hasher.update(&[(*holds).into()]);
         }
+
         for seats in [&self.guilty, &self.spoilt] {
             hasher.update(&(seats.len() as u64).to_le_bytes());
             for seat in seats {
@@ -358,6 +376,7 @@ impl ThresholdKey {
     pub fn share(&self, voter: &Voter, statement: &SignBytes) -> Option<Bytes> {
         let of_seat = |receiver: &Receiver| receiver.seat == voter.seat().0;
         let place = self.receivers.iter().position(of_seat)?;
+
         let terms = Terms {
             context: &self.context,
             degree: self.degree,
@@ -366,6 +385,7 @@ impl ThresholdKey {
         if !self.holders.contains(&voter.seat().0) {
             return None;
         }
+
         let dealings = self
             .dealings
             .iter()
@@ -449,6 +469,7 @@ impl Register {
     pub fn name(&mut self, at: Link, next: ViewId, committee: &[MemberId]) {
         let frozen = self.frozen.as_ref();
         let is_drawn = frozen.is_some_and(|slate| slate.footing.is_everyone() == Ok(false));
+
         let call = Call {
             next,
             assemble: at.digest,
@@ -465,7 +486,10 @@ impl Register {
         call: Call,
         step: Step,
     ) -> Result<Done, Refusal> {
-        let asked = self.generation.as_mut().filter(|g| g.call == call);
+        let asked = self
+            .generation
+            .as_mut()
+            .filter(|generation| generation.call == call);
         let generation = asked.ok_or(Refusal::NotAsked)?;
         let seat = generation.seat_of(&MemberId::of(signer));
         generation.take(place.height, seat.ok_or(Refusal::NotAsked)?, step)

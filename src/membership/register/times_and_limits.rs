@@ -38,10 +38,12 @@ impl TimesAndLimits {
         for (height, time_us) in &self.opened_us {
             out.number(height.0).number(*time_us);
         }
+
         out.number(self.refilled_us.len() as u64);
         for (member, time_us) in &self.refilled_us {
             out.number((*member).into()).number(*time_us);
         }
+
         out.number(self.limits.len() as u64);
         for ((member, client), limit) in &self.limits {
             out.number((*member).into()).text(client);
@@ -53,9 +55,10 @@ impl TimesAndLimits {
 impl Register {
     /// Returns the times and limits, or `None` below format 4.
     pub(super) fn times_and_limits(&self) -> Option<&TimesAndLimits> {
-        let roster = self.roster.as_ref();
-        let roster = roster.filter(|_| self.rules_in_effect.has(Feature::TimedBallots));
-        roster.map(|it| &it.times_and_limits)
+        if !self.rules_in_effect.has(Feature::TimedBallots) {
+            return None;
+        }
+        Some(&self.roster.as_ref()?.times_and_limits)
     }
 
     pub(super) fn times_and_limits_mut(&mut self) -> &mut TimesAndLimits {

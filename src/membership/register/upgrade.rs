@@ -65,6 +65,7 @@ impl Payload {
             Self::Switch(upgrade, _) => (2, upgrade),
         };
         write_rules(write_rules(out.u8(kind), upgrade.from), upgrade.to);
+
         match self {
             Self::Consent(_, signature) => {
                 out.raw(&signature.0);
@@ -89,8 +90,10 @@ impl Payload {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let kind = reader.u8()?;
-        let (from, to) = (read_rules(reader)?, read_rules(reader)?);
+        let from = read_rules(reader)?;
+        let to = read_rules(reader)?;
         let upgrade = Upgrade { from, to };
+
         let payload = match kind {
             1 => Self::Consent(upgrade, Signature(reader.array()?)),
             2 => {
@@ -105,6 +108,7 @@ impl Payload {
             }
             _ => return Err(Malformed),
         };
+
         Malformed::unless(reader.is_empty())?;
         Ok(payload)
     }
@@ -135,7 +139,7 @@ impl Register {
     /// among them, because they take part in consensus until the view changes.
     #[doc(hidden)]
     pub fn consenters(&self) -> impl Iterator<Item = (&MemberId, &Member)> {
-        self.members.iter().filter(|(_, it)| counts(it))
+        self.members.iter().filter(|(_, member)| counts(member))
     }
 
     /// Returns the entry of the member `id`, if its consent counts.
@@ -161,7 +165,8 @@ impl Register {
     #[doc(hidden)]
     pub fn sign_consent(&self, upgrade: Upgrade, identity: &SecretKey) -> Option<Signature> {
         let id = MemberId::of(&identity.public());
-        Some(identity.sign(&self.consent_statement(upgrade, &id, self.consenter(&id)?)))
+        let statement = self.consent_statement(upgrade, &id, self.consenter(&id)?);
+        Some(identity.sign(&statement))
     }
 
     /// Returns whether `signature` is the consent of the member `id` to `upgrade`.
@@ -188,7 +193,10 @@ impl Register {
     /// Otherwise it could raise the threshold by adding entries, which needs no vote.
     #[doc(hidden)]
     pub fn has_enough_consents(&self, signatures: &Signatures, announced: &[MemberId]) -> bool {
-        let voters = self.members.iter().filter(|(_, it)| it.status.has_vote());
+        let voters = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.status.has_vote());
         let groups: [BTreeSet<&MemberId>; 4] = [
             self.consenters().map(|(id, _)| id).collect(),
             voters.map(|(id, _)| id).collect(),
@@ -196,16 +204,19 @@ impl Register {
             announced.iter().collect(),
         ];
         let consents = |id: &MemberId| signatures.contains_key(id) && self.consenter(id).is_some();
+
         if !self.rules_in_effect.has(Feature::QuorumUpgrades) {
             return groups.iter().flatten().all(|id| consents(id));
         }
+
         // An id without an entry stands for a member of its own, which cannot consent.
-        let member = |id: &MemberId| self.members.get(id).map(|it| it.number).ok_or(*id);
+        let member = |id: &MemberId| self.members.get(id).map(|member| member.number).ok_or(*id);
         let consenting: BTreeSet<_> = signatures
             .keys()
             .filter(|id| consents(id))
             .map(member)
             .collect();
+
         groups.iter().all(|group| {
             let group: BTreeSet<_> = group.iter().map(|id| member(id)).collect();
             let needed = Majority::of(group.len()).needed.min(group.len());

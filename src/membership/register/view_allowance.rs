@@ -34,14 +34,16 @@ impl Register {
         let Some((number, burst)) = self.view_charge(signer, operation) else {
             return self.execute_within(members_max, place, signer, operation);
         };
+
         let refilled_us = self
             .times_and_limits()
-            .and_then(|it| it.refilled_us.get(&number));
-        let refilled_us = refilled_us.map_or(time_us, |it| time_us.max(*it));
+            .and_then(|stored| stored.refilled_us.get(&number));
+        let refilled_us = refilled_us.map_or(time_us, |stored_us| time_us.max(*stored_us));
         let earliest_us = refilled_us.saturating_sub((burst - 1) * VIEW_US);
         if time_us < earliest_us {
             return LimitRefusal::TooManyViews.with(time::write(earliest_us));
         }
+
         let outcome = self.execute_within(members_max, place, signer, operation);
         if outcome.code == 0 {
             let all = &mut self.times_and_limits_mut().refilled_us;
@@ -56,15 +58,18 @@ impl Register {
     fn view_charge(&self, signer: &PublicKey, operation: &[u8]) -> Option<(u32, u64)> {
         self.times_and_limits()?;
         let member = self.members.get(&MemberId::of(signer));
-        let member = member.filter(|it| it.status.has_vote())?;
+        let member = member.filter(|member| member.status.has_vote())?;
         let operation = Operation::from_bytes(operation).ok()?;
+
         // A member that has not caught up since its last rejoin has already paid for its view.
         let is_recovery = matches!(operation, Operation::Identity(..))
             || matches!(operation, Operation::Rejoin(_)) && member.status.is_ready();
         if is_recovery {
             Some((member.number, BURST))
+        } else if operation == Operation::Renew {
+            Some((member.number, BURST - RESERVE))
         } else {
-            (operation == Operation::Renew).then_some((member.number, BURST - RESERVE))
+            None
         }
     }
 }

@@ -36,7 +36,9 @@ impl Register {
 
     pub(super) fn is_open(&self, id: &Digest, height: Height) -> bool {
         let aged = self.aged_height(height);
-        self.ballots.get(id).is_some_and(|it| !it.is_over(aged))
+        self.ballots
+            .get(id)
+            .is_some_and(|ballot| !ballot.is_over(aged))
     }
 
     /// Checks that `signer` may open a ballot on `motion`, and then removes the expired ballots and
@@ -48,23 +50,27 @@ impl Register {
         motion: &Motion,
         terms: Option<&Terms>,
     ) -> Result<MemberId, Refusal> {
-        let (by, height) = (self.voter(signer)?, place.height);
+        let by = self.voter(signer)?;
+        let height = place.height;
         self.check(motion, terms)?;
+
         let number = self.members[&by].number;
         let aged = self.aged_height(height);
-        let open = || self.ballots.values().filter(|b| !b.is_over(aged));
-        if open().filter(|b| b.by == Some(number)).count() >= BALLOTS_PER_MEMBER_MAX {
+        let open = || self.ballots.values().filter(|ballot| !ballot.is_over(aged));
+        if open().filter(|ballot| ballot.by == Some(number)).count() >= BALLOTS_PER_MEMBER_MAX {
             return Err(Refusal::TooManyBallots);
         }
-        if open().filter(|b| b.by.is_some()).count() >= BALLOTS_MAX {
+        if open().filter(|ballot| ballot.by.is_some()).count() >= BALLOTS_MAX {
             return Err(Refusal::Full);
         }
+
         self.drop_over(height);
         Ok(by)
     }
 
     pub(super) fn open_ballot(&mut self, height: Height, by: MemberId, id: Digest, motion: Motion) {
-        let (number, member) = (self.members[&by].number, motion.member());
+        let number = self.members[&by].number;
+        let member = motion.member();
         self.ballots
             .insert(id, Ballot::new(motion, height, Some(number)));
         self.note(height, Some(by), member, Deed::Ballot(id, Say::Opened));
@@ -80,8 +86,11 @@ impl Register {
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
         let height = place.height;
-        let ballot = self.ballots.get(id).filter(|_| self.is_open(id, height));
-        let ballot = ballot.ok_or(Refusal::NoBallot)?;
+        if !self.is_open(id, height) {
+            return Err(Refusal::NoBallot);
+        }
+        let ballot = &self.ballots[id];
+
         let number = self.members[&by].number;
         let side = if is_approval {
             &ballot.approvals
@@ -96,20 +105,25 @@ impl Register {
         } else {
             majority.is_blocked_by(votes)
         };
+
         // A member may repeat its vote if that closes the ballot. This can be necessary after
         // members have left, because fewer votes are then needed, and the votes already cast may be
         // enough.
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }
-        let (motion, is_first) = (ballot.motion.clone(), ballot.is_untouched());
+
+        let motion = ballot.motion.clone();
+        let is_first = ballot.is_untouched();
         let terms = self.invited_terms(id);
         if is_over && is_approval {
             self.check(&motion, terms.as_ref())?;
         }
+
         if is_first && terms.is_none() {
             self.note_request(height, &motion);
         }
+
         let ballot = self
             .ballots
             .get_mut(id)
@@ -125,14 +139,18 @@ impl Register {
         if !is_over {
             return Ok(self.tally_of(id));
         }
+
         self.ballots.remove(id);
         let say = if is_approval { Say::Passed } else { Say::Fell };
         self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
         if is_approval {
             return self.carry_out(height, by, motion, terms);
         }
+
         // The members have rejected the applicant, unless they rejected only one name for it.
-        if let (Motion::Invite(identity), None) = (&motion, terms) {
+        if let Motion::Invite(identity) = &motion
+            && terms.is_none()
+        {
             self.take_request(height, &MemberId::of(identity));
         }
         Ok(Done::Fell)
@@ -159,12 +177,15 @@ impl Register {
             Motion::Invite(identity) => {
                 // The newcomer would be called `member#N`, which is not what the voters saw.
                 let is_promised = |name: &str| {
-                    let mut others = self.members.values().filter(|it| it.identity != *identity);
+                    let mut others = self
+                        .members
+                        .values()
+                        .filter(|member| member.identity != *identity);
                     others.any(|other| other.name.eq_ignore_ascii_case(name))
                 };
-                let both = self.roster.as_ref().zip(terms.map(|it| it.name.as_str()));
-                if both
-                    .is_some_and(|(roster, name)| roster.names.is_taken(name) || is_promised(name))
+                if let Some(roster) = &self.roster
+                    && let Some(Terms { name, .. }) = terms
+                    && (roster.names.is_taken(name) || is_promised(name))
                 {
                     return Err(Refusal::AlreadyListed);
                 }
@@ -219,9 +240,11 @@ impl Register {
                 return Err(Refusal::AlreadyListed);
             }
         }
+
         if self.is_consensus(identity) {
             return Err(Refusal::KeyUsed);
         }
+
         let mut newcomer = Member::invited(*identity, self.number, Height(0));
         if let Some(asked) = self.requests.get(&id) {
             newcomer.join(asked.request.clone(), Height(0));
@@ -238,6 +261,7 @@ impl Register {
         if weight == member.weight {
             return Err(Refusal::NoChange);
         }
+
         let positions = self.positions() - member.weight as usize + weight as usize;
         if positions > POSITIONS_MAX {
             return Err(Refusal::Full);
@@ -253,6 +277,7 @@ impl Register {
             return Err(Refusal::NoChange);
         }
         rules.check().map_err(|_| Refusal::BadRules)?;
+
         let footing = Footing {
             rules: *rules,
             ..self.footing()
@@ -307,21 +332,26 @@ impl Register {
         terms: Option<Terms>,
     ) {
         let id = MemberId::of(&identity);
-        let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
+        let weight = old
+            .and_then(|old| self.members.get(&old))
+            .map(|member| member.weight);
         let asked = self.take_request(height, &id);
         // Other ballots to invite this member are now redundant.
         let invite = Motion::Invite(identity);
         self.ballots.retain(|_, ballot| ballot.motion != invite);
+
         if !self.members.contains_key(&id) {
             let number = self.number;
             self.number += 1;
             self.members
                 .insert(id, Member::invited(identity, number, height));
         }
+
         let member = self.member_mut(&id);
         member.replaces = old.or(member.replaces);
         member.weight = weight.unwrap_or(member.weight);
         member.set_terms(terms);
+
         let is_permitted = |Asked { request, .. }: &Asked| {
             member.may_join_as(&request.name) && member.may_join_at(&request.address)
         };

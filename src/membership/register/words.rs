@@ -24,6 +24,7 @@ pub fn motion(motion: &Motion, invited: Option<&str>, name_of: NameOf<'_>) -> St
         (None, Some(name)) => name,
         (None, None) => format!("the holder of the key {key} under any name"),
     };
+
     match motion {
         Motion::Invite(key) => format!("admit {}", newcomer(key)),
         Motion::Exclude(id) => format!("remove {}", name(id, name_of)),
@@ -81,15 +82,20 @@ pub fn operation(
                 vote(format!("remove {member} as unreachable"))
             }
             Act::MoveShares(change) => vote(format!("set the {}", shares(&change))),
-            Act::MoveInvitation(it) => {
-                let words = vote(motion(&it.motion(), Some(&it.name), name_of));
-                match it.address {
+            Act::MoveInvitation(invitation) => {
+                let words = vote(motion(
+                    &invitation.motion(),
+                    Some(&invitation.name),
+                    name_of,
+                ));
+                match invitation.address {
                     Some(address) => format!("{words}, at the address {address:?}"),
                     None => words,
                 }
             }
         });
     }
+
     Some(match Operation::from_bytes(bytes).ok()? {
         Operation::Move(moved) => vote(motion(&moved, None, name_of)),
         Operation::Join(request) => format!("ask to join as {:?}", request.name),
@@ -115,12 +121,13 @@ pub fn entry(entry: &Entry, proposal: Option<String>, name_of: NameOf<'_>) -> St
         Deed::Ballot(id, say) => {
             // A ballot's id is the digest of its motion, so a guess can be checked.
             let removal = entry.member.map(Motion::Exclude);
-            let removal = removal.filter(|it| it.ballot() == *id);
+            let removal = removal.filter(|removal| removal.ballot() == *id);
             let proposal = proposal.or_else(|| Some(motion(&removal?, None, name_of)));
             let proposal = proposal.unwrap_or_else(|| match entry.member {
                 Some(_) => format!("ballot {id} about {member}"),
                 None => format!("ballot {id}"),
             });
+
             let verb = match say {
                 Say::Opened => "proposed",
                 Say::Approved => "approved",

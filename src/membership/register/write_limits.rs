@@ -28,6 +28,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Option<WriteLimit>, Malfor
     if reader.is_empty() {
         return Ok(None);
     }
+
     // `WriteLimit` allows less, so this bound only limits the work of parsing.
     let text = read_text(reader, 8 * NAME_BYTES_MAX, |_| true)?;
     let prefixes = Vec::from_iter(text.split_terminator(',').map(str::to_owned));
@@ -53,11 +54,14 @@ impl Roster {
         if self.times_and_limits.limits.get(&name) == limit.as_ref() {
             return Err(Refusal::NoChange);
         }
+
         let mut limits = self.times_and_limits.limits.clone();
         limits.remove(&name);
         if let Some(limit) = limit {
-            let members = BTreeSet::from_iter(self.names.present.values().map(|it| it.number));
+            let members =
+                BTreeSet::from_iter(self.names.present.values().map(|holder| holder.number));
             limits.retain(|(number, _), _| members.contains(number));
+
             let share = (LIMITS_MAX / members.len().max(1)).clamp(1, CLIENTS_PER_MEMBER_MAX);
             let own = limits.keys().filter(|(number, _)| *number == member);
             let is_new = !self.times_and_limits.limits.contains_key(&name);
@@ -66,6 +70,7 @@ impl Roster {
             }
             limits.insert(name, limit);
         }
+
         self.times_and_limits_mut().limits = limits;
         Ok(())
     }
@@ -81,19 +86,27 @@ impl Register {
     /// Returns the limits of the current members' client names.
     #[doc(hidden)]
     pub fn write_limits(&self) -> WriteLimits {
-        let Some(times_and_limits) = self.times_and_limits().filter(|it| !it.limits.is_empty())
-        else {
+        let Some(times_and_limits) = self.times_and_limits() else {
             return WriteLimits::new();
         };
-        let members = self.roster.iter().flat_map(|it| it.names.present.values());
-        let members = members.filter(|it| it.client.is_none()).map(|member| {
-            let later = times_and_limits
-                .limits
-                .range((member.number, String::new())..);
-            let own = later.take_while(|((number, _), _)| *number == member.number);
-            let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
-            (member.member.clone(), own.collect())
-        });
+        if times_and_limits.limits.is_empty() {
+            return WriteLimits::new();
+        }
+
+        let members = self
+            .roster
+            .iter()
+            .flat_map(|roster| roster.names.present.values());
+        let members = members
+            .filter(|holder| holder.client.is_none())
+            .map(|member| {
+                let later = times_and_limits
+                    .limits
+                    .range((member.number, String::new())..);
+                let own = later.take_while(|((number, _), _)| *number == member.number);
+                let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
+                (member.member.clone(), own.collect())
+            });
         members.collect()
     }
 }

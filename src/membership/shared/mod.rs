@@ -61,11 +61,13 @@ impl SharedList {
         if setup.list.members().is_empty() {
             return Err(SharedListError::Size);
         }
+
         let mut entries: BTreeMap<u64, Vec<Entry>> = BTreeMap::new();
         for record in saved {
             let (place, entry) = Entry::decode(&record.bytes).ok_or(SharedListError::Journal)?;
             entries.entry(place).or_default().push(entry);
         }
+
         let mut above = |list: &List| entries.remove(&list.height().next().0).unwrap_or_default();
         let mut shared = Self {
             roster: Roster::new(setup.list.clone()),
@@ -75,12 +77,16 @@ impl SharedList {
             announce_at: now,
             setup,
         };
+
         while let Some(agreed) = shared.round.agreed.clone() {
             let list = shared.round.basis.apply(&agreed);
             let list = list.map_err(|_| SharedListError::Journal)?;
             shared.install(agreed, above(&list), list)?;
         }
-        shared.rounds().for_each(|round| round.start(now, out));
+
+        for round in shared.rounds() {
+            round.start(now, out);
+        }
         shared.tick(now, out)?;
         Ok(shared)
     }
@@ -111,10 +117,12 @@ impl SharedList {
         if self.round.proposal.is_some() {
             return Err(SharedListError::Busy);
         }
+
         let proposal = self.round.basis.proposal(&self.setup.identity, edits);
         let next = self.round.basis.apply(&proposal)?;
         // Check that the engine's parameters are valid for the size of the next list.
         Round::new(&self.setup, next, Vec::new())?;
+
         self.round.submit(now, proposal, out);
         self.advance(now, out)
     }
@@ -135,22 +143,30 @@ impl SharedList {
         let Some((place, entry)) = Entry::decode(bytes) else {
             return Ok(());
         };
+
         // Reply even if the sender is not on the membership list, because this is how a new member
         // learns that it was added.
-        if let (Entry::Open(_), Some(agreed)) = (&entry, self.history.get(&place)) {
+        if let Entry::Open(_) = &entry
+            && let Some(agreed) = self.history.get(&place)
+        {
             let bytes = Entry::Agreed(agreed.clone()).encode(place);
             out.push(ListOutput::Send { to: from, bytes });
         }
-        let round = self.rounds().find(|round| round.basis.place() == place);
-        let Some(round) = round.filter(|round| round.basis.list.get(&from).is_some()) else {
+
+        let Some(round) = self.rounds().find(|round| round.basis.place() == place) else {
             return Ok(());
         };
+        if round.basis.list.get(&from).is_none() {
+            return Ok(());
+        }
+
         if let Entry::Open(Some(proposal)) | Entry::Agreed(proposal) = &entry
             && round.proposal.is_none()
             && round.basis.apply(proposal).is_ok()
         {
             round.submit(now, proposal.clone(), out);
         }
+
         match entry {
             Entry::Open(_) => {}
             Entry::Engine(bytes) => round.handle(now, EngineInput::Message { from, bytes }, out),
@@ -165,7 +181,10 @@ impl SharedList {
     ///
     /// The same as for [`SharedList::receive`].
     pub fn tick(&mut self, now: Time, out: &mut Vec<ListOutput>) -> Result<(), SharedListError> {
-        self.rounds().for_each(|round| round.run_timers(now, out));
+        for round in self.rounds() {
+            round.run_timers(now, out);
+        }
+
         if now >= self.announce_at {
             self.announce_at = now + ANNOUNCE_EVERY;
             let open = Entry::Open(self.round.proposal.clone());
@@ -183,9 +202,11 @@ impl SharedList {
         let Some(agreed) = self.round.agreed.clone() else {
             return Ok(());
         };
+
         let save = Entry::Agreed(agreed.clone()).save(self.round.basis.place());
         let list = self.round.basis.apply(&agreed)?;
         self.install(agreed, Vec::new(), list)?;
+
         out.push(save);
         self.round.start(now, out);
         self.announce_at = now;
@@ -203,6 +224,7 @@ impl SharedList {
         if self.history.len() > CHANGES_KEPT_MAX {
             self.history.pop_first();
         }
+
         self.previous = Some(std::mem::replace(&mut self.round, next));
         Ok(self.roster.replace(list)?)
     }

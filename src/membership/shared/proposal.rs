@@ -74,21 +74,22 @@ impl Basis {
         if !is_signed || !(self.rule)(author, &edits, &self.list) {
             return Err(SharedListError::NotAllowed);
         }
+
         let members = self.list.members().iter();
-        let mut members: BTreeMap<_, _> = members.map(|one| (one.id, one.clone())).collect();
+        let mut members: BTreeMap<_, _> =
+            members.map(|member| (member.id, member.clone())).collect();
         for edit in edits {
             match edit {
                 Edit::Put(member) => members.insert(member.id, member),
                 Edit::Remove(id) => members.remove(&id),
             };
         }
+
         if !(1..=MEMBERS_MAX).contains(&members.len()) {
             return Err(SharedListError::Size);
         }
-        Ok(List::new(
-            self.list.height().next(),
-            members.into_values().collect(),
-        )?)
+        let members = members.into_values().collect();
+        Ok(List::new(self.list.height().next(), members)?)
     }
 
     /// Returns the bytes that a proposal's author signs. Their domain tag contains a space, so it

@@ -37,7 +37,10 @@ impl Round {
         saved: Vec<Entry>,
     ) -> Result<Self, SharedListError> {
         let basis = Arc::new(Basis::new(&setup.group, list, Arc::clone(&setup.rule)));
-        let (mut journal, mut proposal, mut agreed) = (Vec::new(), None, None);
+
+        let mut journal = Vec::new();
+        let mut proposal = None;
+        let mut agreed = None;
         for entry in saved {
             match entry {
                 Entry::Open(held) => proposal = held,
@@ -45,17 +48,14 @@ impl Round {
                 Entry::Agreed(held) => agreed = Some(held),
             }
         }
+
         let me = MemberId::of(&setup.identity.public());
         let is_listed = basis.list.get(&me).is_some();
         let participant = |(id, key)| Participant { id, key: Some(key) };
+        let participants = basis.list.identities().into_iter().map(participant);
         let mut engine = EngineChoice::parse(&setup.engine)?.make(EngineSetup {
             chain: basis.digest,
-            participants: basis
-                .list
-                .identities()
-                .into_iter()
-                .map(participant)
-                .collect(),
+            participants: participants.collect(),
             me: is_listed.then_some(me),
             secret: is_listed.then(|| setup.identity.clone()),
             verifier: Verifier::ed25519(),
@@ -66,10 +66,12 @@ impl Round {
             },
             journal,
         })?;
+
         let judge = Arc::clone(&basis);
         engine.judge_by(Arc::new(move |item| {
             *item == judge.item(item.payload.clone()) && judge.apply(&item.payload).is_ok()
         }));
+
         Ok(Self {
             basis,
             engine,
@@ -94,6 +96,7 @@ impl Round {
             self.proposal.is_none(),
             "a member must submit at most one proposal per round"
         );
+
         self.proposal = Some(proposal.clone());
         let entry = Entry::Open(self.proposal.clone());
         out.push(entry.save(self.basis.place()));
@@ -107,6 +110,7 @@ impl Round {
     pub(super) fn count_claim(&mut self, from: MemberId, proposal: Bytes) {
         let digest = sha256(&[&proposal]);
         self.claims.insert(from, digest);
+
         let equal = self.claims.values().filter(|claim| **claim == digest);
         let faulty = Sizes::of(self.basis.list.members().len()).f;
         if equal.count() > faulty && self.basis.apply(&proposal).is_ok() {
@@ -125,6 +129,7 @@ impl Round {
         if self.basis.list.get(&self.me).is_none() {
             return; // An unlisted member learns the result from the listed members' reports.
         }
+
         let mut outputs = Vec::new();
         self.engine.handle(now, input, &mut outputs);
         for output in outputs {
