@@ -55,7 +55,9 @@ impl Budget {
         if messages_until.max(bytes_until) - now > BURST {
             return false;
         }
-        (self.messages_until, self.bytes_until) = (messages_until, bytes_until);
+
+        self.messages_until = messages_until;
+        self.bytes_until = bytes_until;
         true
     }
 }

@@ -38,6 +38,7 @@ impl<'a> OverlayChoice<'a> {
     pub fn make(&self, setup: OverlaySetup) -> Result<Box<dyn Overlay>, OverlayChoiceError> {
         let mut overlay = (self.plugin.make)(setup);
         let known = overlay.parameters();
+
         for (name, value) in &self.parameters {
             let Some(parameter) = known.iter().find(|parameter| parameter.name == *name) else {
                 let names: Vec<_> = known.iter().map(|parameter| parameter.name).collect();
@@ -48,14 +49,18 @@ impl<'a> OverlayChoice<'a> {
                 };
                 return Err(invalid(self.plugin, reason));
             };
+
             let range = &parameter.range;
             let Some(number) = value.parse().ok().filter(|number| range.contains(number)) else {
-                let (least, most) = (range.start(), range.end());
+                let least = range.start();
+                let most = range.end();
                 let reason = format!("{name} must be from {least} to {most}, not {value:?}");
                 return Err(invalid(self.plugin, reason));
             };
+
             overlay.set(name, number);
         }
+
         Ok(overlay)
     }
 

@@ -25,6 +25,7 @@ impl Directory {
         members.retain(|(id, key)| MemberId::of(key) == *id);
         members.sort_unstable();
         members.dedup();
+
         let size = members.len();
         let first = |of| members.partition_point(|(id, _)| part(id, size) < of) as Place;
         let parts = (0..=size).map(first).collect();
@@ -49,7 +50,7 @@ impl Directory {
     pub fn below(&self, id: &MemberId) -> usize {
         let part = part(id, self.len());
         let Some(&[first, end]) = self.parts.get(part..part + 2) else {
-            return 0; // the directory is empty
+            return 0; // The directory is empty.
         };
         let near = &self.members[first as usize..end as usize];
         first as usize + near.partition_point(|(other, _)| other < id)

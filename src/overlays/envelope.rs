@@ -143,9 +143,13 @@ impl Seal {
 
     /// Returns whether the envelope's signature is valid for `key`.
     pub(super) fn holds(&self, envelope: &Envelope, key: &PublicKey) -> bool {
-        let e = envelope;
-        let statement = self.statement(&e.origin, e.kind, e.counter, &e.content);
-        self.verifier.is_valid(key, &statement, &e.signature)
+        let statement = self.statement(
+            &envelope.origin,
+            envelope.kind,
+            envelope.counter,
+            &envelope.content,
+        );
+        self.verifier.is_valid(key, &statement, &envelope.signature)
     }
 
     /// Signs a statement whose format the overlay defines. If the overlay has several kinds of
@@ -188,16 +192,23 @@ impl Seal {
     /// Verifies an accusation. `key` is the accuser's identity key according to the membership
     /// list.
     pub(super) fn has_accused(&self, accusation: &Accusation, key: &PublicKey) -> bool {
-        let a = accusation;
-        let statement = accusation_statement(&self.chain, &a.accuser, &a.accused, a.incarnation);
-        self.verifier.is_valid(key, &statement, &a.signature)
+        let statement = accusation_statement(
+            &self.chain,
+            &accusation.accuser,
+            &accusation.accused,
+            accusation.incarnation,
+        );
+        self.verifier
+            .is_valid(key, &statement, &accusation.signature)
     }
 }
 
 impl Envelope {
     pub(super) fn id(&self) -> BroadcastId {
-        let (origin, counter) = (self.origin, self.counter);
-        BroadcastId { origin, counter }
+        BroadcastId {
+            origin: self.origin,
+            counter: self.counter,
+        }
     }
 
     /// Encodes the envelope for sending.

@@ -5,8 +5,10 @@
 //! through [`OverlayRegistration`].
 //!
 //! Invariants:
-//! - An overlay may suspect listed members, but it never adds a member to the list.
+//! - An overlay may suspect listed members, but it never adds a member to the list. Tested by
+//!   `who_is_not_listed_is_neither_heard_nor_suspected_nor_sent_to`.
 //! - Relayed messages are signed with their author's identity key and verified by each receiver.
+//!   Tested by `a_message_is_delivered_once_and_only_for_its_signer`.
 
 #[doc(hidden)]
 pub mod basalt;

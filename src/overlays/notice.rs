@@ -49,11 +49,15 @@ impl TryFrom<BTreeMap<String, String>> for Tags {
     type Error = TagsError;
 
     fn try_from(tags: BTreeMap<String, String>) -> Result<Self, TagsError> {
-        let bytes = tags.iter().map(|(name, value)| name.len() + value.len());
-        let (count, bytes) = (tags.len(), bytes.sum());
+        let count = tags.len();
+        let bytes = tags
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum();
         if count > TAGS_MAX || bytes > TAGS_BYTES_MAX {
             return Err(TagsError::TooLarge { count, bytes });
         }
+
         let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         for (name, value) in &tags {
             if name.is_empty() || !name.chars().all(fits) {
@@ -63,6 +67,7 @@ impl TryFrom<BTreeMap<String, String>> for Tags {
                 return Err(TagsError::Value { name: name.clone() });
             }
         }
+
         Ok(Self(tags))
     }
 }

@@ -35,6 +35,7 @@ pub fn overlays() -> Result<OverlayRegistry, OverlayRegistryError> {
         &brahms::PLUGIN,
         &basalt::PLUGIN,
     ];
-    let submitted = inventory::iter::<OverlayRegistration>().map(|OverlayRegistration(it)| *it);
+    let submitted =
+        inventory::iter::<OverlayRegistration>().map(|OverlayRegistration(plugin)| *plugin);
     OverlayRegistry::with(built_in.into_iter().chain(submitted))
 }

@@ -36,6 +36,7 @@ impl UserEvent {
         if text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
             return Err(UserEventError::Text);
         }
+
         Ok(Self {
             time_us,
             name,
@@ -65,7 +66,10 @@ impl UserEvent {
 
     /// Decodes a broadcast. Returns `None` if it is not a valid event.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        bytes.first().filter(|first| **first == MARK)?;
+        if bytes.first() != Some(&MARK) {
+            return None;
+        }
+
         let most = 1 + 3 * 8 + NAME_BYTES_MAX + TEXT_BYTES_MAX;
         let (_, time_us, name, text): (u8, _, _, _) = codec::decode(bytes, most).ok()?;
         Self::new(time_us, name, text).ok()

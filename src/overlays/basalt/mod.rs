@@ -119,7 +119,9 @@ impl Basalt {
             if rank == slot.rank {
                 slot.hits = slot.hits.saturating_add(1);
             } else if rank < slot.rank && fits(&id) {
-                (slot.rank, slot.hits, slot.peer) = (rank, 1, Some(id));
+                slot.rank = rank;
+                slot.hits = 1;
+                slot.peer = Some(id);
                 self.has_changed = true;
             }
         }
@@ -143,8 +145,11 @@ impl Basalt {
         if self.slots.iter().all(|slot| slot.peer.is_some()) {
             known.clear();
         }
+
         known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.failed_recently(id))));
-        known.into_iter().for_each(|id| self.offer(id, |_| true));
+        for id in known {
+            self.offer(id, |_| true);
+        }
     }
 
     /// Selects the reachable peer that has been advertised or contacted least often.
@@ -160,9 +165,11 @@ impl Basalt {
 impl Sampler for Basalt {
     fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId> {
         let known = self.sample();
-        (self.slots).resize_with(self.size, || Slot::new(post.rng.random()));
+        self.slots
+            .resize_with(self.size, || Slot::new(post.rng.random()));
         self.reset(post);
         self.fill(known, probes, post);
+
         let asked = self.select(post);
         if let Some(to) = asked {
             Gossip::Pull.send(to, post);
@@ -170,6 +177,7 @@ impl Sampler for Basalt {
         if let Some(to) = self.select(post) {
             Gossip::Tell(Ids::of(&self.sample())).send(to, post);
         }
+
         Vec::from_iter(std::mem::replace(&mut self.asked, asked))
     }
 
@@ -223,10 +231,16 @@ impl Sampler for Basalt {
     }
 
     fn take_kept(&mut self) -> Option<Bytes> {
-        std::mem::take(&mut self.has_changed).then(|| {
-            let slots: Vec<SavedSlot> = self.slots.iter().map(|s| (s.seed, s.peer)).collect();
-            codec::encode(&(PLUGIN.name, self.ranker, slots)).into()
-        })
+        if !std::mem::take(&mut self.has_changed) {
+            return None;
+        }
+
+        let slots: Vec<SavedSlot> = self
+            .slots
+            .iter()
+            .map(|slot| (slot.seed, slot.peer))
+            .collect();
+        Some(codec::encode(&(PLUGIN.name, self.ranker, slots)).into())
     }
 
     fn restore(&mut self, kept: &[u8]) {
@@ -237,6 +251,7 @@ impl Sampler for Basalt {
             self.ranker = ranker;
             let seeds = slots.iter().take(self.size);
             self.slots = seeds.map(|(seed, _)| Slot::new(*seed)).collect();
+
             // The restored ids may be stale. Ids of non-members are removed when the first
             // membership list arrives, and dead peers are removed when probes of them fail.
             for id in slots.into_iter().filter_map(|(_, peer)| peer) {

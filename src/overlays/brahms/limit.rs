@@ -20,9 +20,15 @@ use crate::sampling::first_u64;
 /// its targets.
 pub fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option<MemberId> {
     let members = post.members();
-    let (place, count) = (u64::from(members.place(pusher)?), members.len() as u64);
-    let (round, number) = (round.to_le_bytes(), number.to_le_bytes());
-    let random = first_u64(&sha256(&[post.chain.as_bytes(), &round, &number]));
+    let place = u64::from(members.place(pusher)?);
+    let count = members.len() as u64;
+
+    let digest = sha256(&[
+        post.chain.as_bytes(),
+        &round.to_le_bytes(),
+        &number.to_le_bytes(),
+    ]);
+    let random = first_u64(&digest);
     let distance = 1 + random.checked_rem(count - 1)?;
     Some(members.id(((place + distance) % count) as Place))
 }
@@ -35,8 +41,13 @@ pub struct Work([u8; 32]);
 impl Work {
     /// Returns the puzzle that `pusher` must solve to push to `target` in `round`.
     pub fn new(pusher: &MemberId, target: &MemberId, round: u64, post: &Post) -> Self {
-        let [chain, pusher, target] = [&post.chain, &pusher.0, &target.0].map(|id| &id.0[..]);
-        Self(sha256(&[chain, pusher, target, &round.to_le_bytes()]).0)
+        let digest = sha256(&[
+            post.chain.as_bytes(),
+            pusher.0.as_bytes(),
+            target.0.as_bytes(),
+            &round.to_le_bytes(),
+        ]);
+        Self(digest.0)
     }
 
     /// Finds a valid nonce, which takes `2^bits` hashes on average.

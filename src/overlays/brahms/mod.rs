@@ -7,9 +7,12 @@
 //! `src/overlays/sampling/README.md`.
 //!
 //! Invariants:
-//! - A push counts once, and only with a valid ticket or proof of work.
-//! - A received view counts only as the response to a pull.
-//! - A round with too many pushes leaves the view unchanged.
+//! - A push counts once, and only with a valid ticket or proof of work. Tested by
+//!   `a_push_counts_once_and_only_with_a_ticket_of_these_rounds`.
+//! - A received view counts only as the response to a pull. Tested by
+//!   `a_view_counts_only_as_an_answer_and_never_widens_the_list`.
+//! - A round with too many pushes leaves the view unchanged. Tested by
+//!   `each_rule_renews_the_view_when_it_says_and_none_in_a_flood`.
 
 pub mod limit;
 pub mod sketch;
@@ -181,16 +184,19 @@ impl Brahms {
         let pushed = self.pushes.extract_if(.., |(of, _)| *of < round);
         let pushed: Vec<_> = pushed.map(|(_, id)| id).collect();
         let pulled = std::mem::take(&mut self.pulled);
+
         if pushed.len() > self.pushes_due(post) {
             self.floods += 1;
             return;
         }
+
         // Do not wait for pushes if we are an observer. Pushes are only sent to members on the
         // membership list, so an observer never receives any.
         let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
         if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
             return;
         }
+
         let part = pushes_for(self.size, self.history_percent);
         let history = (self.sample(), self.size - 2 * part);
         let mut view = Vec::with_capacity(self.size);
@@ -221,7 +227,9 @@ impl Brahms {
     }
 
     fn push(&self, round: u64, post: &mut Post) {
-        let (me, count) = (post.me, self.pushes_due(post));
+        let me = post.me;
+        let count = self.pushes_due(post);
+
         if self.work_bits == 0 {
             for proof in 0..count as u64 {
                 if let Some(to) = ticket(&me, round, proof, post).filter(|to| post.is_reached(to)) {
@@ -230,6 +238,7 @@ impl Brahms {
             }
             return;
         }
+
         for to in post.pick(self.view.clone(), count) {
             let proof = Work::new(&me, &to, round, post).solve(self.work_bits);
             Gossip::Push { round, proof }.send(to, post);
@@ -243,6 +252,7 @@ impl Brahms {
             0 => ticket(&from, round, proof, post) == Some(post.me),
             bits => Work::new(&from, &post.me, round, post).holds(proof, bits),
         };
+
         if !is_timely || !holds {
             // Not a fault: the sender's clock, list or parameters may differ from ours.
             self.unproved += 1;
@@ -257,12 +267,14 @@ impl Brahms {
 
     fn viewed(&mut self, from: MemberId, ids: &Ids, probes: &Probes, post: &mut Post) {
         let Some(place) = self.asked.iter().position(|id| *id == from) else {
-            return; // late or unsolicited
+            return; // The response is late or was not requested.
         };
         self.asked.swap_remove(place);
+
         for id in ids.iter() {
             self.sketch.offer(id, |id| probes.admits(id, post));
         }
+
         // Take only one peer from each response, so that a sender cannot gain more influence on our
         // view by listing more peers.
         let first = post.below(ids.iter().len());
@@ -280,19 +292,22 @@ impl Sampler for Brahms {
             // members would dominate the early sample, because they advertise all their ids at
             // once.
             for _ in 0..SKETCH_MAX {
-                let drawn = post.draw(|_| true);
-                drawn
-                    .into_iter()
-                    .for_each(|id| self.sketch.offer(id, |_| true));
+                if let Some(id) = post.draw(|_| true) {
+                    self.sketch.offer(id, |_| true);
+                }
             }
         }
+
         self.rounds += 1;
         self.renew(round, post);
         self.fill(probes, post);
         self.push(round, post);
+
         let pulls = pushes_for(self.size, self.history_percent);
         let asked = post.pick(self.view.clone(), pulls);
-        asked.iter().for_each(|to| Gossip::Pull.send(*to, post));
+        for to in &asked {
+            Gossip::Pull.send(*to, post);
+        }
         std::mem::replace(&mut self.asked, asked)
     }
 
@@ -365,7 +380,9 @@ impl Sampler for Brahms {
             // The restored ids may be stale. Ids of non-members are removed when the first
             // membership list arrives, and dead peers are removed when probes of them fail.
             self.sketch = Sketch::new(ranker);
-            ids.iter().for_each(|id| self.sketch.offer(id, |_| true));
+            for id in ids.iter() {
+                self.sketch.offer(id, |_| true);
+            }
         }
     }
 }

@@ -38,6 +38,7 @@ impl Sketch {
         if highest.is_some_and(|highest| entry.0 >= highest.0) {
             return;
         }
+
         if let Err(place) = self.lowest.binary_search(&entry)
             && fits(&id)
         {

@@ -17,9 +17,12 @@
 //!
 //! Invariants:
 //! - A broadcast is delivered once at every listed member that is connected to the origin by a path
-//!   of correct members.
-//! - One origin cannot use up another origin's rate limit.
-//! - Memory is bounded by the size of the list and the limits in this module.
+//!   of correct members. Tested by
+//!   `a_broadcast_reaches_every_member_that_is_connected_through_others`.
+//! - One origin cannot use up another origin's rate limit. Tested by
+//!   `a_flood_of_one_origin_is_cut_and_the_others_are_heard`.
+//! - Memory is bounded by the size of the list and the limits in this module. Enforced by `Seen`.
+//!   Enforced by `Store`. Enforced by `Wants`.
 
 pub(super) mod seen;
 pub(super) mod store;
@@ -147,22 +150,26 @@ impl FullGossip {
                 self.stats.refused += 1;
                 continue;
             }
+
             let peer = before.remove(&id);
             let peer = peer.unwrap_or_else(|| Peer::new(identity));
             self.peers.insert(id, peer);
         }
+
         self.wants.clear();
     }
 
     fn reachable(&mut self, id: MemberId, is_up: bool, out: &mut Vec<OverlayOutput>) {
         let Some(peer) = self.peers.get_mut(&id) else {
-            return; // an overlay never adds members to the list
+            return; // An overlay never adds members to the list.
         };
+
         if is_up {
             // Messages sent over the previous link may have been lost, so offer them again.
             peer.offered_until = self.store.first();
             peer.own_until = self.store.end();
         }
+
         peer.is_up = is_up;
         if peer.is_suspected == is_up {
             peer.is_suspected = !is_up;
@@ -172,6 +179,7 @@ impl FullGossip {
                 OverlayOutput::Suspect(id)
             });
         }
+
         self.arm(out);
     }
 
@@ -181,6 +189,7 @@ impl FullGossip {
             self.stats.dropped += 1;
             return;
         }
+
         let envelope = self.close(Kind::Payload, content);
         let bytes = envelope.to_bytes();
         let name = envelope.id();
@@ -188,6 +197,7 @@ impl FullGossip {
         for to in up {
             self.send(to, bytes.clone(), out);
         }
+
         let from = self.me;
         self.store.push(Stored { name, from, bytes });
         self.arm(out);
@@ -202,10 +212,12 @@ impl FullGossip {
             self.stats.dropped += 1;
             return self.fault(now, from, OverlayFaultKind::Flood, out);
         }
+
         let Some(envelope) = Envelope::from_bytes(bytes) else {
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadMessage, out);
         };
+
         let origin = envelope.origin;
         let is_payload = envelope.kind == Kind::Payload;
         if (is_payload && origin == self.me) || (!is_payload && origin != from) {
@@ -213,10 +225,12 @@ impl FullGossip {
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadMessage, out);
         }
+
         let Some(author) = self.peers.get(&origin) else {
-            self.stats.refused += 1; // not a fault: the sender may have a newer list
+            self.stats.refused += 1; // This is not a fault: the sender may have a newer list.
             return;
         };
+
         // Also look for a duplicate in the message store. If the author left the membership list
         // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
         // still be stored.
@@ -226,20 +240,24 @@ impl FullGossip {
             self.stats.repeated += 1;
             return;
         }
+
         if !self.seal.holds(&envelope, &author.identity) {
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadSignature, out);
         }
+
         if is_payload {
             return self.payload(now, from, envelope, bytes.clone(), out);
         }
-        match (names_of(&envelope.content, NAMES_MAX), envelope.kind) {
-            (Some(names), Kind::Want) => self.serve(now, from, &names, out),
-            (Some(names), _) => self.offered(now, from, names, out),
-            (None, _) => {
-                self.stats.refused += 1;
-                self.fault(now, from, OverlayFaultKind::BadMessage, out);
-            }
+
+        let Some(names) = names_of(&envelope.content, NAMES_MAX) else {
+            self.stats.refused += 1;
+            return self.fault(now, from, OverlayFaultKind::BadMessage, out);
+        };
+        if envelope.kind == Kind::Want {
+            self.serve(now, from, &names, out);
+        } else {
+            self.offered(now, from, names, out);
         }
     }
 
@@ -253,18 +271,21 @@ impl FullGossip {
         bytes: Bytes,
         out: &mut Vec<OverlayOutput>,
     ) {
-        let (origin, name) = (envelope.origin, envelope.id());
+        let origin = envelope.origin;
+        let name = envelope.id();
         let author = self.peers.get_mut(&origin);
         let author = author.expect("the author of a verified broadcast must be in the member list");
         author.seen.mark(envelope.counter);
         let fits = author.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.remove(&name);
+
         if !fits {
             // The dropped broadcast stays marked as seen. Otherwise we would request it again each
             // time a peer offers it.
             self.stats.dropped += 1;
             return self.fault(now, origin, OverlayFaultKind::Flood, out);
         }
+
         self.stats.delivered += 1;
         self.store.push(Stored { name, from, bytes });
         out.push(OverlayOutput::Deliver {
@@ -287,7 +308,7 @@ impl FullGossip {
             let origin = self.peers.get(&name.origin);
             let is_fresh = origin.is_some_and(|origin| origin.seen.is_fresh(name.counter));
             if !is_fresh || self.store.get(&name).is_some() {
-                continue; // already seen, too old, our own, or from an unlisted origin
+                continue; // It is known, too old, our own, or from an unlisted origin.
             }
             match self.wants.offer(now, name, from) {
                 Offer::Ask => asks.push(name),
@@ -295,6 +316,7 @@ impl FullGossip {
                 Offer::Full => self.stats.dropped += 1,
             }
         }
+
         self.send_ids(Kind::Want, from, &asks, out);
         self.arm(out);
     }
@@ -308,9 +330,13 @@ impl FullGossip {
         out: &mut Vec<OverlayOutput>,
     ) {
         for name in names {
-            let (Some(bytes), Some(peer)) = (self.store.get(name), self.peers.get_mut(&to)) else {
-                continue; // no longer stored
+            let Some(bytes) = self.store.get(name) else {
+                continue; // The broadcast is no longer stored.
             };
+            let Some(peer) = self.peers.get_mut(&to) else {
+                continue;
+            };
+
             let bytes = bytes.clone();
             if peer.of_served.take(now, bytes.len(), SERVED_SHARE) {
                 self.send(to, bytes, out);
@@ -327,11 +353,13 @@ impl FullGossip {
         let mut due: Vec<MemberId> = self.up().filter(needs_offer).collect();
         due.sort_by_key(|id| (*id <= self.turn, *id));
         due.truncate(Sizes::of(self.peers.len() + 1).f + 1);
+
         for to in due {
             self.turn = to;
             let names = self.next_offer(to);
             self.send_ids(Kind::Have, to, &names, out);
         }
+
         let peers = &self.peers;
         let is_up = |id: &MemberId| peers.get(id).is_some_and(|peer| peer.is_up);
         for (holder, names) in self.wants.overdue(now, is_up) {
@@ -339,6 +367,7 @@ impl FullGossip {
                 self.send_ids(Kind::Want, holder, names, out);
             }
         }
+
         self.arm(out);
     }
 
@@ -348,6 +377,7 @@ impl FullGossip {
             .peers
             .get_mut(&to)
             .expect("a peer that is offered broadcasts must be in the member list");
+
         let mut names = Vec::new();
         for (place, stored) in self.store.since(peer.offered_until) {
             peer.offered_until = place + 1;
@@ -391,6 +421,7 @@ impl FullGossip {
             self.peers.contains_key(&to),
             "the recipient of a message must be in the member list"
         );
+
         self.stats.sent += 1;
         out.push(OverlayOutput::Send { to, bytes });
     }
@@ -406,7 +437,8 @@ impl FullGossip {
         let is_behind = self
             .peers
             .values()
-            .any(|p| p.is_up && p.offered_until < end);
+            .any(|peer| peer.is_up && peer.offered_until < end);
+
         if !self.is_armed && (is_behind || !self.wants.is_empty()) {
             self.is_armed = true;
             let after = self.round_interval;
@@ -424,6 +456,7 @@ impl FullGossip {
         let Some(peer) = self.peers.get_mut(&who) else {
             return;
         };
+
         if peer.faulted.is_none_or(|at| now - at >= FAULT_EVERY) {
             peer.faulted = Some(now);
             out.push(OverlayOutput::Fault(OverlayFault { who, what }));

@@ -34,6 +34,7 @@ impl Seen {
             self.is_fresh(counter),
             "a counter must not be marked as seen twice"
         );
+
         if counter > self.highest {
             // Clear the bits that are reused for counters entering the window.
             let gap = (counter - self.highest).min(SEEN_COUNTERS_MAX);
@@ -42,6 +43,7 @@ impl Seen {
             }
             self.highest = counter;
         }
+
         self.set(counter, true);
         assert!(
             !self.is_fresh(counter),
@@ -65,9 +67,8 @@ impl Seen {
 
     fn place(counter: u64) -> (usize, u64) {
         let bit = counter % SEEN_COUNTERS_MAX;
-        (
-            usize::try_from(bit / 64).expect("an index into the window's bitmap must fit in usize"),
-            1 << (bit % 64),
-        )
+        let word =
+            usize::try_from(bit / 64).expect("an index into the window's bitmap must fit in usize");
+        (word, 1 << (bit % 64))
     }
 }

@@ -51,6 +51,7 @@ impl Store {
         assert!(before.is_none(), "a message must not be stored twice");
         self.bytes += stored.bytes.len();
         self.stored.push_back(stored);
+
         while self.stored.len() > STORE_MESSAGES_MAX || self.bytes > STORE_BYTES_MAX {
             let Some(oldest) = self.stored.pop_front() else {
                 break;

@@ -63,10 +63,12 @@ impl Wants {
             }
             return Offer::Later;
         }
+
         let charge = self.charges.entry(from).or_default();
         if *charge >= WANTS_MAX {
             return Offer::Full;
         }
+
         *charge += 1;
         let want = Want {
             charged: from,
@@ -98,6 +100,7 @@ impl Wants {
             if now - want.asked < ASK_AGAIN {
                 continue;
             }
+
             let mut next = want.others.pop_front();
             while next.is_some_and(|holder| !is_up(&holder)) {
                 next = want.others.pop_front();
@@ -110,7 +113,10 @@ impl Wants {
                 None => given_up.push(*name),
             }
         }
-        given_up.iter().for_each(|name| self.remove(name));
+
+        for name in &given_up {
+            self.remove(name);
+        }
         asks
     }
 
@@ -124,6 +130,7 @@ impl Wants {
         let charge = self.charges.get_mut(&member);
         let charge =
             charge.expect("a member that announced a missing broadcast must have a quota entry");
+
         *charge -= 1;
         if *charge == 0 {
             self.charges.remove(&member);

@@ -8,9 +8,11 @@
 //! other forever. See `src/overlays/plumtree/README.md`.
 //!
 //! Invariants:
-//! - The views contain only known peers, without duplicates.
-//! - Both ends of an edge eventually agree that it exists.
-//! - An observer never evicts a member from an active view.
+//! - The views contain only known peers. Asserted in `add`.
+//! - The views contain no duplicates. Enforced by `reserve`.
+//! - Both ends of an edge eventually agree that it exists. Tested by
+//!   `both_ends_agree_on_every_edge_and_all_are_joined`.
+//! - An observer never evicts a member from an active view. Enforced by `add`.
 
 use std::collections::BTreeMap;
 
@@ -160,12 +162,14 @@ impl HyParView {
             let Some(id) = self.candidate(post) else {
                 return;
             };
+
             let is_urgent = is_alone && self.asked.is_empty();
             let request = if self.has_joined {
                 Message::Ask { is_urgent }
             } else {
                 Message::Join
             };
+
             self.tries -= 1;
             self.ask(id, &request, post);
         }
@@ -176,6 +180,7 @@ impl HyParView {
         // A member without neighbours sends an urgent request, which even a peer with a full view
         // accepts. Peers that rejected us earlier may therefore be asked again.
         let fits = |id: &_| is_free(id) && (self.is_alone() || !self.refused.contains(id));
+
         let reserve = self.passive.iter().copied();
         let reserve = reserve.filter(|id| fits(id) && post.is_reached(id));
         post.one(reserve.collect()).or_else(|| post.draw(fits))
@@ -205,22 +210,29 @@ impl HyParView {
     /// Adds `id` to the active view, evicting another neighbour if necessary. Returns whether `id`
     /// is now in the view.
     fn add(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
+        assert!(post.is_known(&id), "a neighbour must be a known peer");
+
         self.asked.remove(&id);
         if let Some(neighbour) = self.active.get_mut(&id) {
             neighbour.is_urgent |= is_urgent;
             return true;
         }
+
         if self.active.len() >= self.active_size {
             let is_listed = post.is_listed(&id);
             let active = self.active.iter();
-            let weak = active.filter(|(id, n)| !n.is_urgent && (is_listed || !post.is_listed(id)));
+            let weak = active.filter(|(id, neighbour)| {
+                !neighbour.is_urgent && (is_listed || !post.is_listed(id))
+            });
             if let Some(evicted) = post.one(weak.map(|(id, _)| *id).collect()) {
                 self.part(evicted, Cause::Evicted, post);
             }
         }
+
         if self.active.len() >= NEIGHBOURS_MAX || self.has_left {
             return false;
         }
+
         let neighbour = Neighbour {
             is_urgent,
             read: 0,
@@ -243,6 +255,7 @@ impl HyParView {
         if self.active.remove(&id).is_none() {
             return;
         }
+
         post.detach(id);
         self.causes[cause as usize] += 1;
         self.tries = TRIES_MAX;
@@ -257,6 +270,7 @@ impl HyParView {
             if self.passive.contains(id) || self.active.contains_key(id) || !post.is_reached(id) {
                 continue;
             }
+
             if self.passive.len() >= self.passive_size {
                 let place = self.passive.iter().position(|id| sent.contains(id));
                 let place = place.unwrap_or_else(|| post.below(self.passive.len()));
@@ -269,7 +283,9 @@ impl HyParView {
     /// Returns the next hop of a random walk, or `None` if the walk ends here.
     fn onwards(&self, left: u8, but: [MemberId; 2], post: &mut Post) -> Option<MemberId> {
         let others = self.active.keys().filter(|id| !but.contains(id));
-        post.one(others.copied().collect()).filter(|_| left > 0)
+        // The draw is made even if no steps are left. Skipping it would change all later draws.
+        let next = post.one(others.copied().collect());
+        if left > 0 { next } else { None }
     }
 
     fn joined(&mut self, newcomer: MemberId, post: &mut Post) {
@@ -302,6 +318,7 @@ impl HyParView {
         let Some(first) = post.one(active.clone()) else {
             return;
         };
+
         let active = post.pick(active, SHUFFLED_ACTIVE);
         self.shuffled = post.pick(self.passive.clone(), SHUFFLED_PASSIVE);
         let ids = [&[post.me], &active[..], &self.shuffled].concat();
@@ -313,6 +330,7 @@ impl HyParView {
         if let Some(next) = self.onwards(left, [from, origin], post) {
             return post.send(next, Part::Mesh, &Message::Shuffle(left - 1, ids));
         }
+
         let sent = post.pick(self.passive.clone(), ids.len());
         self.reserve(&ids, &sent, post);
         if post.is_reached(&origin) {
@@ -324,12 +342,14 @@ impl HyParView {
     /// rest.
     fn heartbeat(&mut self, post: &mut Post) {
         let lag_max = LAG_ROUNDS_MAX.max(LAG_TIME_MAX.0 / post.period.0);
-        let (round, active) = (self.round, self.active.iter());
+        let round = self.round;
+        let active = self.active.iter();
         let slow = active.filter(|(_, neighbour)| round - neighbour.answered > lag_max);
         for id in slow.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.part(id, Cause::Slow, post);
             self.refused.push(id);
         }
+
         for (id, Neighbour { read, .. }) in &self.active {
             post.send(*id, Part::Mesh, &Message::Beat { round, read: *read });
         }
@@ -344,9 +364,9 @@ impl HyParView {
             Message::Ask { is_urgent } => {
                 let taken = self.active.len() + self.asked.keys().filter(|id| **id != from).count();
                 if is_urgent || is_neighbour || taken < self.active_size {
-                    _ = self.accept(from, is_urgent, post)
+                    self.accept(from, is_urgent, post);
                 } else {
-                    post.send(from, Part::Mesh, &Message::Refuse)
+                    post.send(from, Part::Mesh, &Message::Refuse);
                 }
             }
             Message::Accept { is_urgent } => {
@@ -386,6 +406,7 @@ impl Mesh for HyParView {
         }
         self.passive.retain(|id| post.is_known(id));
         self.asked.retain(|id, _| post.is_known(id));
+
         self.tries = TRIES_MAX;
         self.fill(post);
     }
@@ -396,8 +417,10 @@ impl Mesh for HyParView {
         for (id, _) in self.asked.extract_if(.., |_, until| *until <= post.now) {
             self.passive.retain(|other| *other != id);
         }
+
         self.heartbeat(post);
         self.shuffle(post);
+
         // If only one place in our active view is free, try to fill it just once per round. More
         // attempts could be wasted, because all other members' active views may be full.
         let is_short = self.active.len() + 1 < self.active_size || self.active.is_empty();
@@ -428,6 +451,7 @@ impl Mesh for HyParView {
             // Reset the neighbour relationship at both ends.
             self.part(id, Cause::Failed, post);
         }
+
         self.tries = TRIES_MAX.min(self.tries + 1);
         self.fill(post);
     }

@@ -8,8 +8,9 @@
 //!
 //! Invariants:
 //! - A member has one parent per tree and prunes it before grafting to another. A payload therefore
-//!   arrives twice only if a parent does not confirm the prune in time.
-//! - At most two trees are stored per sender.
+//!   arrives twice only if a parent does not confirm the prune in time. Tested by
+//!   `after_a_third_crashed_all_are_reached_by_pulling_and_nothing_comes_twice`.
+//! - At most two trees are stored per sender. Enforced by `Origin`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -202,6 +203,7 @@ impl Forest {
                 self.cut(id, post.now);
                 continue;
             }
+
             let recent = self.store.end().saturating_sub(NAMES_MAX as u64);
             let names = self.store.since(recent).map(|(_, stored)| stored.name);
             let neighbour = Neighbour {
@@ -216,20 +218,24 @@ impl Forest {
     }
 
     pub(super) fn broadcast(&mut self, content: Bytes, post: &mut Post) {
-        let (me, now) = (post.me, post.now);
-        let may = content.len() <= CONTENT_BYTES_MAX && post.is_listed(&me);
-        if !may || !(self.origin(me).budget).take(now, content.len(), OWN_SHARE) {
+        let me = post.me;
+        let now = post.now;
+        let is_allowed = content.len() <= CONTENT_BYTES_MAX && post.is_listed(&me);
+        if !is_allowed || !self.origin(me).budget.take(now, content.len(), OWN_SHARE) {
             post.stats.dropped += 1;
             return;
         }
+
         self.counter = self.counter.saturating_add(1);
         let counter = self.counter;
+
         if self.tree_started.is_none_or(|at| now - at >= TREE_LIFE) {
             self.tree_started = Some(now);
             self.origin(me).start_tree(counter, None, now);
             let scout = post.close(Part::Scout, Kind::Have, counter, Bytes::new());
             self.flood(&scout, [me, me], post);
         }
+
         let frame = post.close(Part::Payload, Kind::Payload, counter, content);
         let origin = me;
         self.pass_on(BroadcastId { origin, counter }, me, frame, post);
@@ -244,17 +250,22 @@ impl Forest {
         frame: &Bytes,
         post: &mut Post,
     ) -> bool {
-        let is_scout = |e: &Envelope| e.kind == Kind::Have && e.content.is_empty();
+        let is_scout =
+            |envelope: &Envelope| envelope.kind == Kind::Have && envelope.content.is_empty();
         let Some(scout) = Envelope::from_bytes(body).filter(is_scout) else {
             return false;
         };
+
         let name = scout.id();
         let known = self.origins.get(&name.origin);
         // Limit how often a sender can announce a new tree, because each announcement costs every
         // member a signature check.
         let is_next = |tree: &Tree| name.counter > tree.first && tree.adopting <= post.now;
         let is_new = known.is_none_or(|origin| is_next(&origin.newer));
-        let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
+        let is_asked = self
+            .wants
+            .get_mut(&name)
+            .is_some_and(|want| want.asked.is_some());
         let is_of_use = is_new && !is_asked && self.lacks(&name, post) && self.has_neighbour(&from);
         if !is_of_use
             || !post.holds(from, &scout)
@@ -262,6 +273,7 @@ impl Forest {
         {
             return true;
         }
+
         self.origin(name.origin)
             .start_tree(name.counter, Some(from), post.now);
         self.flood(frame, [from, name.origin], post);
@@ -277,10 +289,13 @@ impl Forest {
         frame: &Bytes,
         post: &mut Post,
     ) -> bool {
-        let fits = |e: &Envelope| e.kind == Kind::Payload && e.content.len() <= CONTENT_BYTES_MAX;
+        let fits = |envelope: &Envelope| {
+            envelope.kind == Kind::Payload && envelope.content.len() <= CONTENT_BYTES_MAX
+        };
         let Some(envelope) = Envelope::from_bytes(body).filter(fits) else {
             return false;
         };
+
         let name = envelope.id();
         if !self.lacks(&name, post) {
             post.stats.repeated += 1;
@@ -293,6 +308,7 @@ impl Forest {
         if !post.holds(from, &envelope) {
             return true;
         }
+
         // Mark the broadcast as seen even if the rate limit drops it. Otherwise we would request it
         // again each time a peer offers it.
         let origin = self.origin(name.origin);
@@ -302,13 +318,16 @@ impl Forest {
         if !self.charge(name.origin, from, frame.len(), post) {
             return true;
         }
+
         if want.is_some_and(|want| want.asked == Some(from)) {
             self.pulled += 1;
             self.has_proof_of_split = !self.has_neighbour(&from);
         }
+
         self.pass_on(name, from, frame.clone(), post);
         post.stats.delivered += 1;
-        let (origin, bytes) = (name.origin, envelope.content);
+        let origin = name.origin;
+        let bytes = envelope.content;
         post.out.push(OverlayOutput::Deliver { origin, bytes });
         true
     }
@@ -326,13 +345,12 @@ impl Forest {
             }
             Ok(Message::Adopt(mut name)) => {
                 self.adopt(from, &name, 0, post);
-                let newest = self
-                    .origins
-                    .get(&name.origin)
-                    .map(|origin| origin.newer.first);
-                let end = newest
-                    .filter(|first| *first > name.counter)
-                    .unwrap_or(u64::MAX);
+
+                // The adopted tree carries the broadcasts up to the start of the next tree, if any.
+                let end = match self.origins.get(&name.origin) {
+                    Some(origin) if origin.newer.first > name.counter => origin.newer.first,
+                    Some(_) | None => u64::MAX,
+                };
                 while name.counter < end && self.serve(from, &name, post) {
                     name.counter += 1;
                 }
@@ -356,6 +374,7 @@ impl Forest {
                 offer(*id, neighbour, post);
             }
         }
+
         let mut grafts: BTreeMap<MemberId, Vec<_>> = BTreeMap::new();
         let mut moved = BTreeSet::new();
         let (overdue, _) = self.wants.due(post.now);
@@ -367,12 +386,17 @@ impl Forest {
                 grafts.entry(holder).or_default().push((name, above));
             }
         }
+
         for (holder, names) in grafts {
             for names in names.chunks(NAMES_MAX) {
                 post.send(holder, Part::Tree, &Message::Graft(names.to_vec()));
             }
         }
-        let waiting = self.neighbours.values().filter(|n| !n.to_offer.is_empty());
+
+        let waiting = self
+            .neighbours
+            .values()
+            .filter(|neighbour| !neighbour.to_offer.is_empty());
         let (_, pulls) = self.wants.due(post.now);
         self.due = waiting.map(|neighbour| neighbour.due).chain(pulls).min();
     }
@@ -384,6 +408,7 @@ impl Forest {
         let stored = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
         let settled = stored.take_while(|(place, _)| *place < end);
         let names: Vec<_> = settled.map(|(_, stored)| stored.name).collect();
+
         if !names.is_empty()
             && post.below(RECALL_EVERY) == 0
             && let Some(to) = post.draw(|id| !self.has_neighbour(id))
@@ -406,13 +431,13 @@ impl Forest {
             if *id == from || *id == name.origin {
                 continue;
             }
-            if children
-                .iter()
-                .any(|(child, above)| child == id && name.counter > *above)
-            {
+
+            let is_child = |(child, above): &(MemberId, u64)| child == id && name.counter > *above;
+            if children.iter().any(is_child) {
                 post.relay(*id, bytes.clone());
                 continue;
             }
+
             if neighbour.to_offer.len() >= NAMES_MAX {
                 offer(*id, neighbour, post);
             }
@@ -423,6 +448,7 @@ impl Forest {
             }
             neighbour.to_offer.push(name);
         }
+
         self.store.push(Stored { name, from, bytes });
     }
 
@@ -437,10 +463,12 @@ impl Forest {
             None if self.wants.len() < WANTS_MAX / 4 => RECALLED_MAX,
             None => 0,
         };
+
         for name in names.iter().take(most) {
             if !self.lacks(name, post) || !post.is_listed(&name.origin) {
                 continue;
             }
+
             let parent = self.tree(name).and_then(|tree| tree.parent);
             let due = match parent {
                 _ if !self.has_neighbour(&from) => post.now + RESPONSE_TIMEOUT,
@@ -448,9 +476,9 @@ impl Forest {
                 Some(_) | None => post.now,
             };
             if self.wants.offer(*name, from, due) {
-                self.wake(due)
+                self.wake(due);
             } else {
-                post.stats.dropped += 1
+                post.stats.dropped += 1;
             }
         }
     }
@@ -473,6 +501,7 @@ impl Forest {
             self.wants.remove(&name);
             return None;
         }
+
         let tree = self
             .origins
             .entry(name.origin)
@@ -494,7 +523,8 @@ impl Forest {
                 // order, so no duplicate payload can arrive after the confirmation.
                 post.send(parent, Part::Tree, &Message::Prune(name));
                 want.due = post.now + RESPONSE_TIMEOUT;
-                (tree.parent, tree.leaving) = (None, Some((parent, want.due)));
+                tree.parent = None;
+                tree.leaving = Some((parent, want.due));
                 return None;
             }
             (None, Some((_, until))) if until > post.now => {
@@ -503,12 +533,16 @@ impl Forest {
             }
             (None, _) => tree.adopting = post.now,
         }
+
         let is_neighbour = |id: &MemberId| self.neighbours.contains_key(id);
         let place = tree.parent.and_then(at);
         let place = place.or_else(|| want.holders.iter().position(is_neighbour));
         let holder = want.holders.remove(place.unwrap_or(0));
-        (tree.parent, tree.leaving) = (Some(holder).filter(is_neighbour), None);
-        (want.asked, want.due) = (Some(holder), post.now + RESPONSE_TIMEOUT);
+
+        tree.parent = is_neighbour(&holder).then_some(holder);
+        tree.leaving = None;
+        want.asked = Some(holder);
+        want.due = post.now + RESPONSE_TIMEOUT;
         moved.insert(name.origin);
         Some(holder)
     }
@@ -526,6 +560,7 @@ impl Forest {
         let Some(frame) = self.store.get(name) else {
             return false;
         };
+
         let neighbour = self.neighbours.get_mut(&to);
         let budget = match neighbour {
             Some(_) => self.served.entry(to).or_default(),
@@ -535,6 +570,7 @@ impl Forest {
             post.stats.dropped += 1;
             return false;
         }
+
         if let Some(neighbour) = neighbour {
             neighbour.to_offer.retain(|to_offer| to_offer != name);
         }
@@ -544,12 +580,18 @@ impl Forest {
 
     fn pruned(&mut self, from: MemberId, name: &BroadcastId, now: Time) {
         let was_asked = |(parent, _): &mut (MemberId, Time)| *parent == from;
-        let left = self.tree(name).and_then(|t| t.leaving.take_if(was_asked));
-        if let Some((_, until)) = left
-            && (self.wants).make_due(now, |other, want| {
-                other.origin == name.origin && want.due == until
-            })
-        {
+        let left = self
+            .tree(name)
+            .and_then(|tree| tree.leaving.take_if(was_asked));
+        let Some((_, until)) = left else {
+            return;
+        };
+
+        // The requests that were waiting for this confirmation can be sent now.
+        let has_waiting = self.wants.make_due(now, |other, want| {
+            other.origin == name.origin && want.due == until
+        });
+        if has_waiting {
             self.wake(now);
         }
     }
@@ -557,12 +599,14 @@ impl Forest {
     /// Removes a neighbour from every tree.
     fn cut(&mut self, id: MemberId, now: Time) {
         self.neighbours.remove(&id);
+
         let origins = self.origins.values_mut();
         for tree in origins.flat_map(|origin| [&mut origin.newer, &mut origin.older]) {
             tree.children.retain(|(child, _)| *child != id);
             if tree.parent == Some(id) {
                 // The old parent keeps sending until it learns that the edge is gone.
-                (tree.parent, tree.leaving) = (None, Some((id, now + PULL_AFTER)));
+                tree.parent = None;
+                tree.leaving = Some((id, now + PULL_AFTER));
             }
         }
     }
@@ -584,6 +628,7 @@ impl Forest {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
         post.stats.dropped += u64::from(!fits);
+
         // Blame the author only if it sent the message to us directly. Otherwise a relaying peer
         // could frame the author by holding back its messages and releasing them all at once.
         if !fits && from == origin {

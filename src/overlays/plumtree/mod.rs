@@ -123,13 +123,16 @@ impl Plumtree {
     fn step(&mut self, now: Time, out: &mut Vec<OverlayOutput>, act: impl FnOnce(&mut Self)) {
         self.post.now = now;
         std::mem::swap(&mut self.post.out, out);
+
         act(self);
         self.forest.follow(&mut self.post);
+
         let is_sooner = |due: &Time| self.tick.is_none_or(|tick| *due < tick);
         if let Some(due) = self.forest.due().filter(is_sooner) {
             self.tick = Some(due);
             self.post.arm(TICK, due - now);
         }
+
         std::mem::swap(&mut self.post.out, out);
     }
 
@@ -137,6 +140,7 @@ impl Plumtree {
         self.post.set_members(list);
         self.forest.relist(&self.post);
         self.mesh.relist(&mut self.post);
+
         if !std::mem::replace(&mut self.has_begun, true) {
             // A random phase keeps members that start together from running in lockstep.
             let phase = self.post.below(self.post.period.0 as usize);
@@ -145,10 +149,12 @@ impl Plumtree {
     }
 
     fn message(&mut self, from: MemberId, bytes: &Bytes) {
-        let (post, forest) = (&mut self.post, &mut self.forest);
+        let post = &mut self.post;
+        let forest = &mut self.forest;
         let Some((part, body)) = post.open(from, bytes) else {
             return;
         };
+
         post.hear(from);
         let is_stray = !forest.has_neighbour(&from);
         let is_sound = match part {
@@ -157,6 +163,7 @@ impl Plumtree {
             Part::Payload => forest.payload(from, body, bytes, post),
             Part::Tree => forest.on_message(from, body, post),
         };
+
         if !is_sound {
             post.refuse(from, OverlayFaultKind::BadMessage);
         } else if forest.take_proof_of_split() {
@@ -219,9 +226,9 @@ impl Overlay for Plumtree {
 
     fn set(&mut self, name: &str, value: u64) {
         if name == PERIOD.name {
-            self.post.period = Span::from_ms(value)
+            self.post.period = Span::from_ms(value);
         } else {
-            self.mesh.set(name, value)
+            self.mesh.set(name, value);
         }
     }
 

@@ -6,9 +6,12 @@
 //! an envelope signed by its author.
 //!
 //! Invariants:
-//! - Frames are exchanged only with listed members and configured observers.
-//! - A frame is charged to its link's rate limit before any signature is verified.
-//! - Per-peer state is bounded by the lists of members and observers.
+//! - Frames are exchanged only with listed members and configured observers. Tested by
+//!   `whatever_peers_sign_nobody_is_suspected_and_no_stranger_is_sent_to`.
+//! - A frame is charged to its link's rate limit before any signature is verified. Enforced by
+//!   `open`.
+//! - Per-peer state is bounded by the lists of members and observers. Enforced by
+//!   `forget_strangers`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -185,6 +188,7 @@ impl Post {
         if let Some(up) = &self.up {
             return self.one(up.iter().copied().filter(fits).collect());
         }
+
         let members = Arc::clone(&self.members);
         (0..DRAWS_MAX).find_map(|_| {
             let id = members.id(self.below(members.len()) as Place);
@@ -257,9 +261,10 @@ impl Post {
     /// it as rejected. `from` is the peer that relayed it.
     pub(super) fn holds(&mut self, from: MemberId, envelope: &Envelope) -> bool {
         let Some(place) = self.members.place(&envelope.origin) else {
-            self.stats.refused += 1; // not a fault: the sender may have a newer list
+            self.stats.refused += 1; // This is not a fault: the sender may have a newer list.
             return false;
         };
+
         let holds = self.seal.holds(envelope, self.members.key(place));
         if !holds {
             self.refuse(from, OverlayFaultKind::BadSignature);
@@ -270,13 +275,19 @@ impl Post {
     /// Applies the rate limit, verifies the signature of a one-hop frame, and returns the kind and
     /// body.
     pub(super) fn open<'a>(&mut self, from: MemberId, frame: &'a [u8]) -> Option<(Part, &'a [u8])> {
-        // Not a fault: the sender may run a different overlay or have a newer list.
-        let is_ours = frame.starts_with(self.mark());
-        let (Some((number, key)), Some(part), true) = (self.find(&from), Part::of(frame), is_ours)
-        else {
+        // These are not faults, because the sender may have a newer list or run another overlay.
+        let Some((number, key)) = self.find(&from) else {
             self.stats.refused += 1;
             return None;
         };
+        let part = match Part::of(frame) {
+            Some(part) if frame.starts_with(self.mark()) => part,
+            Some(_) | None => {
+                self.stats.refused += 1;
+                return None;
+            }
+        };
+
         let is_relayed = matches!(part, Part::Payload | Part::Scout);
         if !self.charge((number, is_relayed), frame.len()) {
             self.stats.dropped += 1;
@@ -285,9 +296,11 @@ impl Post {
             }
             return None;
         }
+
         if is_relayed {
             return Some((part, &frame[HEAD_BYTES..]));
         }
+
         let fits = |(words, _): &(&[u8], _)| (HEAD_BYTES..=STEP_BYTES_MAX).contains(&words.len());
         let Some((words, signature)) = frame.split_last_chunk().filter(fits) else {
             self.refuse(from, OverlayFaultKind::BadMessage);
@@ -325,10 +338,16 @@ impl Post {
         if !self.is_known(&id) {
             return false;
         }
+
         self.heard.remove(&id);
         if let Some(up) = &mut self.up {
-            _ = if is_up { up.insert(id) } else { up.remove(&id) };
+            if is_up {
+                up.insert(id);
+            } else {
+                up.remove(&id);
+            }
         }
+
         let (is_news, output) = if is_up {
             (self.down.remove(&id), OverlayOutput::Trust(id))
         } else {
@@ -355,9 +374,13 @@ impl Post {
     }
 
     fn forget_strangers(&mut self) {
-        let (members, observers) = (&self.members, &self.observers);
+        let members = &self.members;
+        let observers = &self.observers;
         let is_known = |id: &MemberId| members.place(id).or(observers.place(id)).is_some();
-        self.up.iter_mut().for_each(|up| up.retain(is_known));
+
+        if let Some(up) = &mut self.up {
+            up.retain(is_known);
+        }
         self.down.retain(is_known);
         self.heard.retain(is_known);
         self.faulted.retain(|id, _| is_known(id));
@@ -381,6 +404,7 @@ impl Post {
             self.budgets.clear();
             self.budgets_cleared = self.now;
         }
+
         let budget = self.budgets.entry(account).or_default();
         budget.take(self.now, bytes, LINK_SHARE)
     }

@@ -52,10 +52,12 @@ impl Wants {
             }
             return true;
         }
+
         let charge = self.charges.get(&from).copied().unwrap_or(0);
         if charge >= WANTS_OF_ONE_MAX || self.wants.len() >= WANTS_MAX {
             return false;
         }
+
         self.charges.insert(from, charge + 1);
         let want = Want {
             due,
@@ -70,6 +72,7 @@ impl Wants {
     /// Removes the entry for a broadcast that has arrived or is no longer wanted.
     pub(super) fn remove(&mut self, name: &BroadcastId) -> Option<Want> {
         let want = self.wants.remove(name)?;
+
         let charge = self.charges.get_mut(&want.charged);
         let charge =
             charge.expect("a peer that announced a missing broadcast must have a quota entry");
@@ -77,6 +80,7 @@ impl Wants {
         if *charge == 0 {
             self.charges.remove(&want.charged);
         }
+
         Some(want)
     }
 
@@ -99,7 +103,13 @@ impl Wants {
         now: Time,
         is_free: impl Fn(&BroadcastId, &Want) -> bool,
     ) -> bool {
-        let free = self.wants.iter_mut().filter(|(n, want)| is_free(n, want));
-        free.map(|(_, want)| want.due = now).count() > 0
+        let mut has_any = false;
+        for (name, want) in &mut self.wants {
+            if is_free(name, want) {
+                want.due = now;
+                has_any = true;
+            }
+        }
+        has_any
     }
 }

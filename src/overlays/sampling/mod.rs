@@ -188,6 +188,7 @@ impl Sampled {
             let Some(id) = post.one(sample).or_else(|| post.draw(is_free)) else {
                 return;
             };
+
             Gossip::Attach.send(id, post);
             self.neighbours.insert(id, true);
             post.attach(id);
@@ -211,11 +212,12 @@ impl Sampled {
 
     fn attached(&mut self, from: MemberId, post: &mut Post) {
         if self.neighbours.contains_key(&from) {
-            return; // both ends chose each other at the same time
+            return; // Both ends chose each other at the same time.
         }
         if self.neighbours.len() >= NEIGHBOURS_MAX || self.has_left {
             return Gossip::Detach.send(from, post);
         }
+
         self.neighbours.insert(from, false);
         post.attach(from);
     }
@@ -227,11 +229,13 @@ impl Sampled {
     /// - one more peer, which is a neighbour in every other round, and otherwise any peer that the
     ///   sampler stores
     fn validate(&mut self, silent: Vec<MemberId>, post: &mut Post) {
-        let (sample, held) = (self.sampler.sample(), self.sampler.held());
+        let sample = self.sampler.sample();
+        let held = self.sampler.held();
         for id in self.probes.round(&sample, post) {
             self.sampler.forget(&|other| *other == id);
             self.part(id, post);
         }
+
         let others = if self.round.is_multiple_of(2) {
             held
         } else {
@@ -252,6 +256,7 @@ impl Mesh for Sampled {
         for id in gone.copied().collect::<Vec<_>>() {
             self.remove(id, post);
         }
+
         self.choose(post);
     }
 
@@ -259,13 +264,16 @@ impl Mesh for Sampled {
         self.round += 1;
         let silent = self.sampler.round(&self.probes, post);
         self.validate(silent, post);
+
         if self.round.is_multiple_of(RENEW_EVERY) {
-            let (sample, mut chosen) = (self.sampler.sample(), self.chosen());
+            let sample = self.sampler.sample();
+            let mut chosen = self.chosen();
             chosen.retain(|id| !sample.contains(id));
             if let Some(id) = post.one(chosen) {
                 self.part(id, post);
             }
         }
+
         self.choose(post);
     }
 
@@ -273,6 +281,7 @@ impl Mesh for Sampled {
         let Some(gossip) = Gossip::of(body) else {
             return false;
         };
+
         self.probes.answered(&from);
         match gossip {
             Gossip::Pull => Gossip::View(Ids::of(&self.sampler.view())).send(from, post),
@@ -303,6 +312,7 @@ impl Mesh for Sampled {
                 self.probes.begin(id, post);
             }
         }
+
         self.choose(post);
     }
 

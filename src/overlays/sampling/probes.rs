@@ -56,14 +56,19 @@ impl Probes {
     }
 
     pub(super) fn begin(&mut self, id: MemberId, post: &mut Post) {
-        if self.running.len() < PROBES_MAX
-            && !self.running.contains_key(&id)
-            && !self.failed_recently(&id)
+        if self.running.len() >= PROBES_MAX
+            || self.running.contains_key(&id)
+            || self.failed_recently(&id)
         {
-            let (until, helpers) = (post.now + PATIENCE, None);
-            self.running.insert(id, Probe { until, helpers });
-            Gossip::Ping(post.me).send(id, post);
+            return;
         }
+
+        let probe = Probe {
+            until: post.now + PATIENCE,
+            helpers: None,
+        };
+        self.running.insert(id, probe);
+        Gossip::Ping(post.me).send(id, post);
     }
 
     /// Records a message from `id` itself. This ends any probe of the peer, and the peer is no
@@ -74,7 +79,10 @@ impl Probes {
     }
 
     pub(super) fn vouched(&mut self, helper: &MemberId, id: &MemberId) {
-        let helpers = self.running.get(id).and_then(|p| p.helpers.as_ref());
+        let helpers = self
+            .running
+            .get(id)
+            .and_then(|probe| probe.helpers.as_ref());
         if helpers.is_some_and(|helpers| helpers.contains(helper)) {
             self.running.remove(id);
         }
@@ -85,24 +93,36 @@ impl Probes {
     pub(super) fn round(&mut self, sample: &[MemberId], post: &mut Post) -> Vec<MemberId> {
         self.round += 1;
         self.shunned.retain(|_, until| *until > self.round);
+
         let now = post.now;
         let is_over = |_: &_, probe: &mut Probe| probe.until <= now && probe.helpers.is_some();
         let gone = self.running.extract_if(.., is_over);
         let gone: Vec<_> = gone.map(|(id, _)| id).collect();
-        for (id, probe) in self.running.iter_mut().filter(|(_, p)| p.until <= now) {
-            let others = sample.iter().filter(|o| *o != id && post.is_reached(o));
+
+        let late = self
+            .running
+            .iter_mut()
+            .filter(|(_, probe)| probe.until <= now);
+        for (id, probe) in late {
+            let others = sample
+                .iter()
+                .filter(|other| *other != id && post.is_reached(other));
             let helpers = post.pick(others.copied().collect(), HELPERS);
             for helper in &helpers {
                 Gossip::Relay(*id).send(*helper, post);
             }
             Gossip::Ping(post.me).send(*id, post);
-            (probe.until, probe.helpers) = (now + PATIENCE, Some(helpers));
+
+            probe.until = now + PATIENCE;
+            probe.helpers = Some(helpers);
             self.indirect += 1;
         }
+
         self.failed += gone.len() as u64;
         let room = SHUNNED_MAX - self.shunned.len();
         let until = self.round + SHUNNED_ROUNDS;
-        (self.shunned).extend(gone.iter().take(room).map(|id| (*id, until)));
+        self.shunned
+            .extend(gone.iter().take(room).map(|id| (*id, until)));
         gone
     }
 

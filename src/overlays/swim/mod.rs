@@ -6,10 +6,14 @@
 //! broadcasts. `src/overlays/swim/README.md` describes the whole protocol.
 //!
 //! Invariants:
-//! - Only a member's own signature can raise its incarnation.
+//! - Only a member's own signature can raise its incarnation. Tested by
+//!   `incarnations_do_not_wrap_and_nobody_else_can_use_them_up`.
 //! - A member is declared dead only when a local timer expires, never because a peer says so.
-//! - An observer's messages never change the recorded state of other members.
+//!   Tested by `memberlist_security_one_member_can_neither_speak_for_another_nor_kill_it`.
+//! - An observer's messages never change the recorded state of other members. Tested by
+//!   `nothing_that_an_observer_says_changes_who_is_suspected`.
 //! - Memory is bounded by the numbers of members and observers and by the limits in this module.
+//!   Tested by `memberlist_360_no_bytes_crash_a_receiver_or_grow_its_memory`.
 
 mod news;
 mod packet;
@@ -170,15 +174,18 @@ impl Swim {
         self.group.is_member = members.place(&self.seal.me()).is_some();
         self.group.transmissions = self.settings.transmissions(members.len());
         self.group.members = members;
+
         // Forget the links to unknown peers only after installing the new membership list.
         // Otherwise an observer that has just become a member would lose its link.
         let linked = std::mem::take(&mut self.group.linked).into_iter();
         self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
+
         if is_new {
             self.forget_strangers(out);
             self.probes.begin_pass();
             self.arm_verdict(now, out);
         }
+
         self.announce_changes();
         self.start(out);
     }
@@ -195,8 +202,9 @@ impl Swim {
 
     fn reachable(&mut self, now: Time, id: MemberId, is_up: bool, out: &mut Out) {
         if id == self.seal.me() || !self.group.knows(&id) {
-            return; // an overlay never adds members to the list
+            return; // An overlay never adds members to the list.
         }
+
         if is_up {
             self.group.linked.insert(id);
             self.greet(now, id, out);
@@ -212,12 +220,14 @@ impl Swim {
             self.stats.refused += 1;
             return;
         }
+
         let from = Sender { id, is_member };
         match Message::read(bytes) {
             Some(Message::Packet(head, offers, records)) => {
                 let me = self.seal.me();
-                let accuses = |r: &Record| r.member == me && !r.accusers.is_empty();
+                let accuses = |record: &Record| record.member == me && !record.accusers.is_empty();
                 let is_accused = records.iter().any(accuses);
+
                 if is_member {
                     self.on_records(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
@@ -226,6 +236,7 @@ impl Swim {
                     // this observer, so we might not hear of it otherwise.
                     self.merge(now, id, own, true, out);
                 }
+
                 if offers.is_empty() || self.may_check(now, id, 0) {
                     self.packet(now, from, head, is_accused, &offers, out);
                 }
@@ -257,6 +268,7 @@ impl Swim {
             refutes: is_accused,
             ..Outgoing::new(from, Body::Ack(probe))
         };
+
         match head.body {
             Body::Ping(probe) => self.post(now, ack(probe), out),
             Body::Follow(probe) => {
@@ -270,6 +282,7 @@ impl Swim {
             Body::Want => return self.serve_want(now, from.id, offers, out),
             Body::Pulled | Body::News => {}
         }
+
         self.offered(from.id, offers, out);
     }
 
@@ -279,6 +292,7 @@ impl Swim {
         let Outgoing { to, by_link, .. } = outgoing;
         let offers = self.offers_to_piggyback(now, to);
         let mut bytes = self.begin(by_link, outgoing.body, &offers);
+
         let own = outgoing.refutes.then_some(self.seal.me());
         let first = [own, outgoing.tells.then_some(to.id)];
         self.piggyback_records(to, first, &mut bytes);
@@ -308,6 +322,7 @@ impl Swim {
             summary: self.table.summary(),
             body,
         };
+
         let mut bytes = Vec::with_capacity(packet::PROBE_BYTES);
         head.write(offers, &mut bytes);
         bytes
@@ -318,6 +333,7 @@ impl Swim {
             to != self.seal.me(),
             "a member must not send a message to itself"
         );
+
         self.stats.sent += 1;
         out.push(OverlayOutput::Send { to, bytes });
     }
@@ -352,6 +368,7 @@ impl Swim {
     /// Returns up to `count` random other members that are believed to be alive.
     fn draw(&mut self, count: usize) -> Vec<MemberId> {
         let size = self.group.members.len();
+
         // A partial Fisher-Yates shuffle that stores only the entries it has moved.
         let mut moved = BTreeMap::new();
         let mut drawn = Vec::new();
@@ -359,15 +376,15 @@ impl Swim {
             if drawn.len() == count {
                 break;
             }
-            let (pick, here) = (
-                self.rng.random_range(i..size),
-                moved.remove(&i).unwrap_or(i),
-            );
+
+            let pick = self.rng.random_range(i..size);
+            let here = moved.remove(&i).unwrap_or(i);
             let place = if pick == i {
                 here
             } else {
                 moved.insert(pick, here).unwrap_or(pick)
             };
+
             let id = self.group.members.id(place as Place);
             if id != self.seal.me() && self.table.liveness(&id) == Liveness::Alive {
                 drawn.push(id);
@@ -453,7 +470,7 @@ impl Overlay for Swim {
 
     fn notice(&mut self, _now: Time, notice: Notice, out: &mut Out) {
         match notice {
-            Notice::Kept(_) => {} // nothing is persisted: peers remember our incarnation
+            Notice::Kept(_) => {} // Nothing is persisted, as peers remember our incarnation.
             Notice::Observers(observers) => {
                 self.group.observers = observers.into_iter().map(|(id, _)| id).collect();
                 self.forget_strangers(out);
@@ -472,8 +489,9 @@ impl Overlay for Swim {
 
     fn peer(&self, id: &MemberId) -> Option<PeerReport> {
         if !self.group.lists(id) {
-            return None; // observers are not probed
+            return None; // Observers are not probed.
         }
+
         let entry = self.table.entry(*id);
         let statement = entry.record.statement.as_ref();
         Some(PeerReport {
@@ -485,11 +503,14 @@ impl Overlay for Swim {
     }
 
     fn report(&self) -> OverlayReport {
-        let (counts, members) = (&self.counts, self.group.members.len());
+        let counts = &self.counts;
+        let members = self.group.members.len();
         let suspicion = self.settings.suspicion_timeout(members, usize::MAX);
+
         // The probability that no member probes us in a period, assuming uniform choices.
         let others = members.saturating_sub(1).max(1) as f64;
         let unprobed = (1.0 - (self.settings.probes as f64 / others).min(1.0)).powf(others);
+
         OverlayReport {
             neighbours: self.probes.feeder.into_iter().collect(),
             counters: vec![

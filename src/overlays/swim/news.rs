@@ -11,10 +11,13 @@
 //! differs pulls the records that differ.
 //!
 //! Invariants:
-//! - The table contains only statements and accusations with valid signatures.
-//! - A higher incarnation cancels all accusations against lower ones.
-//! - A member signs at most one refutation per period.
-//! - The verdict that a member is dead is never gossiped.
+//! - The table contains only statements and accusations with valid signatures. Tested by
+//!   `memberlist_security_one_member_can_neither_speak_for_another_nor_kill_it`.
+//! - A higher incarnation cancels all accusations against lower ones. Tested by
+//!   `incarnations_do_not_wrap_and_nobody_else_can_use_them_up`.
+//! - A member signs at most one refutation per period. Tested by
+//!   `consul_5567_a_storm_of_accusations_costs_one_refutation_a_period`.
+//! - The verdict that a member is dead is never gossiped. Enforced by `Record`.
 
 use consortium_committee::MemberId;
 use consortium_crypto::Signature;
@@ -90,9 +93,11 @@ impl Swim {
         for record in records {
             self.merge(now, from, record, head.body != Body::Pulled, out);
         }
+
         if head.summary == self.table.summary() || self.settings.pull_periods == 0 {
             return;
         }
+
         let rarer = if self.news.queue.len() > 0 { BUSY } else { 1 };
         let every = self.settings.periods(self.settings.pull_periods * rarer);
         if self.news.pulled_at.is_none_or(|at| now - at >= every) {
@@ -111,14 +116,19 @@ impl Swim {
         out: &mut Out,
     ) {
         let id = record.member;
-        if self.table.get(&id).is_some_and(|e| e.record == record) {
+        if self
+            .table
+            .get(&id)
+            .is_some_and(|entry| entry.record == record)
+        {
             self.stats.repeated += 1;
             return;
         }
         if !self.group.lists(&id) {
-            self.stats.refused += 1; // not a fault: the sender may have a different list
+            self.stats.refused += 1; // This is not a fault: the sender may have another list.
             return;
         }
+
         let mut entry = self.table.entry(id);
         if record.incarnation() < entry.record.incarnation() {
             // The sender has missed the newer incarnation, so gossip it again.
@@ -128,16 +138,19 @@ impl Swim {
             }
             return;
         }
+
         let is_newer = record.statement > entry.record.statement;
         if is_newer {
             if !self.has_signed(now, from, &record, None, out) {
                 return;
             }
             if record.incarnation() > entry.record.incarnation() || record.has_left() {
-                (entry.record.accusers, entry.trial) = (Vec::new(), Trial::None);
+                entry.record.accusers = Vec::new();
+                entry.trial = Trial::None;
             }
             entry.record.statement.clone_from(&record.statement);
         }
+
         // A record that we fetched from a peer's table may be stale, so take only one accusation
         // from it. If we took more, they would count as confirmations and shorten the suspicion
         // timeout.
@@ -153,6 +166,7 @@ impl Swim {
                 entry.record.accusers.push(*by);
             }
         }
+
         if !is_newer && entry.record.accusers.len() == known {
             self.stats.repeated += 1;
         } else if id == self.seal.me() {
@@ -175,13 +189,15 @@ impl Swim {
     ) -> bool {
         let signer = accuser.map_or(record.member, |(id, _)| *id);
         let Some(place) = self.group.members.place(&signer) else {
-            self.stats.refused += 1; // the signer is an observer or is not on our list
+            self.stats.refused += 1; // The signer is an observer or is not on our list.
             return false;
         };
         if !self.may_check(now, from, 0) {
             return false;
         }
-        let (seal, key) = (&self.seal, self.group.members.key(place));
+
+        let seal = &self.seal;
+        let key = self.group.members.key(place);
         let said = |statement: &Statement| {
             seal.is_signed_by(
                 &signer,
@@ -198,6 +214,7 @@ impl Swim {
             self.fault(now, from, OverlayFaultKind::BadSignature, out);
             return false;
         }
+
         let share = Share {
             messages: (SIGNED_MAX * 1_000).div_ceil(self.settings.period_ms),
             bytes: 1,
@@ -210,11 +227,13 @@ impl Swim {
 
     /// Accuses `id` after our probe of it has failed.
     pub(super) fn accuse(&mut self, now: Time, id: MemberId, out: &mut Out) {
-        let (me, mut entry) = (self.seal.me(), self.table.entry(id));
+        let me = self.seal.me();
+        let mut entry = self.table.entry(id);
         let record = &mut entry.record;
         if record.has_left() || record.accusers.iter().any(|(by, _)| *by == me) {
             return;
         }
+
         // If the suspicion is already fully confirmed or the member is dead, keep our accusation as
         // evidence but do not gossip it.
         let is_news = record.accusers.len() < self.accusers_max() && entry.trial != Trial::Lost;
@@ -226,7 +245,8 @@ impl Swim {
     /// Stores another member's updated entry, starts or shortens its suspicion timer, and reports
     /// if the member has left, died or come back. Gossips the entry if the flag `is_news` is set.
     fn enter(&mut self, now: Time, mut entry: Entry, is_news: bool, out: &mut Out) {
-        let (id, accusers) = (entry.record.member, entry.record.accusers.len());
+        let id = entry.record.member;
+        let accusers = entry.record.accusers.len();
         let since = match entry.trial {
             Trial::None if accusers > 0 => Some(now),
             Trial::Open(since, _) => Some(since),
@@ -239,6 +259,7 @@ impl Swim {
             let last_call = self.settings.periods(self.settings.last_call);
             entry.trial = Trial::Open(since, since + Span(timeout.0.saturating_sub(last_call.0)));
         }
+
         let was_gone = self.table.is_gone(&id);
         self.table.put(entry);
         match (was_gone, self.table.is_gone(&id)) {
@@ -246,6 +267,7 @@ impl Swim {
             (true, false) => out.push(OverlayOutput::Trust(id)),
             (false, false) | (true, true) => {}
         }
+
         if is_news {
             self.spread(id);
         }
@@ -269,12 +291,14 @@ impl Swim {
             self.news.verdict_at = now + period;
             return arm(VERDICT, period, out);
         }
+
         while let Some((_, id)) = self.table.next_deadline().filter(|(at, _)| *at <= now) {
             let mut entry = self.table.entry(id);
             let was_open = matches!(entry.trial, Trial::Open(..));
             let trial = self.next_stage(now, entry.trial);
             entry.trial = trial;
             self.table.put(entry);
+
             if trial == Trial::Lost {
                 self.counts.deaths += 1;
                 out.push(OverlayOutput::Suspect(id));
@@ -282,6 +306,7 @@ impl Swim {
                 self.call(now, id, out);
             }
         }
+
         self.arm_verdict(now, out);
     }
 
@@ -310,6 +335,7 @@ impl Swim {
         if record.accusers.is_empty() && self.is_current(record) {
             return self.table.put(entry);
         }
+
         self.news.refuted = self.news.refuted.max(Some(record.incarnation()));
         self.refute_if_due(now);
     }
@@ -344,10 +370,12 @@ impl Swim {
     }
 
     fn announce(&mut self) {
-        let (me, refuted) = (self.seal.me(), self.news.refuted.take());
+        let me = self.seal.me();
+        let refuted = self.news.refuted.take();
         if !self.group.is_member {
             return;
         }
+
         // Only we can raise our incarnation, and we add one at a time, so it cannot overflow.
         let last = self.table.incarnation(&me).max(refuted.unwrap_or(0));
         let mut statement = Statement {
@@ -357,6 +385,7 @@ impl Swim {
             signature: Signature([0; 64]),
         };
         statement.signature = self.seal.sign_statement(&statement.signed_bytes());
+
         let mut entry = self.table.entry(me);
         entry.record.statement = Some(statement);
         self.table.put(entry);
@@ -390,7 +419,8 @@ impl Swim {
         first: [Option<MemberId>; 2],
         bytes: &mut Vec<u8>,
     ) {
-        let (table, accusers) = (&self.table, self.accusers_max());
+        let table = &self.table;
+        let accusers = self.accusers_max();
         // Any single record fits in a datagram, so no record can block the queue.
         let mut write = |id: &MemberId| {
             let before = bytes.len();
@@ -399,9 +429,12 @@ impl Swim {
                 entry.record.write(accusers, bytes);
             }
             let fits = bytes.len() <= DATAGRAM_BYTES_MAX;
-            bytes.truncate(if fits { bytes.len() } else { before });
+            if !fits {
+                bytes.truncate(before);
+            }
             fits
         };
+
         for id in first.iter().flatten() {
             write(id);
         }
@@ -428,12 +461,14 @@ impl Swim {
         if !self.group.is_member || !self.may_serve(now, to, PULL_BYTES) {
             return;
         }
-        let mut entries = self
-            .table
-            .differing_from(theirs, self.rng.random_range(0..BUCKETS));
-        entries.sort_by_key(|e| e.record.member != to && e.liveness() == Liveness::Alive);
+
+        let first_bucket = self.rng.random_range(0..BUCKETS);
+        let mut entries = self.table.differing_from(theirs, first_bucket);
+        entries
+            .sort_by_key(|entry| entry.record.member != to && entry.liveness() == Liveness::Alive);
         let entries = entries.into_iter().take(PULLED_MAX);
         let records: Vec<_> = entries.map(|entry| entry.record.clone()).collect();
+
         for records in records.chunks(RECORDS_MAX) {
             self.post_bare(to, Body::Pulled, &[], records, out);
         }

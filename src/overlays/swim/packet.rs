@@ -142,16 +142,21 @@ impl Head {
             Body::News => (7, None),
             Body::Want => (8, None),
         };
+
         to.put_u8(if self.by_link { kind | BY_LINK } else { kind });
         for number in [self.incarnation, self.summary].into_iter().chain(probe) {
             to.extend_from_slice(&number.to_le_bytes());
         }
+
         if let Body::PingFor(_, target) = &self.body {
             to.put_slice(target.0.as_bytes());
         }
         if let Body::Pull(buckets) = &self.body {
-            buckets.iter().for_each(|bucket| to.put_u64_le(*bucket));
+            for bucket in buckets.iter() {
+                to.put_u64_le(*bucket);
+            }
         }
+
         assert!(
             offers.len() <= OFFERS_MAX,
             "the announcements of available broadcasts must fit in one packet"
@@ -188,6 +193,7 @@ impl Record {
             }
             None => to.put_u64_le(0),
         }
+
         let accusers = &self.accusers[..self.accusers.len().min(accusers)];
         to.put_u8(accusers.len() as u8);
         for (accuser, signature) in accusers {
@@ -223,7 +229,9 @@ pub(super) fn lines_of(tags: &Tags) -> Box<[u8]> {
 pub(super) fn tags_of(lines: &[u8]) -> Tags {
     let lines = std::str::from_utf8(lines).unwrap_or_default().lines();
     let pairs = lines.filter_map(|line| line.split_once('='));
-    let pairs: BTreeMap<String, String> = pairs.map(|(a, b)| (a.into(), b.into())).collect();
+    let pairs: BTreeMap<String, String> = pairs
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect();
     pairs.try_into().unwrap_or_default()
 }
 
@@ -246,7 +254,8 @@ fn read_packet<'a>(reader: &mut Reader<'_>, kind: u8) -> Result<Message<'a>, Mal
         summary: reader.u64()?,
         body: read_body(reader, kind & !BY_LINK)?,
     };
-    let (mut offers, mut records) = (Vec::new(), Vec::new());
+
+    let mut offers = Vec::new();
     for _ in 0..read_count(reader, OFFERS_MAX)? {
         offers.push(Offer {
             origin: read_id(reader)?,
@@ -254,7 +263,8 @@ fn read_packet<'a>(reader: &mut Reader<'_>, kind: u8) -> Result<Message<'a>, Mal
             bits: reader.u64()?,
         });
     }
-    records.reserve_exact((reader.rest().len() / RECORD_BYTES_MIN).min(RECORDS_MAX));
+
+    let mut records = Vec::with_capacity((reader.rest().len() / RECORD_BYTES_MIN).min(RECORDS_MAX));
     while !reader.is_empty() && records.len() < RECORDS_MAX {
         records.push(read_record(reader)?);
     }
@@ -294,10 +304,12 @@ fn read_record(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
             signature: Signature(reader.array()?),
         }),
     };
+
     let mut accusers = Vec::new();
     for _ in 0..read_count(reader, ACCUSERS_MAX)? {
         accusers.push((read_id(reader)?, Signature(reader.array()?)));
     }
+
     Ok(Record {
         member,
         statement,

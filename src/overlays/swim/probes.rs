@@ -8,8 +8,11 @@
 //!
 //! Invariants:
 //! - A member is accused only after the direct and the configured fallback probes have been tried.
-//! - A member never probes itself or an observer.
-//! - An ack counts only if it comes from the target or from a helper that was asked.
+//!   Enforced by `conclude`.
+//! - A member never probes itself. Asserted in `send`.
+//! - A member never probes an observer. Asserted in `probe`.
+//! - An ack counts only if it comes from the target or from a helper that was asked. Enforced by
+//!   `acked`.
 
 use std::collections::VecDeque;
 
@@ -132,16 +135,19 @@ impl Swim {
         if self.news.has_left {
             return;
         }
+
         while let Some(probe) = self.probes.open.pop() {
             self.conclude(now, &probe, out);
         }
         self.refute_if_due(now);
         self.probes.for_others.retain(|probe| probe.until > now);
+
         if self.group.is_member {
             self.probe_in_turn(now, out);
         } else {
             self.observe(now, out);
         }
+
         let period = self.settings.periods(self.probes.slowdown).0;
         let jitter = period * self.settings.jitter_percent / 100;
         let after = Span(self.rng.random_range(period - jitter..=period + jitter));
@@ -157,11 +163,13 @@ impl Swim {
         let Some(helpers) = &probe.helpers else {
             return; // We tried no indirect probe, because we stalled or are an observer.
         };
+
         if !self.table.is_gone(&probe.target) {
             self.counts.probes_failed += 1;
             let is_nack_missing = helpers.iter().any(|(_, has_nacked)| !has_nacked);
             self.slow_down(1 + u64::from(is_nack_missing));
         }
+
         if self.table.incarnation(&probe.target) == probe.incarnation {
             self.accuse(now, probe.target, out);
         }
@@ -175,7 +183,9 @@ impl Swim {
     /// in addition, so that the sides of a healed partition find each other again.
     fn probe_in_turn(&mut self, now: Time, out: &mut Out) {
         let size = self.group.members.len();
-        let (mut living, mut dead) = (self.settings.probes, 1);
+        let mut living = self.settings.probes;
+        let mut dead = 1;
+
         // The probe order is reshuffled after each pass, so it takes up to two passes to be sure of
         // seeing every member.
         for _ in 0..SKIPPED_MAX.min(2 * size) {
@@ -193,6 +203,7 @@ impl Swim {
                 break;
             }
         }
+
         if let Some(id) = self.probes.urgent.pop_front() {
             self.probe(now, id, out);
         }
@@ -203,10 +214,13 @@ impl Swim {
 
     /// Pings `target` and returns true, unless it is this member or a probe of it is already open.
     fn probe(&mut self, now: Time, target: MemberId, out: &mut Out) -> bool {
+        assert!(self.group.lists(&target), "only listed members are probed");
+
         let is_open = self.probes.open.iter().any(|probe| probe.target == target);
         if is_open || target == self.seal.me() {
             return false;
         }
+
         let number = self.probes.next_number();
         self.ping(now, target, number, false, out);
         self.await_answer(now, target, number);
@@ -254,6 +268,7 @@ impl Swim {
         let mut open = std::mem::take(&mut self.probes.open);
         let is_late = |probe: &&mut Probe| self.group.is_member && probe.helpers.is_none();
         let late: Vec<_> = open.iter_mut().filter(is_late).collect();
+
         // If this process stalled, extend the period so that at least a quarter of a period remains
         // for the fallback probes.
         let needed = Span(self.settings.periods(self.probes.slowdown).0 / 4);
@@ -261,6 +276,7 @@ impl Swim {
             self.probes.period_end = Some(now + needed);
             arm(PERIOD, needed, out);
         }
+
         for probe in late {
             let is_gone = self.table.is_gone(&probe.target);
             self.counts.probes_late += u64::from(!is_gone);
@@ -270,6 +286,7 @@ impl Swim {
             let helpers = probe
                 .helpers
                 .insert(helpers.map(|id| (id, false)).collect());
+
             for (helper, _) in helpers {
                 let body = Body::PingFor(probe.number, probe.target);
                 self.post(now, Outgoing::to_member(*helper, body), out);
@@ -278,6 +295,7 @@ impl Swim {
                 self.ping(now, probe.target, probe.number, true, out);
             }
         }
+
         self.probes.open = open;
     }
 
@@ -294,18 +312,21 @@ impl Swim {
             let mut helpers = probe.helpers.iter().flatten();
             probe.number == number && (probe.target == from || helpers.any(|(id, _)| *id == from))
         };
+
         if let Some(index) = self.probes.open.iter().position(answers) {
             let probe = self.probes.open.swap_remove(index);
             let is_direct = probe.target == from && (!by_link || probe.helpers.is_none());
             if is_direct {
                 self.probes.round_trips.add(&from, now - probe.sent);
             }
+
             self.probes.slowdown = (self.probes.slowdown - 1).max(1);
             if self.probes.open.is_empty() {
                 out.push(OverlayOutput::Cancel(ANSWER));
             }
             return;
         }
+
         let answers = |probe: &IndirectProbe| probe.number == number && probe.target == from;
         let index = self.probes.for_others.iter().position(answers);
         if let Some(probe) = index.and_then(|index| self.probes.for_others.remove(index)) {
@@ -325,15 +346,17 @@ impl Swim {
     ) {
         let is_between_members = from.is_member && self.group.is_member;
         if !is_between_members || target == self.seal.me() || !self.group.lists(&target) {
-            self.stats.refused += 1; // not a fault: the sender may have a different list
+            self.stats.refused += 1; // This is not a fault: the sender may have another list.
             return;
         }
+
         let for_others = &self.probes.for_others;
         let of_sender = for_others.iter().filter(|probe| probe.requester == from.id);
         if for_others.len() == INDIRECT_MAX || of_sender.count() == INDIRECT_EACH_MAX {
             self.stats.dropped += 1;
             return;
         }
+
         self.counts.probes_for_others += 1;
         let number = self.probes.next_number();
         let wait = Span(self.answer_timeout().0.min(self.settings.periods(1).0 / 5));
@@ -345,21 +368,29 @@ impl Swim {
             nack_at: Some(now + wait),
             until: now + self.settings.periods(1),
         });
+
         self.ping(now, target, number, false, out);
         self.send_nacks(now, out);
     }
 
     /// Sends nacks for the indirect probes that have timed out.
     pub(super) fn send_nacks(&mut self, now: Time, out: &mut Out) {
-        let is_due = |probe: &mut IndirectProbe| probe.nack_at.take_if(|at| *at <= now).is_some();
-        let for_others = self.probes.for_others.iter_mut();
-        let due: Vec<_> = for_others
-            .filter_map(|e| is_due(e).then_some((e.requester, e.requester_number)))
-            .collect();
+        let mut due = Vec::new();
+        for probe in &mut self.probes.for_others {
+            if probe.nack_at.take_if(|at| *at <= now).is_some() {
+                due.push((probe.requester, probe.requester_number));
+            }
+        }
+
         for (requester, number) in due {
             self.post(now, Outgoing::to_member(requester, Body::Nack(number)), out);
         }
-        let waiting = self.probes.for_others.iter().filter_map(|e| e.nack_at);
+
+        let waiting = self
+            .probes
+            .for_others
+            .iter()
+            .filter_map(|probe| probe.nack_at);
         if let Some(next) = waiting.min() {
             arm(NACK, next - now, out);
         }
@@ -395,6 +426,7 @@ impl Swim {
         if self.group.is_member && has_room && self.group.lists(&id) && !self.table.is_gone(&id) {
             probes.urgent.push_back(id);
         }
+
         if probes.feeder.take_if(|feeder| *feeder == id).is_some() {
             self.follow(now, out);
         }
@@ -420,9 +452,14 @@ impl Swim {
         let is_living =
             |swim: &Self, id: &MemberId| swim.group.lists(id) && !swim.table.is_gone(id);
         let kept = self.probes.feeder;
-        let feeder = kept.filter(|id| is_living(self, id));
-        let feeder = feeder.or_else(|| self.draw_linked(is_living)).or(kept);
-        self.probes.feeder = feeder.or_else(|| self.draw_linked(|_, _| true));
+        self.probes.feeder = match kept {
+            Some(id) if is_living(self, &id) => Some(id),
+            Some(id) => Some(self.draw_linked(is_living).unwrap_or(id)),
+            None => self
+                .draw_linked(is_living)
+                .or_else(|| self.draw_linked(|_, _| true)),
+        };
+
         if let Some(feeder) = self.probes.feeder {
             let number = self.probes.next_number();
             self.post_bare(feeder, Body::Follow(number), &[], &[], out);

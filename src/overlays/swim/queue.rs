@@ -43,6 +43,7 @@ impl Queue {
                 "every queued member id must have a priority"
             );
         }
+
         self.order.insert((0, Reverse(self.serial)), id);
     }
 
@@ -57,6 +58,7 @@ impl Queue {
         let (sent, came) = rank;
         let id = self.order.remove(&rank);
         let id = id.expect("the queue must not change between reading and sending an entry");
+
         if sent + 1 < limit {
             self.order.insert((sent + 1, came), id);
         } else {

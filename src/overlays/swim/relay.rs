@@ -10,8 +10,10 @@
 //! they are missing. Observers subscribe to one peer, which forwards every broadcast to them.
 //!
 //! Invariants:
-//! - A broadcast is delivered once and relayed down the tree once.
-//! - Without failures, each member and observer receives exactly one copy.
+//! - A broadcast is delivered once and relayed down the tree once. Asserted in `mark`.
+//! - Without failures, each member and observer receives exactly one copy. Tested by
+//!   `a_broadcast_reaches_everybody_in_one_copy_each`. Tested by
+//!   `observers_get_one_copy_each_pass_it_on_and_outlive_whom_they_follow`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -120,6 +122,7 @@ impl Relay {
             .filter(|(_, came)| *came <= before)
             .map(|(at, _)| *at);
         let newest = counters.clone().max()?;
+
         let bit = |counter: u64| 1_u64.unbounded_shl((newest - counter).min(64) as u32);
         Some(Offer {
             origin: id,
@@ -133,19 +136,22 @@ impl Relay {
 fn names(offer: Offer) -> impl Iterator<Item = (BroadcastId, u64)> {
     let set = (0..64).rev().filter(move |i| offer.bits >> i & 1 == 1);
     set.filter_map(move |i| {
-        let (origin, counter) = (offer.origin, offer.newest.checked_sub(i)?);
+        let origin = offer.origin;
+        let counter = offer.newest.checked_sub(i)?;
         Some((BroadcastId { origin, counter }, 1 << i))
     })
 }
 
 impl Swim {
     pub(super) fn broadcast(&mut self, now: Time, content: Bytes, out: &mut Out) {
-        let (me, bytes) = (self.seal.me(), content.len());
-        let may = self.group.is_member && bytes <= CONTENT_BYTES_MAX;
-        if !may || !self.relay.origin(me).share.take(now, bytes, OWN_SHARE) {
+        let me = self.seal.me();
+        let bytes = content.len();
+        let is_allowed = self.group.is_member && bytes <= CONTENT_BYTES_MAX;
+        if !is_allowed || !self.relay.origin(me).share.take(now, bytes, OWN_SHARE) {
             self.stats.dropped += 1;
             return;
         }
+
         self.relay.counter += 1;
         let envelope = self.seal.close(Kind::Payload, self.relay.counter, content);
         let name = envelope.id();
@@ -166,15 +172,20 @@ impl Swim {
         if !self.may_check(now, from.id, bytes.len()) {
             return;
         }
-        let fits = |e: &Envelope| e.kind == Kind::Payload && e.content.len() <= CONTENT_BYTES_MAX;
+
+        let fits = |envelope: &Envelope| {
+            envelope.kind == Kind::Payload && envelope.content.len() <= CONTENT_BYTES_MAX
+        };
         let Some(envelope) = Envelope::from_bytes(bytes).filter(fits) else {
             return self.fault(now, from.id, OverlayFaultKind::BadMessage, out);
         };
-        let (origin, name) = (envelope.origin, envelope.id());
+        let origin = envelope.origin;
+        let name = envelope.id();
         let Some(place) = self.group.members.place(&origin) else {
-            self.stats.refused += 1; // not a fault: the sender may have a newer list
+            self.stats.refused += 1; // This is not a fault: the sender may have a newer list.
             return;
         };
+
         if origin == self.seal.me() || !self.relay.is_fresh(&name) {
             self.stats.repeated += 1;
         } else if !self.seal.holds(&envelope, self.group.members.key(place)) {
@@ -188,14 +199,19 @@ impl Swim {
                 self.stats.dropped += 1;
                 return;
             }
+
             self.stats.delivered += 1;
             self.keep(now, from.id, name, bytes, out);
             let bytes = envelope.content;
             out.push(OverlayOutput::Deliver { origin, bytes });
         }
+
         // Relay the broadcast even if we already have it. We may have fetched our first copy from a
         // peer instead of receiving it through the tree, and a fetched copy is not relayed.
-        if let Some(until) = until.filter(|_| from.is_member && self.group.is_member) {
+        if let Some(until) = until
+            && from.is_member
+            && self.group.is_member
+        {
             self.pass_on(name, until, out);
         }
     }
@@ -209,19 +225,24 @@ impl Swim {
         envelope: &[u8],
         out: &mut Out,
     ) {
-        let (relay, bytes) = (&mut self.relay, packet::payload(None, envelope));
+        let relay = &mut self.relay;
+        let bytes = packet::payload(None, envelope);
+
         let recent = &mut relay.origin(name.origin).recent;
         recent.truncate(u64::BITS as usize - 1);
         recent.push_front((name.counter, now));
+
         relay.latest.retain(|id| *id != name.origin);
         relay.latest.truncate(OFFERS_MAX - 1);
         relay.latest.push_front(name.origin);
         relay.queue.push(name.origin);
+
         relay.followers.retain(|_, until| *until > now);
         let followers: Vec<_> = relay.followers.keys().copied().collect();
         for to in followers.into_iter().filter(|to| *to != from) {
             self.send(to, bytes.clone(), out);
         }
+
         self.relay.store.push(Stored { name, from, bytes });
     }
 
@@ -231,21 +252,28 @@ impl Swim {
         let Some(bytes) = self.relay.store.get(&name).cloned() else {
             return;
         };
+
         let passed_on = &mut self.relay.origin(name.origin).passed_on;
         if !passed_on.is_fresh(name.counter) {
             return;
         }
         passed_on.mark(name.counter);
-        let (members, me) = (self.group.members.clone(), self.seal.me());
-        let (first, size) = (members.below(&me) + 1, members.len());
-        let count = members.below(&until) + if until <= me { size } else { 0 } - first;
+
+        let members = self.group.members.clone();
+        let me = self.seal.me();
+        let first = members.below(&me) + 1;
+        let size = members.len();
+        let wrap = if until <= me { size } else { 0 };
+        let count = members.below(&until) + wrap - first;
         let id = |i: usize| members.id(((first + i) % size) as Place);
+
         let part = count.div_ceil(FAN_OUT).max(1);
         for start in (0..count).step_by(part) {
             let end = (start + part).min(count);
             let is_alive = |i: &usize| self.table.liveness(&id(*i)) == Liveness::Alive;
             let alive = (start..end).filter(is_alive).take(FAN_OUT);
             let head = alive.min_by_key(|i| !self.group.linked.contains(&id(*i)));
+
             // Send directly to the members that precede the chosen relay in this range, because the
             // relay forwards only to members after it. They were passed over as relays because they
             // are suspected or not connected, but they may still be alive.
@@ -254,6 +282,7 @@ impl Swim {
                     self.send(to, bytes.clone(), out);
                 }
             }
+
             match head {
                 Some(head) if head + 1 == end => self.send(id(head), bytes.clone(), out),
                 Some(head) => {
@@ -277,11 +306,13 @@ impl Swim {
     /// offers, each of which is sent a limited number of times. An observer instead gets offers
     /// from the authors that broadcast most recently, and these do not count towards that limit.
     pub(super) fn offers_to_piggyback(&mut self, now: Time, to: Sender) -> Vec<Offer> {
-        let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(OFFER_AFTER.0)));
+        let relay = &mut self.relay;
+        let before = Time(now.0.saturating_sub(OFFER_AFTER.0));
         if !to.is_member {
             let latest = relay.latest.iter().take(PIGGYBACKED_MAX);
             return latest.filter_map(|id| relay.offer(*id, before)).collect();
         }
+
         let mut offers = Vec::new();
         for (rank, id) in relay.queue.first(PIGGYBACKED_MAX) {
             offers.extend(relay.offer(id, before));
@@ -305,13 +336,15 @@ impl Swim {
     /// Requests the offered broadcasts that we have not seen. We do not track these requests. If
     /// one gets no response, we simply request the broadcast again when it is next offered.
     pub(super) fn offered(&mut self, from: MemberId, offers: &[Offer], out: &mut Out) {
-        let is_other = |o: &&Offer| o.origin != self.seal.me() && self.group.lists(&o.origin);
+        let is_other =
+            |offer: &&Offer| offer.origin != self.seal.me() && self.group.lists(&offer.origin);
         let lacking = |offer: &Offer| {
             let fresh = names(*offer).filter(|(name, _)| self.relay.is_fresh(name));
             let bits = fresh.map(|(_, bit)| bit).sum();
             (bits != 0).then_some(Offer { bits, ..*offer })
         };
         let wants: Vec<_> = offers.iter().filter(is_other).filter_map(lacking).collect();
+
         if !wants.is_empty() {
             self.post_bare(from, Body::Want, &wants, &[], out);
         }
@@ -319,8 +352,9 @@ impl Swim {
 
     pub(super) fn serve_want(&mut self, now: Time, to: MemberId, wants: &[Offer], out: &mut Out) {
         for (name, _) in wants.iter().copied().flat_map(names) {
-            let stored = self.relay.store.get(&name).cloned();
-            if let Some(bytes) = stored.filter(|bytes| self.may_serve(now, to, bytes.len())) {
+            if let Some(bytes) = self.relay.store.get(&name).cloned()
+                && self.may_serve(now, to, bytes.len())
+            {
                 self.send(to, bytes, out);
             }
         }

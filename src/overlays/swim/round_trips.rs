@@ -24,18 +24,26 @@ pub(super) struct RoundTrips {
 impl RoundTrips {
     pub(super) fn add(&mut self, peer: &MemberId, trip: Span) {
         let trip = u32::try_from(trip.0).unwrap_or(u32::MAX);
-        let gone = self.last.len() == KEPT;
-        let gone = gone.then(|| self.last.pop_front()).flatten();
+        let evicted = if self.last.len() == KEPT {
+            self.last.pop_front()
+        } else {
+            None
+        };
         self.last.push_back((head(peer), trip));
-        let is_beside = gone.is_some_and(|(_, gone)| gone.max(trip) < self.percentile);
-        if !is_beside {
-            let keep = |(first, second): (u32, u32), (_, trip): &(_, u32)| {
-                (first.max(*trip), second.max(first.min(*trip)))
-            };
-            let (first, second) = self.last.iter().fold((0, 0), keep);
-            let is_full = self.last.len() == KEPT;
-            self.percentile = if is_full { second } else { first };
+
+        // The percentile stays the same if the old and the new sample are both below it.
+        if evicted.is_some_and(|(_, evicted)| evicted.max(trip) < self.percentile) {
+            return;
         }
+
+        let mut longest = 0;
+        let mut second_longest = 0;
+        for &(_, trip) in &self.last {
+            second_longest = second_longest.max(longest.min(trip));
+            longest = longest.max(trip);
+        }
+        let is_full = self.last.len() == KEPT;
+        self.percentile = if is_full { second_longest } else { longest };
     }
 
     /// Returns the timeout, or `None` if there are too few samples.

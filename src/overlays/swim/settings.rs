@@ -104,11 +104,13 @@ impl Settings {
     /// Returns how long a suspect has to refute a suspicion with the given number of accusers.
     pub(super) fn suspicion_timeout(&self, members: usize, accusers: usize) -> Span {
         let least = self.periods(self.suspicion).0 as f64 * (members as f64).ln_1p();
+
         // Neither the suspect nor its first accuser can confirm the suspicion.
         let expected = self.confirmations.min(members.saturating_sub(2) as u64);
         if expected == 0 {
             return Span(least as u64);
         }
+
         let confirmed = (accusers.max(1) as f64).ln() / (expected as f64).ln_1p();
         let most = least * UNCONFIRMED;
         Span((most - (most - least) * confirmed).max(least) as u64)

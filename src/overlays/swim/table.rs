@@ -59,7 +59,11 @@ impl Entry {
     /// Returns this entry's contribution to the table's summary hash. The hash need not resist
     /// collisions, because a collision only delays the detection of a missed update.
     fn mark(&self) -> u64 {
-        let number = |bytes: &[u8]| bytes.last_chunk().map_or(0, |b| u64::from_le_bytes(*b));
+        let number = |bytes: &[u8]| {
+            bytes
+                .last_chunk()
+                .map_or(0, |chunk| u64::from_le_bytes(*chunk))
+        };
         let statement = self.record.statement.as_ref();
         let statement = statement.map_or(0, |statement| number(&statement.signature.0[..8]));
         let mark = number(self.record.member.0.as_bytes()) ^ statement;
@@ -118,6 +122,7 @@ impl Table {
                 self.deadlines.remove(&(until, id));
             }
         }
+
         self.summary ^= entry.mark();
         if let Some(until) = entry.trial.deadline() {
             self.deadlines.insert((until, id));
@@ -134,9 +139,12 @@ impl Table {
         for (id, mut entry) in entries.filter(|(id, _)| is_listed(id)) {
             entry.record.accusers.retain(|(by, _)| is_listed(by));
             if entry.record.accusers.is_empty() {
-                acquitted.extend((entry.trial == Trial::Lost).then_some(id));
+                if entry.trial == Trial::Lost {
+                    acquitted.push(id);
+                }
                 entry.trial = Trial::None;
             }
+
             if entry.record.statement.is_some() || entry.trial != Trial::None {
                 self.put(entry);
             }
@@ -171,6 +179,7 @@ impl Table {
             0 => (first * (256 / BUCKETS)) as u8,
             _ => 0,
         })));
+
         let all = self.entries.range(from..).chain(self.entries.range(..from));
         let differing = all.filter(|(id, _)| ours[bucket(id)] != theirs[bucket(id)]);
         differing.map(|(_, entry)| entry).collect()

@@ -20,11 +20,14 @@ impl Turns {
     /// Returns the next index in a list of `places` members, which must not be empty.
     pub(super) fn next(&mut self, places: usize, rng: &mut Xoshiro256PlusPlus) -> Place {
         if self.left == 0 {
-            (self.at, self.step, self.left) = (rng.random_range(0..places), 0, places);
+            self.at = rng.random_range(0..places);
+            self.step = 0;
+            self.left = places;
             while common_factor(self.step, places) != 1 {
                 self.step = rng.random_range(1..places);
             }
         }
+
         self.left -= 1;
         self.at = (self.at + self.step) % places;
         self.at as Place
