@@ -1,6 +1,8 @@
 //! Decrypts the rows that members share for an audience. See `docs/reference/tables.md`.
 //!
-//! Invariant: nothing that an audience's owner writes causes an error. Only a failed request does.
+//! Invariants:
+//! - Nothing that an audience's owner writes causes an error. Only a failed request does. Enforced
+//!   by `content`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -87,21 +89,32 @@ impl Audiences {
         let mut sealed = BTreeMap::<String, Vec<Sealed<'_>>>::new();
         let effects = event.event.result.value.split(' ');
         for ((key, value), effect) in transaction.changes.iter().zip(effects) {
-            if let Some(owner) = audience_of(key).filter(|it| self.has_reader && is_wanted(it)) {
+            if let Some(owner) = audience_of(key)
+                && self.has_reader
+                && is_wanted(&owner)
+            {
                 let changes = sealed.entry(owner).or_default();
                 changes.push((key, value.as_ref(), effect));
             }
         }
+
         let mut all = BTreeMap::new();
         for (owner, changes) in sealed {
             // Only a present or former reader can compute a hidden name.
             let probe = space_of(&owner) + DELETED;
             let stored = content(self.opener.stored_key(probe.as_bytes()).await)?;
-            if stored.is_some_and(|stored| stored != probe) {
-                let opened = self.open_part(&owner, &event.event.client, &changes);
-                all.extend(opened.await?.map(|opened| (owner.clone(), opened)));
+            if stored.is_none_or(|stored| stored == probe) {
+                continue;
+            }
+
+            let opened = self
+                .open_part(&owner, &event.event.client, &changes)
+                .await?;
+            if let Some(opened) = opened {
+                all.insert(owner, opened);
             }
         }
+
         Ok(all)
     }
 
@@ -112,18 +125,26 @@ impl Audiences {
         signer: &PublicKey,
         changes: &[Sealed<'_>],
     ) -> Result<Option<Opened>, AskError> {
-        let (prefix, mut part, mut is_whole) = (space_of(owner), Part::default(), true);
-        let (mut deleted, mut names) = (BTreeMap::new(), Vec::new());
+        let prefix = space_of(owner);
+        let mut part = Part::default();
+        let mut is_whole = true;
+        let mut deleted = BTreeMap::new();
+        let mut names = Vec::new();
+
         for &(stored_key, envelope, effect) in changes {
             let Some(envelope) = envelope else {
-                deleted.extend((effect != "-").then_some((stored_key, effect)));
+                if effect != "-" {
+                    deleted.insert(stored_key, effect);
+                }
                 continue;
             };
+
             let opened = match self.decrypt(stored_key, signer, envelope).await {
                 Err(ConfidentialError::NotReader { .. }) => return Ok(None),
                 opened => content(opened)?,
             };
-            let named = opened.and_then(|it| Some((String::from_utf8(it.key).ok()?, it.value)));
+            let named =
+                opened.and_then(|opened| Some((String::from_utf8(opened.key).ok()?, opened.value)));
             let (key, value) = named.unwrap_or_default();
             match key.strip_prefix(&prefix) {
                 Some(DELETED) => names = value,
@@ -131,14 +152,18 @@ impl Audiences {
                 None => is_whole = false,
             }
         }
+
         let names = str::from_utf8(&names).unwrap_or_default();
         for name in names.split_terminator('\0').take(changes.len()) {
             let key = [&prefix, name].concat();
             let stored_key = content(self.opener.stored_key(key.as_bytes()).await)?;
-            if let Some(effect) = stored_key.and_then(|it| deleted.remove(&it)) {
+            if let Some(stored_key) = stored_key
+                && let Some(effect) = deleted.remove(&stored_key)
+            {
                 part.add_change(owner, name, None, effect);
             }
         }
+
         is_whole &= deleted.is_empty();
         Ok(Some(Opened { part, is_whole }))
     }
@@ -151,7 +176,8 @@ impl Audiences {
         envelope: &[u8],
     ) -> Result<confidential::Opened, ConfidentialError<AskError>> {
         if digest_in(without_epoch(envelope)).is_some() {
-            let (key, signer) = (stored_key.clone(), *signer);
+            let key = stored_key.clone();
+            let signer = *signer;
             return Err(ConfidentialError::Unreadable { key, signer });
         }
         self.opener.open(stored_key, signer, envelope).await
@@ -167,15 +193,20 @@ impl Audiences {
             };
             *key = stored_key;
         }
+
         let entries = self.pages.first(query).await?.answer.entries;
-        let Some((key, Some(mut version))) =
-            entries.into_iter().next().map(|it| (it.key, it.version))
-        else {
+        let Some(entry) = entries.into_iter().next() else {
             return Ok(None);
         };
-        if let Some(envelope) = version.value.take_if(|_| is_private(&key)) {
-            let Some(opened) = content(self.decrypt(&key, &version.client, &envelope).await)?
-            else {
+        let Some(mut version) = entry.version else {
+            return Ok(None);
+        };
+
+        if is_private(&entry.key)
+            && let Some(envelope) = version.value.take()
+        {
+            let decrypted = self.decrypt(&entry.key, &version.client, &envelope).await;
+            let Some(opened) = content(decrypted)? else {
                 return Ok(None);
             };
             version.value = Some(opened.value.into());

@@ -13,10 +13,12 @@ pub(crate) async fn read(plan: &Plan<'_>, mut feed: Feed, mut outlet: Outlet<'_>
     if let Some(secret) = plan.reader.clone() {
         feed = feed.read_as(secret);
     }
+
     let is_selected = |change: &Change| match &plan.selection {
         Selection::Agreements(party) => concerns(change, party),
         Selection::Changes | Selection::Rows => true,
     };
+
     loop {
         match feed.step().await.map(|change| change.filter(is_selected)) {
             Ok(Some(change)) => {
@@ -40,6 +42,7 @@ fn concerns(change: &Change, party: &Who) -> bool {
         let mut named = names.filter_map(|name| name.parse::<Who>().ok());
         return named.any(|other| party.overlaps(&other));
     }
+
     matches!(change.kind, Kind::Accepted | Kind::Rejected)
         || matches!(change.cause, Some(Cause::Pruned | Cause::Unknown))
 }

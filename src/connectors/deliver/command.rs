@@ -32,6 +32,7 @@ impl Command {
             command.args(&self.arguments).stdin(input(batch)?);
             command.kill_on_drop(true).status().await
         };
+
         match timeout(RUN_TIME_MAX, run).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => Err(format!("the command has failed ({status})")),
@@ -55,6 +56,7 @@ fn input<'a>(batch: impl Iterator<Item = &'a Event>) -> io::Result<File> {
         file.write_all(&event.json)?;
         file.write_all(b"\n")?;
     }
+
     let mut file = file.into_inner()?;
     file.rewind()?;
     Ok(file)

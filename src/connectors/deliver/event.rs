@@ -30,6 +30,7 @@ impl Event {
                 !matches!(&name[..], "subject" | "signer") || value.as_str().is_some_and(is_allowed)
             });
         }
+
         let text = |name: &str| event[name].as_str().unwrap_or_default();
         let name = format!("{} {}", text("source"), text("id"));
         Self {
@@ -46,17 +47,22 @@ impl Event {
         if change.kind == Kind::Reload {
             return Self::of_reload(chain, data);
         }
-        let (sequence, kind) = (change.sequence, data["kind"].as_str().unwrap_or_default());
+
+        let sequence = change.sequence;
+        let kind = data["kind"].as_str().unwrap_or_default();
         let (id, kind, subject) = if change.stored_key.is_empty() && change.agreement.is_some() {
-            let (id, subject) = (format!("{sequence}.{kind}"), data["agreement"].clone());
+            let id = format!("{sequence}.{kind}");
+            let subject = data["agreement"].clone();
             (id, format!("agreement.{kind}"), subject)
         } else {
             let id = format!("{sequence}.{kind}.{}", short_hash(&change.stored_key));
             let subject = json!(str::from_utf8(&change.key).ok());
             (id, format!("key.{kind}"), subject)
         };
+
         let mut event = envelope(chain, &id, &kind, data);
-        (event["subject"], event["signer"]) = (subject, change.signers.join(",").into());
+        event["subject"] = subject;
+        event["signer"] = change.signers.join(",").into();
         Self::new(event)
     }
 
@@ -92,7 +98,8 @@ fn is_allowed(text: &str) -> bool {
     let is_noncharacter =
         |code| matches!((code, code & 0xfffe), (0xfdd0..=0xfdef, _) | (_, 0xfffe));
     let mut letters = text.chars();
-    !text.is_empty() && letters.all(|it| !it.is_control() && !is_noncharacter(u32::from(it)))
+    !text.is_empty()
+        && letters.all(|letter| !letter.is_control() && !is_noncharacter(u32::from(letter)))
 }
 
 #[cfg(test)]

@@ -39,18 +39,21 @@ impl Progress {
 async fn executed(members: &Members, rules: &Rules) -> Option<u64> {
     let answers = members.ask_most(|api, limit| async move {
         let status = api.status(limit).await?;
-        let is_ours = status.member.chain == *rules.chain();
-        is_ours
-            .then_some(status.tip.sequence)
-            .ok_or_else(other_ledger)
+        if status.member.chain == *rules.chain() {
+            Ok(status.tip.sequence)
+        } else {
+            Err(other_ledger())
+        }
     });
-    members.newest(answers.await.into_iter().flatten(), |it| *it)
+    members.newest(answers.await.into_iter().flatten(), |sequence| *sequence)
 }
 
 pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
     // The ledger had `goal` transactions at `goal_at`. Until the delivery has passed them, it lags
     // by at least the time since then.
-    let (mut goal, mut goal_at) = (0, Instant::now());
+    let mut goal = 0;
+    let mut goal_at = Instant::now();
+
     loop {
         let end = executed(plan.members, plan.rules).await;
         let standing = {
@@ -58,22 +61,27 @@ pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infa
             let lag = end.map(|end| {
                 let transactions = end.saturating_sub(progress.sequence);
                 if progress.sequence >= goal || transactions == 0 {
-                    (goal, goal_at) = (end, Instant::now());
+                    goal = end;
+                    goal_at = Instant::now();
                 }
-                let pending = progress.event_time_us.filter(|_| transactions > 0);
-                let age = goal_at
-                    .elapsed()
-                    .max(pending.map_or(Duration::ZERO, age_of));
+
+                let event_age = match progress.event_time_us {
+                    Some(time_us) if transactions > 0 => age_of(time_us),
+                    Some(_) | None => Duration::ZERO,
+                };
+                let age = goal_at.elapsed().max(event_age);
                 Lag { age, transactions }
             });
+
             Standing {
                 lag,
                 blocked_for: progress
                     .blocked_since
-                    .map_or(Duration::ZERO, |it| it.elapsed()),
+                    .map_or(Duration::ZERO, |since| since.elapsed()),
                 problem: progress.problem.clone(),
             }
         };
+
         plan.report.standing(&standing);
         sleep(MEASURE_EVERY).await;
     }

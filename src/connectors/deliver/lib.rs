@@ -6,9 +6,14 @@
 //!
 //! Invariants:
 //! - The saved position never passes an event that was neither accepted nor skipped by the
-//!   operator. The same holds for a gap of pruned transactions.
-//! - An event has the same id in every attempt, in every process and at every member.
-//! - No text from the ledger reaches a URL, a header or the arguments of a command.
+//!   operator. The same holds for a gap of pruned transactions. Tested by
+//!   `a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret`. Tested by
+//!   `a_delivery_stops_at_pruned_transactions_until_the_operator_skips_them`.
+//! - An event has the same id in every attempt, in every process and at every member. The exception
+//!   is a reload, whose id contains a height that can grow when it is read again. Enforced by
+//!   `Event`.
+//! - No text from the ledger reaches a URL, a header or the arguments of a command. Enforced by
+//!   `Receiver`.
 
 mod audiences;
 mod changes;
@@ -113,10 +118,12 @@ pub async fn run(plan: &Plan<'_>, store: &mut Store, from: Position) -> Halt {
         Ok(feed) => feed,
         Err(error) => return Halt::Ledger(error),
     };
+
     store.advance(from);
     if let Err(error) = store.save() {
         return Halt::Store(error);
     }
+
     // One event can have many megabytes, so the source reads only one ahead.
     let (steps, queued) = mpsc::channel(1);
     let outlet = source::Outlet::new(steps, plan.report);
@@ -128,8 +135,10 @@ pub async fn run(plan: &Plan<'_>, store: &mut Store, from: Position) -> Halt {
             }
         }
     };
+
     let progress = RefCell::new(lag::Progress::at(from.sequence()));
     let sender = sender::Sender::new(&plan.receiver, plan.report, store, &progress);
+
     tokio::select! {
         error = sender.run(queued) => Halt::Store(error),
         never = source => match never {},

@@ -33,6 +33,7 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
     };
     let open = |from| plan.members.events(from).verified(plan.rules);
     let mut tail = open(from);
+
     loop {
         let sequence = tail.position();
         match tail.step().await {
@@ -64,6 +65,7 @@ impl Rows<'_> {
             Some(_) => self.audiences.expire(),
             None => {}
         }
+
         let next = event.event.sequence + 1;
         self.outlet.send(Step::Passed(next.into())).await;
     }
@@ -74,6 +76,7 @@ impl Rows<'_> {
             let space = space_of(owner);
             space.as_bytes().starts_with(prefix) || prefix.starts_with(space.as_bytes())
         };
+
         let plain = Part::of_transaction(transaction, &event.event.result.value, is_wanted);
         let opened = loop {
             match self.audiences.open(event, transaction, is_wanted).await {
@@ -81,13 +84,15 @@ impl Rows<'_> {
                 Err(error) => self.outlet.pause(&error).await,
             }
         };
+
         for (owner, part) in &plain {
             self.send_part(event, owner, part).await;
         }
         for (owner, Opened { part, is_whole }) in &opened {
             self.send_part(event, owner, part).await;
             if !is_whole {
-                let (sequence, height) = (event.event.sequence, event.event.height);
+                let sequence = event.event.sequence;
+                let height = event.event.height;
                 let time = event.time.as_deref().unwrap_or_default();
                 let reload = self.reload(&space_of(owner), "unreadable", sequence, height, time);
                 self.outlet.send(Step::Event(reload, sequence.into())).await;
@@ -96,10 +101,12 @@ impl Rows<'_> {
     }
 
     async fn send_part(&mut self, event: &DetailedEvent, owner: &str, part: &Part) {
-        let (plan, audiences) = (self.plan, &self.audiences);
+        let plan = self.plan;
+        let audiences = &self.audiences;
         let read = |query| audiences.version(query);
         let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules.chain());
         let position = event.event.sequence.into();
+
         loop {
             match events.next(&read).await {
                 Ok(Some(row)) => {
@@ -122,11 +129,11 @@ impl Rows<'_> {
             .query(Query::Get(TABLES.into(), None), plan.rules);
 
         let page = any.await.ok().filter(|page| page.sequence > sequence)?;
-        let (prefix, time) = (
-            String::from_utf8_lossy(&plan.prefix),
-            time::write(page.time_us),
-        );
+
+        let prefix = String::from_utf8_lossy(&plan.prefix);
+        let time = time::write(page.time_us);
         let reload = self.reload(&prefix, "pruned", sequence, page.height, &time);
+
         self.audiences.expire();
         self.outlet.send(Step::Gap(sequence)).await;
         let step = Step::Event(reload, page.sequence.into());

@@ -43,13 +43,13 @@ pub enum Receiver {
 
 /// The failure of one attempt.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct SendFailure {
     pub(crate) reason: String,
     /// The pause that the receiver has asked for.
     pub(crate) retry_after: Duration,
 }
 
-impl From<String> for Refusal {
+impl From<String> for SendFailure {
     fn from(reason: String) -> Self {
         let retry_after = Duration::ZERO;
         Self {
@@ -94,6 +94,7 @@ impl<'a> Sender<'a> {
                 if let Some(sequence) = gap {
                     self.wait_at_gap(sequence).await?;
                 }
+
                 if self.saved_at.elapsed() >= SAVE_EVERY {
                     self.store.save()?;
                     self.saved_at = Instant::now();
@@ -111,7 +112,10 @@ impl<'a> Sender<'a> {
             Receiver::Webhook(_) => 1,
             Receiver::Command(_) => BATCH_EVENTS_MAX,
         };
-        let (mut deadline, mut bytes) = (Instant::now() + SAVE_EVERY, 0);
+
+        let mut deadline = Instant::now() + SAVE_EVERY;
+        let mut bytes = 0;
+
         while self.queue.len() < events_max && bytes < BATCH_BYTES_MAX {
             match timeout_at(deadline, steps.recv()).await.ok().flatten()? {
                 Step::Event(event, position) => {
@@ -138,16 +142,18 @@ impl<'a> Sender<'a> {
                 count = 1;
                 self.send_first().await?;
             }
+
             let last = self.queue.drain(..count).next_back();
             self.advance(last.expect("a batch should have an event").1);
             count *= 2;
         }
+
         self.progress.borrow_mut().event_time_us = None;
         Ok(())
     }
 
     /// Makes one attempt to send the first `count` events.
-    async fn offer(&self, count: usize) -> Result<(), Refusal> {
+    async fn offer(&self, count: usize) -> Result<(), SendFailure> {
         match self.receiver {
             Receiver::Webhook(webhook) => {
                 assert_eq!(count, 1, "a request has one event");
@@ -163,26 +169,27 @@ impl<'a> Sender<'a> {
     /// Offers the first event until it is accepted or skipped.
     async fn send_first(&mut self) -> Result<(), StoreError> {
         let id = self.queue[0].0.id.clone();
-        let (mut pauses, mut failures) = (Backoff::new(RETRY_MIN, RETRY_MAX), 0_u32);
+        let mut pauses = Backoff::new(RETRY_MIN, RETRY_MAX);
+        let mut failures = 0_u32;
         let mut logged = String::new();
-        while let Err(refusal) = self.offer(1).await {
+
+        while let Err(failure) = self.offer(1).await {
             failures = failures.saturating_add(1);
             let problem = format!(
                 "event {id} was not accepted, because {}. It is sent again until the receiver \
                  accepts it, or until you run deliver with --skip {id}",
-                refusal.reason
+                failure.reason
             );
-            self.block(
-                &id,
-                (failures > FAILURES_TOLERATED).then(|| problem.clone()),
-            )?;
+
+            let needs_operator = failures > FAILURES_TOLERATED;
+            self.block(&id, needs_operator.then(|| problem.clone()))?;
             if problem != logged {
                 self.report.note(&problem);
                 logged = problem;
             }
-            let pause = pauses
-                .next_delay()
-                .max(refusal.retry_after.min(RETRY_AFTER_MAX));
+
+            let requested = failure.retry_after.min(RETRY_AFTER_MAX);
+            let pause = pauses.next_delay().max(requested);
             if self.is_skipped_within(&id, pause).await? {
                 let path = self.store.set_aside(&self.queue[0].0.json)?;
                 let note = format!("skipped event {id}, and appended it to {}", path.display());
@@ -190,6 +197,7 @@ impl<'a> Sender<'a> {
                 return self.unblock();
             }
         }
+
         if failures > 0 {
             self.report.note(&format!("event {id} was accepted"));
             self.unblock()?;
@@ -205,8 +213,10 @@ impl<'a> Sender<'a> {
              Restart deliver with the --api of members that still have it. Or run deliver with \
              --skip {id}, which sends a reload event and continues at the present"
         );
+
         self.block(&id, Some(problem.clone()))?;
         self.report.note(&problem);
+
         while !self.is_skipped_within(&id, RETRY_MAX).await? {}
         self.report.note(&format!("skipped {id}"));
         self.unblock()
@@ -237,7 +247,8 @@ impl<'a> Sender<'a> {
 
     fn unblock(&mut self) -> Result<(), StoreError> {
         let mut progress = self.progress.borrow_mut();
-        (progress.blocked_since, progress.problem) = (None, None);
+        progress.blocked_since = None;
+        progress.problem = None;
         self.store.save_blocked(None)
     }
 }

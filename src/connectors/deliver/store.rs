@@ -7,8 +7,9 @@
 //! skipped.jsonl    the events that were skipped
 //! ```
 //!
-//! Invariant: only the holder of the lock writes `position.json`. `deliver --skip` needs no lock,
-//! because it only appends to `skip`.
+//! Invariants:
+//! - Only the holder of the lock writes `position.json`. `deliver --skip` needs no lock, because it
+//!   only appends to `skip`. Enforced by `Store`.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -101,6 +102,7 @@ fn append_line(path: &Path, line: &[u8]) -> io::Result<()> {
     if let Some(offset) = file.metadata()?.len().checked_sub(1) {
         File::open(path)?.read_exact_at(&mut last, offset)?;
     }
+
     let start: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
     file.write_all(&[start, line, b"\n"].concat())?;
     file.sync_all()?;
@@ -117,6 +119,7 @@ pub fn skip(dir: &Path, id: &str) -> Result<(), StoreError> {
     if blocked.as_deref() != Some(id) {
         return Err(StoreError::NotBlocked { blocked });
     }
+
     let path = dir.join(SKIP_FILE);
     append_line(&path, id.as_bytes()).map_err(at(&path))
 }
@@ -132,16 +135,19 @@ impl Store {
         // If a power loss took the directory, the delivery would start again at a later position.
         let synced = created.and_then(|()| dir.ancestors().take(2).try_for_each(sync_parent));
         synced.map_err(at(dir))?;
+
         let path = dir.join("lock");
         let lock = open_to_append(&path).map_err(at(&path))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => StoreError::Locked,
             TryLockError::Error(error) => at(&path)(error),
         })?;
+
         let saved = read_saved(dir)?;
         if saved.as_ref().is_some_and(|saved| saved.chain != chain) {
             return Err(StoreError::OtherLedger);
         }
+
         let position = saved.as_ref().map(|saved| saved.position.parse());
         Ok(Self {
             dir: dir.to_owned(),
@@ -169,11 +175,14 @@ impl Store {
             position: position.to_string(),
             blocked: self.blocked.clone(),
         });
-        if current != self.saved {
-            let (path, json) = (self.dir.join(POSITION_FILE), serde_json::json!(current));
-            replace_file(&path, format!("{json}\n").as_bytes()).map_err(at(&path))?;
-            self.saved = current;
+        if current == self.saved {
+            return Ok(());
         }
+
+        let path = self.dir.join(POSITION_FILE);
+        let json = serde_json::json!(current);
+        replace_file(&path, format!("{json}\n").as_bytes()).map_err(at(&path))?;
+        self.saved = current;
         Ok(())
     }
 
@@ -193,7 +202,7 @@ impl Store {
         let ids = read(&self.dir.join(SKIP_FILE))?.unwrap_or_default();
         let line = format!("{id}\n");
         let mut lines = ids.split_inclusive(|byte| *byte == b'\n');
-        Ok(lines.any(|it| it == line.as_bytes()))
+        Ok(lines.any(|listed| listed == line.as_bytes()))
     }
 
     /// Keeps a skipped event, and returns the file that has it.

@@ -4,7 +4,9 @@
 //! is one for each secret in a file, which is read for every request, so that a secret can be
 //! replaced without a restart. Redirects are not followed.
 //!
-//! Invariant: no message contains the URL or the response's body, because either can have a secret.
+//! Invariants:
+//! - No message contains the URL or the response's body, because either can have a secret. Tested
+//!   by `a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret`.
 
 use std::error::Error;
 use std::fs::File;
@@ -31,7 +33,7 @@ use ring::hmac;
 use tokio::time::timeout;
 
 use crate::event::Event;
-use crate::sender::Refusal;
+use crate::sender::SendFailure;
 
 /// The specification recommends 15 to 30 seconds.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -76,13 +78,16 @@ impl Webhook {
     /// Fails if either is invalid.
     pub fn new(url: &str, secret_file: &Path) -> Result<Self, WebhookError> {
         let url: Uri = url.parse().map_err(|_| WebhookError::Url)?;
-        let has_host = |it: &Authority| !it.host().is_empty() && !it.as_str().contains('@');
+        let has_host = |authority: &Authority| {
+            !authority.host().is_empty() && !authority.as_str().contains('@')
+        };
         if !matches!(url.scheme_str(), Some("http" | "https"))
             || !url.authority().is_some_and(has_host)
         {
             return Err(WebhookError::Url);
         }
         read_secrets(secret_file)?;
+
         let mut sockets = HttpConnector::new();
         sockets.enforce_http(false);
         sockets.set_nodelay(true);
@@ -91,10 +96,12 @@ impl Webhook {
             .https_or_http()
             .enable_http1()
             .wrap_connector(ProxyConnector::new(sockets));
+
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIME_MAX)
             .build(connector);
+
         Ok(Self {
             url,
             secret_file: secret_file.to_owned(),
@@ -102,10 +109,11 @@ impl Webhook {
         })
     }
 
-    pub(crate) async fn send(&self, event: &Event) -> Result<(), Refusal> {
+    pub(crate) async fn send(&self, event: &Event) -> Result<(), SendFailure> {
         let secrets = read_secrets(&self.secret_file).map_err(|error| error.to_string())?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let signatures = signatures(&secrets, &event.message_id, now.as_secs(), &event.json);
+
         let request = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/cloudevents+json; charset=utf-8")
             .header(
@@ -117,19 +125,22 @@ impl Webhook {
             .header("webhook-signature", signatures)
             .body(Full::new(event.json.clone()))
             .expect("all headers should be ASCII");
+
         let response = timeout(RESPONSE_TIME_MAX, self.client.request(request)).await;
         let seconds = RESPONSE_TIME_MAX.as_secs();
         let response = response
             .map_err(|_| format!("the receiver has not responded within {seconds} s"))?
             .map_err(|error| format!("the request has failed: {}", causes(&error)))?;
+
         let (head, body) = response.into_parts();
         let _ignored = timeout(BODY_TIME_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await;
         if head.status.is_success() {
             return Ok(());
         }
+
         let pause = head.headers.get(RETRY_AFTER);
         let seconds = pause.and_then(|text| text.to_str().ok()?.parse().ok());
-        Err(Refusal {
+        Err(SendFailure {
             reason: format!("the receiver has responded with {}", head.status),
             retry_after: Duration::from_secs(seconds.unwrap_or(0)),
         })
@@ -138,12 +149,13 @@ impl Webhook {
 
 /// Returns the causes of a failed request. The error itself only names the phase.
 fn causes(error: &dyn Error) -> String {
-    let all = successors(error.source().or(Some(error)), |&it| it.source());
+    let all = successors(error.source().or(Some(error)), |&cause| cause.source());
     Vec::from_iter(all.map(ToString::to_string)).join(": ")
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<hmac::Key>, WebhookError> {
-    let (mut text, limit) = (String::new(), SECRET_FILE_BYTES_MAX as u64 + 1);
+    let mut text = String::new();
+    let limit = SECRET_FILE_BYTES_MAX as u64 + 1;
     let read = File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text));
     read.map_err(WebhookError::SecretFile)?;
     parse_secrets(&text).ok_or(WebhookError::Secret)
@@ -156,6 +168,7 @@ fn parse_secrets(text: &str) -> Option<Vec<hmac::Key>> {
         let is_valid = SECRET_BYTES.contains(&bytes.len());
         is_valid.then(|| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
     };
+
     let secrets: Vec<_> = text.split_whitespace().map(parse).collect::<Option<_>>()?;
     (!secrets.is_empty() && text.len() <= SECRET_FILE_BYTES_MAX).then_some(secrets)
 }
