@@ -30,9 +30,15 @@ pub fn audience_of(key: &[u8]) -> Option<String> {
     let rest = key.strip_prefix(PRIVATE.as_bytes())?;
     let mut elements = rest.splitn(4, |byte| *byte == b'/');
     let mut next = || str::from_utf8(elements.next()?).ok();
-    let (member, infix, name) = (next()?, next()?, next()?);
+    let member = next()?;
+    let infix = next()?;
+    let name = next()?;
+
     let is_audience = infix == INFIX.trim_matches('/') && is_audience_name(name);
-    (is_audience && elements.next().is_some()).then(|| [member, "/", name].concat())
+    if !is_audience || elements.next().is_none() {
+        return None;
+    }
+    Some([member, "/", name].concat())
 }
 
 /// Returns the name of the database schema that has the copies of the tables of `owner`, unless the

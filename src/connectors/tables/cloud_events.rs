@@ -48,8 +48,9 @@ pub async fn row_events(
     let read = |query| async move {
         let page = page_since(event.event.height, query, members, rules).await?;
         let entry = page.answer.entries.into_iter().next();
-        Ok(entry.and_then(|it| it.version))
+        Ok(entry.and_then(|entry| entry.version))
     };
+
     let mut events = Vec::new();
     for (owner, part) in parts {
         let mut rows = RowEvents::new(event, owner, part, prefix, rules.chain());
@@ -125,7 +126,9 @@ impl<'a> RowEvents<'a> {
         let Some(&index) = self.indexes.front() else {
             return Ok(None);
         };
-        let (owner, part) = (self.owner, self.part);
+
+        let owner = self.owner;
+        let part = self.part;
         if self.previous.is_empty() {
             let mut queries = Vec::new();
             for index in self.indexes.iter().take(UNDER_WAY_MAX) {
@@ -133,22 +136,29 @@ impl<'a> RowEvents<'a> {
             }
             self.previous = try_join_all(queries).await?.into();
         }
+
         let change = &part.changes[index];
         let table = change.table.as_str();
         if !part.schemas.contains_key(table) && !self.schemas.contains_key(table) {
             let key = Place::Schema(table).key(owner).into();
             let moment = Moment::Height(self.event.event.height.0);
             let version = read(Query::Get(key, Some(moment))).await?;
-            let schema = version.and_then(|it| Schema::read(&it.value?).ok());
+            let schema = version.and_then(|version| Schema::read(&version.value?).ok());
             self.schemas.insert(table, schema);
         }
-        let schema = (part.schemas.get(table)).or_else(|| self.schemas[table].as_ref());
-        let (before, after) = (self.previous[0].as_deref(), change.row.as_deref());
+
+        let schema = part
+            .schemas
+            .get(table)
+            .or_else(|| self.schemas[table].as_ref());
+        let before = self.previous[0].as_deref();
+        let after = change.row.as_deref();
         let mut written = envelope(self.event, owner, part, change);
         written["data"]["before"] = object(owner, schema, before, read).await?;
         written["data"]["after"] = object(owner, schema, after.map(str::as_bytes), read).await?;
         written["id"] = format!("{}.{owner}.{index}", self.event.event.sequence).into();
         written["source"] = format!("urn:consortium:{}", self.chain).into();
+
         self.indexes.pop_front();
         self.previous.pop_front();
         Ok(Some(written))
@@ -168,6 +178,7 @@ async fn previous<F: Future<Output = Result<Option<Version>, AskError>>>(
     if !change.existed {
         return Ok(None);
     }
+
     let query = Query::History {
         key: key_of(owner, change),
         from: change.version.checked_sub(1),
@@ -191,19 +202,25 @@ async fn object<F: Future<Output = Result<Option<Version>, AskError>>>(
         joined = head.fetch_with(owner, piece).await?;
         row = joined.as_deref().unwrap_or_default().as_bytes();
     }
+
     let named = schema.and_then(|schema| Some(Row::read(schema, row)?.by_name()));
     let json = named.as_deref().map_or(row, str::as_bytes);
     Ok(serde_json::from_slice(json).map_or(Value::Null, Value::Object))
 }
 
 fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) -> Value {
-    let (stamp, sequence) = (Stamp::of(event), event.event.sequence);
+    let stamp = Stamp::of(event);
+    let sequence = event.event.sequence;
     let op = match (change.existed, &change.row) {
         (false, _) => "c",
         (true, Some(_)) => "u",
         (true, None) => "d",
     };
-    let is_last = !part.position.as_ref().is_some_and(|it| it.is_open());
+    let is_last = !part
+        .position
+        .as_ref()
+        .is_some_and(|position| position.is_open());
+
     json!({
         "specversion": "1.0",
         "type": "consortium.row.changed",

@@ -80,6 +80,7 @@ impl Piece {
         let (id, index) = numbers.split_once('/')?;
         let id = id.parse().ok()?;
         let index = index.parse().ok().filter(|index| *index < PIECES_MAX)?;
+
         let bytes = value?.clone();
         (format!("{id}/{index}") == numbers).then_some(Self { id, index, bytes })
     }
@@ -122,10 +123,12 @@ impl LargeRow {
         if pieces.iter().map(|piece| piece.len()).sum::<usize>() > ROW_BYTES_MAX {
             return Err("the row is too large");
         }
+
         let whole = pieces.concat();
         if pieces.len() != self.pieces as usize || blake3::hash(&whole).to_string() != self.digest {
             return Err("a piece of the row is missing or does not match its digest");
         }
+
         decode(&whole).ok_or("the pieces do not contain a valid row")
     }
 
@@ -167,9 +170,13 @@ impl LargeRow {
             let key = Bytes::from(Piece::key(owner, self.id, index));
             let mut found = version(key.clone(), None).await?;
             // The pieces are deleted when the row is replaced, but remain in the history.
-            if let Some(deletion) = found.take_if(|it| it.value.is_none() && it.number > 1) {
+            if let Some(deletion) = &found
+                && deletion.value.is_none()
+                && deletion.number > 1
+            {
                 found = version(key, Some(deletion.number - 1)).await?;
             }
+
             let piece = found.and_then(|version| version.value);
             bytes += piece.as_ref().map_or(0, Bytes::len);
             match piece {
@@ -177,6 +184,7 @@ impl LargeRow {
                 Some(_) | None => return Ok(None),
             }
         }
+
         Ok(self.join(&pieces).ok())
     }
 }
@@ -184,14 +192,17 @@ impl LargeRow {
 fn encode(row: &Row<'_>) -> Option<Vec<u8>> {
     let mut whole = Vec::new();
     for (place, (column, value)) in row.schema.columns.iter().zip(&row.values).enumerate() {
-        let binary = value.as_deref().filter(|_| column.kind == "bytea");
-        let binary = binary.and_then(from_hex);
+        let binary = match value {
+            Some(text) if column.kind == "bytea" => from_hex(text),
+            Some(_) | None => None,
+        };
         let (tag, bytes) = match (&binary, value) {
             (Some(bytes), _) => (BINARY, &bytes[..]),
             (None, Some(text)) => (TEXT, text.as_bytes()),
             (None, None) if row.left_out.contains(&place) => (OMITTED, &[][..]),
             (None, None) => continue,
         };
+
         let field = row.schema.field(column);
         whole.push(field.len().try_into().ok()?);
         whole.extend(field.as_bytes());
@@ -213,16 +224,23 @@ fn decode(mut rest: &[u8]) -> Option<String> {
         let tag = *rest.split_off_first()?;
         let length = u32::from_be_bytes(rest.split_off(..4)?.try_into().ok()?);
         let bytes = rest.split_off(..length as usize)?;
+
         if field == LEFT_OUT || object.len() + left_out.len() >= COLUMNS_MAX {
             return None;
         }
+
         match tag {
-            TEXT => object.extend([(field, Value::from(str::from_utf8(bytes).ok()?))]),
-            BINARY => object.extend([(field, Value::from(to_hex(bytes)))]),
+            TEXT => {
+                object.insert(field, Value::from(str::from_utf8(bytes).ok()?));
+            }
+            BINARY => {
+                object.insert(field, Value::from(to_hex(bytes)));
+            }
             OMITTED => left_out.push(field),
             _ => return None,
         }
     }
+
     if !left_out.is_empty() {
         object.insert(LEFT_OUT, left_out.into());
     }
@@ -236,6 +254,7 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
         b'a'..=b'f' => Some(letter - b'a' + 10),
         _ => None,
     };
+
     let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
     pairs
         .map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?))

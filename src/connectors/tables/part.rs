@@ -148,7 +148,11 @@ impl Part {
     /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
     #[doc(hidden)]
     pub fn operation_of(event: &DetailedEvent) -> Option<Operation> {
-        let event = Some(&event.event).filter(|it| it.result.code == 0)?;
+        let event = &event.event;
+        if event.result.code != 0 {
+            return None;
+        }
+
         let bytes = match event.operation.as_str() {
             Some(hex) => const_hex::decode(hex).ok(),
             None => Records::new().operation_from_json(&event.operation).ok(),
@@ -167,15 +171,20 @@ impl Part {
         let mut effects = result.split(' ');
         for (key, value) in &transaction.changes {
             let effect = effects.next().unwrap_or_default();
-            let Some((owner, name)) = owner_and_name(key).filter(|it| is_wanted(it.0)) else {
+            let Some((owner, name)) = owner_and_name(key) else {
                 continue;
             };
+            if !is_wanted(owner) {
+                continue;
+            }
+
             let part = match parts.get_mut(owner) {
                 Some(part) => part,
                 None => parts.entry(owner.into()).or_default(),
             };
             part.add_change(owner, name, value.clone(), effect);
         }
+
         parts.retain(|_, part| *part != Self::default());
         parts
     }
@@ -187,6 +196,7 @@ impl Part {
         let Some(place) = Place::within(name) else {
             return self.pieces.extend(Piece::within(name, value.as_ref()));
         };
+
         let effect = effect.parse::<Effect>();
         let (existed, version) = match effect {
             Ok(Effect::Created(version)) => (false, version),
@@ -194,6 +204,7 @@ impl Part {
             Ok(Effect::Nothing) => return,
             Err(_) => (true, 0),
         };
+
         let written = Written {
             owner,
             place,
@@ -202,6 +213,7 @@ impl Part {
             version,
             stamp: None,
         };
+
         let effect = effect.map_err(String::from);
         if let Err(why) = effect.and_then(|_| self.add(&written)) {
             self.add_flaw(&written, why);
@@ -214,8 +226,10 @@ impl Part {
     ///
     /// Fails if the entry is invalid or its version is no longer retained.
     pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
-        let (changes, flaws) = (self.changes.len(), self.flaws.len());
+        let changes = self.changes.len();
+        let flaws = self.flaws.len();
         self.add_entry_with_flaws(entry);
+
         let Some(flaw) = self.flaws.drain(flaws..).next() else {
             return Ok(());
         };
@@ -235,9 +249,10 @@ impl Part {
     #[doc(hidden)]
     pub fn add_version(&mut self, owner: &str, name: &str, version: Option<&Version>) {
         let Some(place) = Place::within(name) else {
-            let value = version.and_then(|it| it.value.as_ref());
+            let value = version.and_then(|version| version.value.as_ref());
             return self.pieces.extend(Piece::within(name, value));
         };
+
         let mut written = Written {
             owner,
             place,
@@ -250,13 +265,18 @@ impl Part {
             let why = "that version is no longer retained by the ledger";
             return self.add_flaw(&written, why.into());
         };
+
         written.value.clone_from(&version.value);
         written.version = version.number;
         written.stamp = Some(Stamp {
             height: version.height,
             time_us: version.time_us,
-            signer: (version.signer.clone()).unwrap_or_else(|| version.client.to_string()),
+            signer: version
+                .signer
+                .clone()
+                .unwrap_or_else(|| version.client.to_string()),
         });
+
         if let Err(why) = self.add(&written) {
             self.add_flaw(&written, why);
         }
@@ -290,6 +310,7 @@ impl Part {
         {
             self.changes.push(written.change(table, key, Some("")));
         }
+
         self.flaws.push(Flaw {
             error: PartError::new(written.owner, written.place, why),
             value: written.value.clone(),
@@ -331,7 +352,8 @@ impl Change {
 
 impl PartError {
     fn new(owner: &str, place: Place<'_>, why: String) -> Self {
-        let (key, owner) = (place.key(owner), owner.into());
+        let key = place.key(owner);
+        let owner = owner.into();
         Self { owner, key, why }
     }
 }

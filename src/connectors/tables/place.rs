@@ -46,7 +46,9 @@ impl<'a> Place<'a> {
         match name.split_once('/') {
             None => (name == "position").then_some(Self::Position),
             Some(("schema", table)) => Some(Self::Schema(table)),
-            Some(("table", row)) => row.split_once('/').map(|(a, b)| Self::Row(a, b)),
+            Some(("table", row)) => row
+                .split_once('/')
+                .map(|(table, key)| Self::Row(table, key)),
             Some(_) => None,
         }
     }
@@ -98,6 +100,7 @@ pub fn join_key<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
         }
         key.push('/');
     }
+
     key.pop();
     key
 }

@@ -31,7 +31,10 @@ impl<'a> Row<'a> {
     pub fn new(schema: &'a Schema, values: impl IntoIterator<Item = Option<&'a str>>) -> Self {
         Self {
             schema,
-            values: values.into_iter().map(|it| it.map(Cow::from)).collect(),
+            values: values
+                .into_iter()
+                .map(|value| value.map(Cow::from))
+                .collect(),
             left_out: Vec::new(),
         }
     }
@@ -43,12 +46,15 @@ impl<'a> Row<'a> {
         let mut read: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json).ok()?;
         let names = read.remove(LEFT_OUT).map(serde_json::from_value);
         let names: BTreeSet<String> = names.transpose().ok()?.unwrap_or_default();
+
         let mut row = Self::new(schema, []);
         for (place, column) in schema.columns.iter().enumerate() {
             let field = schema.field(column);
             let value = read.remove(field).map(serde_json::from_value);
             row.values.push(value.transpose().ok()?.flatten());
-            row.left_out.extend(names.contains(field).then_some(place));
+            if names.contains(field) {
+                row.left_out.push(place);
+            }
         }
         Some(row)
     }
@@ -59,7 +65,10 @@ impl<'a> Row<'a> {
         if let [place] = places {
             return Some(join_key([self.values.get(*place)?.as_deref()?]));
         }
-        places.first()?;
+        if places.is_empty() {
+            return None;
+        }
+
         let values = places.iter().map(|at| self.values.get(*at)?.as_deref());
         values.collect::<Option<Vec<_>>>().map(join_key)
     }
@@ -72,6 +81,7 @@ impl<'a> Row<'a> {
         let Some((_, longest)) = others.filter_map(length).max() else {
             return false;
         };
+
         self.values[longest] = None;
         self.left_out.push(longest);
         true
@@ -80,7 +90,8 @@ impl<'a> Row<'a> {
     /// Returns the bytes that are stored on the ledger.
     pub fn to_json(&self) -> Vec<u8> {
         let columns = self.schema.columns.iter().zip(&self.values);
-        let lengths = columns.filter_map(|(it, value)| Some(it.name.len() + value.as_ref()?.len()));
+        let lengths =
+            columns.filter_map(|(column, value)| Some(column.name.len() + value.as_ref()?.len()));
         // Each field adds four quotes, a colon and a comma.
         let mut json = Vec::with_capacity(lengths.map(|length| length + 6).sum::<usize>() + 1);
         serde_json::to_writer(&mut json, self).expect("a row must serialise to JSON");
@@ -90,8 +101,10 @@ impl<'a> Row<'a> {
     /// Returns the row as a JSON object with the current names of its columns, for display.
     pub fn by_name(&self) -> String {
         let mut json = Vec::new();
-        self.write(&mut serde_json::Serializer::new(&mut json), |it| &it.name)
-            .expect("a row must serialise to JSON");
+        self.write(&mut serde_json::Serializer::new(&mut json), |column| {
+            &column.name
+        })
+        .expect("a row must serialise to JSON");
         String::from_utf8(json).expect("JSON must be UTF-8")
     }
 
@@ -109,6 +122,7 @@ impl<'a> Row<'a> {
                 None => {}
             }
         }
+
         if !left_out.is_empty() {
             object.serialize_entry(LEFT_OUT, &left_out)?;
         }

@@ -86,6 +86,7 @@ impl Schema {
     pub fn read(json: &[u8]) -> Result<Self, String> {
         let schema: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let is_name = |name: &str, most| (1..=most).contains(&name.len()) && !name.contains('\0');
+
         let mut names = BTreeSet::new();
         let mut fields = BTreeSet::new();
         for column @ Column { name, kind } in &schema.columns {
@@ -100,27 +101,33 @@ impl Schema {
                 return Err(format!("the type {kind:?} is not one that can be shared"));
             }
         }
+
         if names.is_empty() {
             return Err("the table has no columns".into());
         }
         if !schema.fields.keys().all(|name| names.contains(name))
-            || !schema.converting.iter().all(|it| fields.contains(&it[..]))
+            || !schema
+                .converting
+                .iter()
+                .all(|field| fields.contains(&field[..]))
         {
             return Err("a field does not belong to any column".into());
         }
         if !schema.key.iter().all(|name| names.remove(name)) {
             return Err("the key must consist of distinct columns of the table".into());
         }
+
         let is_reason = |reason: &String| is_name(reason, REASON_BYTES_MAX);
         if !schema.ended.iter().all(is_reason) {
             return Err("the reason why the table is no longer shared is invalid".into());
         }
+
         Ok(schema)
     }
 
     /// Returns the indexes of the key columns.
     pub fn key_places(&self) -> Vec<usize> {
-        let place = |name: &String| self.columns.iter().position(|it| it.name == *name);
+        let place = |name: &String| self.columns.iter().position(|column| column.name == *name);
         self.key.iter().filter_map(place).collect()
     }
 
@@ -131,7 +138,10 @@ impl Schema {
 
     /// Returns the fields of the key columns, which stay the same if a key column is renamed.
     pub fn key_fields(&self) -> Vec<&str> {
-        let fields = self.key.iter().map(|it| self.fields.get(it).unwrap_or(it));
+        let fields = self
+            .key
+            .iter()
+            .map(|name| self.fields.get(name).unwrap_or(name));
         fields.map(String::as_str).collect()
     }
 
@@ -180,6 +190,7 @@ impl From<Schema> for Stored {
         } else {
             (StoredKey::Notice(UPGRADE.into()), Some(schema.key))
         };
+
         Self {
             format: (!is_format_1).then_some(FORMAT),
             columns: schema.columns,
@@ -206,6 +217,7 @@ impl TryFrom<Stored> for Schema {
             (Some(format), ..) if format > FORMAT => return Err(UPGRADE),
             _ => return Err("the key is missing, or the schema does not match its format"),
         };
+
         Ok(Self {
             columns: stored.columns,
             key,

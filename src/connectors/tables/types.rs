@@ -27,17 +27,21 @@ pub fn is_portable(kind: &str) -> bool {
     let element = kind.strip_suffix("[]");
     let kind = element.unwrap_or(kind);
     let is_known = |name: &str| TYPES.split(',').any(|known| known == name);
+
     let Some((before, rest)) = kind.split_once('(') else {
         return is_known(kind);
     };
-    rest.split_once(')').is_some_and(|(numbers, after)| {
-        let fits = |number: i32| {
-            !PADDED.contains(&before.trim_matches('"')) || element.is_none() && number <= PADDED_MAX
-        };
-        let are_numbers = numbers.split(',').all(|it| it.parse().is_ok_and(fits));
-        let ends_a_word = after.is_empty() || after.starts_with(" with");
-        are_numbers && ends_a_word && is_known(&[before, after].concat())
-    })
+    let Some((numbers, after)) = rest.split_once(')') else {
+        return false;
+    };
+
+    let is_padded = PADDED.contains(&before.trim_matches('"'));
+    let fits = |number: i32| !is_padded || element.is_none() && number <= PADDED_MAX;
+    let are_numbers = numbers
+        .split(',')
+        .all(|number| number.parse().is_ok_and(fits));
+    let ends_a_word = after.is_empty() || after.starts_with(" with");
+    are_numbers && ends_a_word && is_known(&[before, after].concat())
 }
 
 /// Returns whether the text of every value of type `old` is also the text of a value of type `new`.
@@ -48,9 +52,12 @@ pub fn keeps_text(old: &str, new: &str) -> bool {
     if old == new || is_text && old != "xml" {
         return true;
     }
-    if let (Some(old), Some(new)) = (old.strip_suffix("[]"), new.strip_suffix("[]")) {
+    if let Some(old) = old.strip_suffix("[]")
+        && let Some(new) = new.strip_suffix("[]")
+    {
         return keeps_text(old, new);
     }
+
     let (old_name, old_limits) = split_modifiers(old);
     let (new_name, new_limits) = split_modifiers(new);
     match (&old_name[..], &new_name[..]) {
