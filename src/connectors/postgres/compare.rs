@@ -74,7 +74,9 @@ impl State {
 impl Ledger {
     /// Runs `query`, retrying until the response is from a state that is recent enough.
     pub(super) async fn page(&self, query: &Query, state: State) -> Result<Page, Halt> {
-        let (State::Since(height) | State::At(height), start) = (state, Instant::now());
+        let (State::Since(height) | State::At(height)) = state;
+
+        let start = Instant::now();
         while start.elapsed() < CERTIFIED_WITHIN {
             let page = self.members.query(query.clone(), &self.rules).await?;
             if page.height.0 >= height {
@@ -82,6 +84,7 @@ impl Ledger {
             }
             sleep(AGAIN).await;
         }
+
         Err(Halt::passing(format!(
             "no member can provide a proof for block {height} yet"
         )))
@@ -99,7 +102,8 @@ impl Ledger {
     /// Decrypts the `version` of `stored_key`. Only an error of the network makes this fail.
     pub(super) async fn open(&self, stored_key: &[u8], version: &Version) -> Result<Opened, Halt> {
         let envelope = version.value.as_deref().unwrap_or_default();
-        let (client, signer) = (&version.client, version.signer.as_deref());
+        let client = &version.client;
+        let signer = version.signer.as_deref();
         self.open_envelope(stored_key, envelope, client, signer)
             .await
     }
@@ -120,6 +124,7 @@ impl Ledger {
             Err(error) if error.is_about_content() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
+
         let signer = signer.map_or_else(|| client.to_string(), str::to_owned);
         let what = format!("an entry that {signer} signed cannot be read ({why})");
         Ok(Err(plain(&what)))
@@ -139,14 +144,16 @@ impl Ledger {
         if is_sealed {
             stored_key = self.keyring()?.stored_key(&stored_key).await?;
         }
+
         let mut page = self.page(&query(stored_key.clone()), state).await?;
         let mut version = page.answer.entries.pop().and_then(|entry| entry.version);
-        if let Some(version) = version
-            .as_mut()
-            .filter(|it| is_sealed && it.value.is_some())
+        if is_sealed
+            && let Some(version) = &mut version
+            && version.value.is_some()
         {
             let opened = self.open(&stored_key, version).await?;
-            version.value = Some(opened.unwrap_or_default().1);
+            let (_, value) = opened.unwrap_or_default();
+            version.value = Some(value);
         }
         Ok((page, version))
     }
@@ -162,7 +169,8 @@ impl Ledger {
     }
 
     pub(super) async fn get(&self, key: String, state: State) -> Result<Option<Bytes>, Halt> {
-        Ok(self.version(key, state).await?.1.and_then(|it| it.value))
+        let (_, version) = self.version(key, state).await?;
+        Ok(version.and_then(|version| version.value))
     }
 
     /// Joins the pieces of a large row of `owner`. Returns `None` if they are missing or invalid.
@@ -170,6 +178,7 @@ impl Ledger {
         if split_owner(owner).is_none() {
             return Ok(head.fetch(owner, &self.members, &self.rules).await?);
         }
+
         let version = |key, from| async move {
             let limit = 1;
             let query = |key| Query::History { key, from, limit };
@@ -212,7 +221,9 @@ impl Ledger {
 
 impl StoredEntries {
     pub(super) async fn next(&mut self) -> Result<Option<(Bytes, Version)>, Halt> {
-        while let (None, Some(query)) = (self.entries.front(), &self.next) {
+        while self.entries.is_empty()
+            && let Some(query) = &self.next
+        {
             let answer = self.ledger.page(query, self.state).await?.answer;
             self.next = query.after(&answer);
             for entry in answer.entries {
@@ -250,6 +261,7 @@ impl Listing {
                     .push_back((key, version.value.unwrap_or_default()));
                 return Ok(true);
             }
+
             if let Ok((key, value)) = stored.ledger.open(&key, &version).await?
                 && let Some(key) = key.strip_prefix(&self.prefix)
             {

@@ -89,10 +89,11 @@ impl Halt {
     pub(super) fn of_server(code: &str, message: &str) -> Self {
         let what = format!("the database reports: {}", plain(message));
         let is_refusal =
-            code == POOLER_CODE && POOLER_REFUSALS.iter().any(|it| message.contains(it));
+            code == POOLER_CODE && POOLER_REFUSALS.iter().any(|words| message.contains(words));
         if PASSING.iter().any(|start| code.starts_with(start)) && !is_refusal {
             return Self::Passing(what);
         }
+
         let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
         Self::stop(what, next.map_or("", |(_, next)| next))
     }
@@ -113,11 +114,12 @@ pub(super) fn plain(text: &str) -> String {
 
 impl From<tokio_postgres::Error> for Halt {
     fn from(error: tokio_postgres::Error) -> Self {
-        if let Some(said) = error.as_db_error() {
-            let detail = said.detail().unwrap_or_default();
-            let message = format!("{}. {detail}", said.message());
-            return Self::of_server(said.code().code(), message.trim_end_matches([' ', '.']));
+        if let Some(db_error) = error.as_db_error() {
+            let detail = db_error.detail().unwrap_or_default();
+            let message = format!("{}. {detail}", db_error.message());
+            return Self::of_server(db_error.code().code(), message.trim_end_matches([' ', '.']));
         }
+
         let cause = error.source();
         let what = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
         if error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>()) {
@@ -220,6 +222,7 @@ pub(super) async fn persist(
             Err(Halt::Passing(why)) => report.waits(Some(&why)),
             Err(stop @ Halt::Stop(..)) => return stop,
         }
+
         if start.elapsed() > PAUSE_MOST {
             backoff.reset();
         }

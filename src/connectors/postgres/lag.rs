@@ -37,6 +37,7 @@ impl Milestones {
             Some((last, _)) if is_full || *last == end => *last = end,
             Some(_) | None => self.0.push_back((end, now)),
         }
+
         // The WAL can be shorter after a failover.
         self.0.retain(|(position, _)| end.min(*position) > done);
         self.0.front().map_or(Duration::ZERO, |(_, at)| now - *at)

@@ -82,12 +82,16 @@ impl<'a> Message<'a> {
         let mut reader = Reader::with_error(bytes, Unreadable("a message is truncated"));
         match reader.u8()? {
             b'k' => {
-                let (lsn, _clock) = (reader.u64_be()?, reader.u64_be()?);
+                let lsn = reader.u64_be()?;
+                let _clock = reader.u64_be()?;
                 let wants_answer = reader.u8()? == 1;
                 Ok(Self::Keepalive { lsn, wants_answer })
             }
             // Skip the XLogData header: the start position, the end of the WAL and the clock.
-            b'w' => reader.take(24).and_then(|_| message(&mut reader)),
+            b'w' => {
+                reader.take(24)?;
+                message(&mut reader)
+            }
             _ => Err(Unreadable("a message is neither data nor a keepalive")),
         }
     }
@@ -107,18 +111,23 @@ type Reader<'a> = consortium_util::Reader<'a, Unreadable>;
 fn message<'a>(reader: &mut Reader<'a>) -> Result<Message<'a>, Unreadable> {
     Ok(match reader.u8()? {
         b'B' => {
-            let (lsn, since) = (reader.u64_be()?, Duration::from_micros(reader.u64_be()?));
+            let lsn = reader.u64_be()?;
+            let since = Duration::from_micros(reader.u64_be()?);
             let time = SystemTime::UNIX_EPOCH + EPOCH + since;
             let xid = reader.u32_be()?;
             Message::Begin { lsn, time, xid }
         }
         b'C' => {
-            let (_flags, _begins, lsn) = (reader.u8()?, reader.u64_be()?, reader.u64_be()?);
+            let _flags = reader.u8()?;
+            let _begins = reader.u64_be()?;
+            let lsn = reader.u64_be()?;
             Message::Commit { lsn }
         }
         b'R' => {
             let table = reader.u32_be()?;
-            let (_schema, _name, _identity) = (name(reader)?, name(reader)?, reader.u8()?);
+            let _schema = name(reader)?;
+            let _name = name(reader)?;
+            let _identity = reader.u8()?;
             let columns = (0..reader.u16_be()?).map(|_| attribute(reader));
             Message::Relation(table, columns.collect::<Result<_, _>>()?)
         }
@@ -128,7 +137,8 @@ fn message<'a>(reader: &mut Reader<'a>) -> Result<Message<'a>, Unreadable> {
 }
 
 fn change<'a>(reader: &mut Reader<'a>, kind: u8) -> Result<Change<'a>, Unreadable> {
-    let (first, marker) = (reader.u32_be()?, reader.u8()?);
+    let first = reader.u32_be()?;
+    let marker = reader.u8()?;
     Ok(match (kind, marker) {
         (b'I', b'N') => Change::Insert(first, tuple(reader)?),
         (b'U', b'N') => Change::Update(first, None, tuple(reader)?),
@@ -170,7 +180,8 @@ fn tuple<'a>(reader: &mut Reader<'a>) -> Result<Tuple<'a>, Unreadable> {
 fn name<'a>(reader: &mut Reader<'a>) -> Result<&'a str, Unreadable> {
     let length = reader.rest().iter().position(|byte| *byte == 0);
     let name = reader.take(length.unwrap_or(usize::MAX))?;
-    reader.u8().and_then(|_| text(name))
+    let _terminator = reader.u8()?;
+    text(name)
 }
 
 fn text(bytes: &[u8]) -> Result<&str, Unreadable> {

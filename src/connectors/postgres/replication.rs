@@ -47,12 +47,12 @@ pub(super) struct Replication {
 impl Replication {
     pub(super) async fn open(address: &Address) -> Result<Self, Halt> {
         in_time(address, async {
-            let (link, read) = (Link::open(address).await?, BytesMut::new());
             let mut session = Self {
-                link,
-                read,
+                link: Link::open(address).await?,
+                read: BytesMut::new(),
                 reads_count: 0,
             };
+
             let parameters = [
                 ("user", &address.user[..]),
                 ("database", address.database()),
@@ -63,6 +63,7 @@ impl Replication {
             ];
             let start = |out: &mut _| frontend::startup_message(parameters, out);
             session.send(start).await?;
+
             session.log_in(address).await?;
             while session.message().await?.0 != b'Z' {}
             session.command(SETTINGS, b'Z').await?;
@@ -77,6 +78,7 @@ impl Replication {
         let name = quoted(name);
         let make = format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput NOEXPORT_SNAPSHOT");
         let row = self.command(&make, b'Z').await?;
+
         let lsn = row.and_then(|row| field(&row, 1)?.parse::<PgLsn>().ok());
         lsn.map(u64::from)
             .ok_or_else(|| odd("a new replication slot"))
@@ -116,7 +118,10 @@ impl Replication {
         let names: Vec<String> = publications.iter().map(|name| quoted(name)).collect();
         // Replication commands do not support the backslash escapes that `escape_literal` produces.
         let names = names.join(",").replace('\'', "''");
-        let (slot, lsn, version) = (quoted(slot), PgLsn::from(lsn), escape_literal("1"));
+
+        let slot = quoted(slot);
+        let lsn = PgLsn::from(lsn);
+        let version = escape_literal("1");
         let start = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {lsn} \
              (proto_version {version}, publication_names '{names}')"
@@ -154,7 +159,7 @@ impl Replication {
         std::iter::from_fn(move || {
             let [kind, length @ ..] = *rest.first_chunk::<5>()?;
             let message = rest.split_off(..u32::from_be_bytes(length) as usize + 1)?;
-            message.get(5..).filter(|_| kind == b'd')
+            if kind == b'd' { message.get(5..) } else { None }
         })
     }
 
@@ -181,12 +186,17 @@ impl Replication {
 
     async fn log_in(&mut self, address: &Address) -> Result<(), Halt> {
         let wanted = address.get("channel_binding");
-        let end_point = self.link.end_point.clone();
-        let end_point = end_point.filter(|_| wanted != Some("disable"));
+        let end_point = if wanted == Some("disable") {
+            None
+        } else {
+            self.link.end_point.clone()
+        };
+
         let (kind, body) = self.request().await?;
-        let offers_binding = body.split(|byte| *byte == 0);
-        let offers_binding = { offers_binding }.any(|name| name == SCRAM_SHA_256_PLUS.as_bytes());
+        let mut mechanisms = body.split(|byte| *byte == 0);
+        let offers_binding = mechanisms.any(|name| name == SCRAM_SHA_256_PLUS.as_bytes());
         let is_bound = kind == SASL && offers_binding && end_point.is_some();
+
         let password = address.password().unwrap_or_default();
         match (kind, end_point) {
             _ if wanted == Some("require") && !is_bound => return Err(odd("channel binding")),
@@ -201,13 +211,16 @@ impl Replication {
                 let binding = ChannelBinding::tls_server_end_point(end_point);
                 self.scram(SCRAM_SHA_256_PLUS, &password, binding).await?;
             }
-            (SASL, could) => {
-                let unbound = || ChannelBinding::unsupported();
-                let binding = could.map_or_else(unbound, |_| ChannelBinding::unrequested());
+            (SASL, end_point) => {
+                let binding = match end_point {
+                    Some(_) => ChannelBinding::unrequested(),
+                    None => ChannelBinding::unsupported(),
+                };
                 self.scram(SCRAM_SHA_256, &password, binding).await?;
             }
             _ => return Err(odd("password, certificate or trust authentication")),
         }
+
         self.expect(LET_IN).await.map(drop)
     }
 
@@ -221,8 +234,10 @@ impl Replication {
         self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))
             .await?;
         scram.update(&self.expect(SASL_GOES_ON).await?)?;
+
         self.send(|out| frontend::sasl_response(scram.message(), out))
             .await?;
+
         Ok(scram.finish(&self.expect(SASL_ENDS).await?)?)
     }
 
@@ -233,9 +248,10 @@ impl Replication {
 
     async fn expect(&mut self, due: u32) -> Result<Bytes, Halt> {
         let (kind, body) = self.request().await?;
-        (kind == due)
-            .then_some(body)
-            .ok_or_else(|| odd("an authentication message"))
+        if kind != due {
+            return Err(odd("an authentication message"));
+        }
+        Ok(body)
     }
 
     async fn request(&mut self) -> Result<(u32, Bytes), Halt> {
@@ -249,6 +265,7 @@ impl Replication {
     /// row.
     async fn command(&mut self, text: &str, last: u8) -> Result<Option<Bytes>, Halt> {
         self.send(|out| frontend::query(text, out)).await?;
+
         let mut row = None;
         loop {
             match self.message().await? {
@@ -285,6 +302,7 @@ impl Replication {
                     };
                 }
             }
+
             self.read.reserve(READ_BYTES);
             if self.link.read_buf(&mut self.read).await? == 0 {
                 return Err(Halt::passing(

@@ -35,23 +35,27 @@ impl Writer<'_> {
         if self.until_departure_check() != Some(Duration::ZERO) {
             return;
         }
+
         let ask = |api: Api, limit| async move { api.signers(limit).await };
         let responses = self.plan.ledger.members.ask_most(ask).await;
         self.departures_checked_at = Some(Instant::now());
+
         // A list of names has no proof. At least a third of the members include a correct one.
         let lists = Vec::from_iter(responses.iter().flatten());
         if lists.is_empty() || lists.len() * 3 < responses.len() {
             return;
         }
+
         let has_left = |owner: &&String| {
             split_owner(owner)
-                .is_some_and(|(member, _)| lists.iter().all(|it| it.key_of(member).is_none()))
+                .is_some_and(|(member, _)| lists.iter().all(|list| list.key_of(member).is_none()))
         };
         for owner in Vec::from_iter(self.paused_audiences().filter(has_left).cloned()) {
             let source = self.source(&owner);
             source.end_tables("its owner has left the ledger");
             let subscription = source.subscription.get_or_insert_default();
-            (subscription.pause, subscription.is_abandoned) = (None, true);
+            subscription.pause = None;
+            subscription.is_abandoned = true;
         }
     }
 }

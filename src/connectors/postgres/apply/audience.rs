@@ -74,7 +74,8 @@ type SealedChange<'a> = (&'a Bytes, Option<&'a Bytes>, &'a str);
 
 impl Subscription {
     fn expire(&mut self) {
-        (self.is_stale, self.is_tried) = (true, false);
+        self.is_stale = true;
+        self.is_tried = false;
     }
 
     /// Returns the time until the next reload, if one is needed.
@@ -95,11 +96,13 @@ pub(super) async fn announce(plan: &Plan<'_>) -> Infallible {
         }
         Ok(())
     };
+
     while let Some(keyring) = &plan.ledger.keyring
         && let Err(Halt::Passing(_)) = attempt(keyring).await
     {
         sleep(ANNOUNCE_AGAIN).await;
     }
+
     std::future::pending().await
 }
 
@@ -108,6 +111,7 @@ async fn is_reader(plan: &Plan<'_>, owner: &str, state: State) -> Result<bool, H
     let Some(keyring) = &plan.ledger.keyring else {
         return Ok(false);
     };
+
     let prefix = Bytes::from(space_of(owner));
     let query = Query::Confidential {
         key: prefix.clone(),
@@ -116,8 +120,9 @@ async fn is_reader(plan: &Plan<'_>, owner: &str, state: State) -> Result<bool, H
         limit: 1,
     };
     let space = plan.ledger.page(&query, state).await?.answer.confidential;
-    let space = space.filter(|it| it.prefix == prefix && !it.is_removed);
-    Ok(space.is_some_and(|it| it.readers.contains_key(&keyring.client().public())))
+
+    let space = space.filter(|space| space.prefix == prefix && !space.is_removed);
+    Ok(space.is_some_and(|space| space.readers.contains_key(&keyring.client().public())))
 }
 
 /// Returns the audiences that our key can read and that are neither excluded nor `is_known`, and
@@ -127,13 +132,16 @@ pub(super) async fn search(
     height: u64,
     is_known: impl Fn(&str) -> bool,
 ) -> Result<(Vec<String>, u64), Halt> {
-    let (mut found, mut sequence) = (Vec::new(), 0);
-    let keyring = plan.ledger.keyring.as_ref();
-    let mut next = keyring.map(|_| Query::Spaces(Range::of(PRIVATE)));
+    let mut found = Vec::new();
+    let mut sequence = 0;
+    let has_keyring = plan.ledger.keyring.is_some();
+    let mut next = has_keyring.then(|| Query::Spaces(Range::of(PRIVATE)));
+
     while let Some(query) = next {
         let page = plan.ledger.page(&query, State::Since(height)).await?;
         next = query.after(&page.answer);
         sequence = page.sequence;
+
         for space in &page.answer.spaces {
             if let Some(owner) = audience_of(&space.prefix)
                 && !is_known(&owner)
@@ -144,6 +152,7 @@ pub(super) async fn search(
             }
         }
     }
+
     Ok((found, sequence))
 }
 
@@ -160,12 +169,13 @@ impl Writer<'_> {
     fn subscribe(&mut self, owner: &str, is_stale: bool) {
         let member = split_owner(owner).map(|(member, _)| member);
         let others = self.sources.keys().filter_map(|other| split_owner(other));
-        if others.filter(|it| Some(it.0) == member).count() >= AUDIENCES_MAX {
+        if others.filter(|(other, _)| Some(*other) == member).count() >= AUDIENCES_MAX {
             return self.plan.report.note(&plain(&format!(
                 "ignores further audiences of {}, who has more than {AUDIENCES_MAX} for this key",
                 member.unwrap_or_default()
             )));
         }
+
         self.source(owner).subscription = Some(Subscription {
             is_stale,
             ..Subscription::default()
@@ -178,9 +188,10 @@ impl Writer<'_> {
         prefix: &[u8],
         event: &DetailedEvent,
     ) -> Result<(), Halt> {
-        let Some(owner) = audience_of(prefix).filter(|it| !self.plan.is_excepted(it)) else {
+        let Some(owner) = audience_of(prefix).filter(|owner| !self.plan.is_excepted(owner)) else {
             return Ok(());
         };
+
         if let Some(subscription) = self.subscription(&owner) {
             if event.event.sequence >= subscription.loaded_below {
                 subscription.expire();
@@ -196,12 +207,16 @@ impl Writer<'_> {
         let Some(owner) = audience_of(prefix) else {
             return;
         };
+
         match self.subscription(&owner) {
             Some(subscription) => subscription.is_tried = false,
             None => self.search.is_done = false,
         }
+
         self.search.height = event.event.height.0;
-        self.plan.ledger.keyring.iter().for_each(|it| it.expire());
+        if let Some(keyring) = &self.plan.ledger.keyring {
+            keyring.expire();
+        }
     }
 
     /// Makes all audiences due for a reload, because the position in the event stream has jumped.
@@ -232,18 +247,23 @@ impl Writer<'_> {
                 let prefix = space_of(&owner);
                 let changes = sealed.entry(owner).or_default();
                 changes.push(first);
-                while let Some(next) = all.next_if(|it| it.0.starts_with(prefix.as_bytes())) {
+                while let Some(next) = all.next_if(|(key, ..)| key.starts_with(prefix.as_bytes())) {
                     changes.push(next);
                 }
             }
         }
-        let (plan, mut parts) = (self.plan, BTreeMap::new());
+
+        let plan = self.plan;
+        let mut parts = BTreeMap::new();
         for (owner, changes) in sealed {
             let subscription = self.subscription(&owner);
-            let is_new = |it: &&mut Subscription| event.event.sequence >= it.loaded_below;
+            let is_new = |subscription: &&mut Subscription| {
+                event.event.sequence >= subscription.loaded_below
+            };
             let Some(subscription) = subscription.filter(is_new) else {
                 continue;
             };
+
             if !subscription.is_stale
                 && let Some(part) = open_part(plan, &owner, event, &changes).await?
             {
@@ -252,20 +272,24 @@ impl Writer<'_> {
                 subscription.expire();
             }
         }
+
         Ok(parts)
     }
 
     /// Returns the time until [`Self::tend_audiences`] has something to do.
     pub(super) fn until_audiences(&self) -> Option<Duration> {
-        let (now, search) = (Instant::now(), &self.search);
+        let now = Instant::now();
+        let search = &self.search;
         let searched = match &search.found {
             Some((_, sequence)) => (self.next >= *sequence).then_some(Duration::ZERO),
             None => (!search.is_done).then(|| search.retry.wait(now)),
         };
+
         let all = self
             .followed()
-            .filter_map(|(_, it)| it.subscription.as_ref());
-        let reloads = all.filter_map(|it| it.until_reload(now));
+            .filter_map(|(_, source)| source.subscription.as_ref());
+        let reloads = all.filter_map(|subscription| subscription.until_reload(now));
+
         reloads
             .chain(searched)
             .chain(self.until_departure_check())
@@ -280,6 +304,7 @@ impl Writer<'_> {
             let is_known = |owner: &str| self.sources.contains_key(owner);
             // A failure must not hold up the other tables, so the search is only repeated later.
             let found = search(self.plan, self.search.height, is_known).await;
+
             self.search.is_done = found.is_ok();
             self.search.found = found.ok().filter(|(owners, _)| !owners.is_empty());
             self.search.retry.on_changes();
@@ -287,21 +312,29 @@ impl Writer<'_> {
                 .retry
                 .on_failure(Instant::now(), start.elapsed());
         }
-        let reached = self.search.found.take_if(|it| self.next >= it.1);
-        for owner in reached.unwrap_or_default().0 {
+
+        let reached = self
+            .search
+            .found
+            .take_if(|(_, sequence)| self.next >= *sequence);
+        let (owners, _) = reached.unwrap_or_default();
+        for owner in owners {
             if !self.sources.contains_key(&owner) {
                 self.subscribe(&owner, true);
             }
         }
-        let is_due = |it: &Subscription| it.until_reload(start) == Some(Duration::ZERO);
+
+        let is_due =
+            |subscription: &Subscription| subscription.until_reload(start) == Some(Duration::ZERO);
         let followed = self.followed();
-        let due = followed.filter(|(_, it)| it.subscription.as_ref().is_some_and(is_due));
+        let due = followed.filter(|(_, source)| source.subscription.as_ref().is_some_and(is_due));
         for owner in Vec::from_iter(due.map(|(owner, _)| owner.clone())) {
             let start = Instant::now();
             let loaded = self.reload(&owner).await?;
             if loaded.is_err() {
                 self.discard_incomplete(&owner).await?;
             }
+
             let subscription = self.source(&owner).subscription.get_or_insert_default();
             subscription.retry.on_changes();
             subscription
@@ -312,8 +345,10 @@ impl Writer<'_> {
             subscription.loaded_below = *loaded.as_ref().unwrap_or(&0);
             subscription.pause = loaded.err();
             subscription.is_abandoned = false;
+
             self.departures_checked_at = None;
         }
+
         self.end_abandoned().await;
         Ok(())
     }
@@ -325,6 +360,7 @@ impl Writer<'_> {
         let ledger = &plan.ledger;
         let all = Query::List(Range::of(prefix.clone()), None).limited(LIMIT_MAX);
         let mut page = recent::page(plan, &all, self.next, false).await?;
+
         if !is_reader(plan, owner, State::Since(page.height.0)).await? {
             return Ok(Err(Fault::new(
                 format!("apply does not have the key of a reader of {prefix}"),
@@ -334,6 +370,7 @@ impl Writer<'_> {
                 ),
             )));
         }
+
         ledger.keyring()?.expire();
         let sequence = page.sequence;
         let at = Stamp {
@@ -341,6 +378,7 @@ impl Writer<'_> {
             time_us: page.time_us,
             signer: String::new(),
         };
+
         self.begin_fill(owner).await?;
         // A table that the space no longer has keeps its copy, with the operator's views and
         // indexes, because `share` removes all tables for a moment when it copies them again.
@@ -348,6 +386,7 @@ impl Writer<'_> {
         for name in source.names(|_| true) {
             source.buffer(&name, Definition::Deleted);
         }
+
         let mut position = None;
         loop {
             let mut part = Part::default();
@@ -363,11 +402,13 @@ impl Writer<'_> {
                         return Ok(Err(Fault::new(why, next)));
                     }
                 };
+
                 self.source(owner).hear(version.time_us);
                 version.value = Some(value);
                 let name = key.strip_prefix(&prefix).unwrap_or_default();
                 part.add_version(owner, name, Some(&version));
             }
+
             position = part.position.take().or(position);
             self.put_aside(owner, part).await?;
             match ledger.members.next_page(&page, &ledger.rules).await? {
@@ -375,14 +416,17 @@ impl Writer<'_> {
                 None => break,
             }
         }
+
         if plan.has_history {
             history::record_gap(self.begun().await?, owner, &at).await?;
         }
+
         if !position.as_ref().is_some_and(Position::is_open) {
             let mut last = Part::default();
             last.position = position;
             self.finish(owner, last, &at).await?;
         }
+
         Ok(Ok(sequence))
     }
 }
@@ -398,15 +442,22 @@ async fn open_part(
     let Some(keyring) = &plan.ledger.keyring else {
         return Ok(None);
     };
-    let (client, signer) = (&event.event.client, event.signer.as_deref());
-    let (prefix, mut part) = (space_of(owner), Part::default());
+
+    let client = &event.event.client;
+    let signer = event.signer.as_deref();
+    let prefix = space_of(owner);
+    let mut part = Part::default();
     let mut deleted = BTreeMap::new();
     let mut names = Bytes::new();
+
     for (stored_key, envelope, effect) in changes {
         let Some(envelope) = envelope else {
-            deleted.extend((*effect != "-").then_some((*stored_key, *effect)));
+            if *effect != "-" {
+                deleted.insert(*stored_key, *effect);
+            }
             continue;
         };
+
         let opened = plan
             .ledger
             .open_envelope(stored_key, envelope, client, signer);
@@ -418,12 +469,14 @@ async fn open_part(
                 return Ok(None);
             }
         };
+
         match key.strip_prefix(&prefix) {
             Some(DELETED) => names = value,
             Some(name) => part.add_change(owner, name, Some(value), effect),
             None => return Ok(None),
         }
     }
+
     let names = str::from_utf8(&names).unwrap_or_default();
     for name in names.split_terminator('\0').take(changes.len()) {
         let key = [&prefix, name].concat();
@@ -432,9 +485,11 @@ async fn open_part(
             Err(ConfidentialError::Client(error)) => return Err(error.into()),
             Err(_) => return Ok(None),
         };
+
         if let Some(effect) = deleted.remove(&stored_key) {
             part.add_change(owner, name, None, effect);
         }
     }
+
     Ok(deleted.is_empty().then_some(part))
 }

@@ -49,8 +49,8 @@ pub(super) async fn clear_all(client: &Client, owner: &str) -> Result<u64, Error
 impl<'a> Backlog<'a> {
     pub(super) async fn add(&self, rows: &Rows) -> Result<(), Error> {
         let keys: Vec<&[u8]> = rows.keys().map(String::as_bytes).collect();
-        let existed: Vec<bool> = rows.values().map(|it| it.existed).collect();
-        let values: Vec<Option<&str>> = rows.values().map(|it| it.row.as_deref()).collect();
+        let existed: Vec<bool> = rows.values().map(|change| change.existed).collect();
+        let values: Vec<Option<&str>> = rows.values().map(|change| change.row.as_deref()).collect();
         let parameters = [
             (&self.owner as _, Type::TEXT),
             (&self.table as _, Type::TEXT),
@@ -58,9 +58,11 @@ impl<'a> Backlog<'a> {
             (&existed as _, Type::BOOL_ARRAY),
             (&values as _, Type::TEXT_ARRAY),
         ];
+
         let add = "INSERT INTO consortium.backlog SELECT $1, $2, * FROM unnest($3, $4, $5)
             ON CONFLICT (owner, name, key) DO UPDATE SET value = excluded.value";
         self.client.execute_typed(add, &parameters).await?;
+
         if values.contains(&None) {
             let cancel = "DELETE FROM consortium.backlog WHERE owner = $1 AND name = $2 \
                           AND key = ANY ($3) AND NOT existed AND value IS NULL";
@@ -108,6 +110,7 @@ impl Reader<'_> {
             self.from.clear();
             rows = self.batch().await?;
         }
+
         Ok(Some(rows).filter(|rows| !rows.is_empty()))
     }
 
@@ -128,18 +131,22 @@ impl Reader<'_> {
             (&self.from as _, Type::BYTEA),
             (&self.reads_deletions as _, Type::BOOL),
         ];
+
         // The statistics of this table are rarely current. Without this setting, the planner may
         // sort the whole backlog again for each batch.
         let client = self.backlog.client;
         client.batch_execute("SET LOCAL enable_sort = off").await?;
         let found = client.query_typed(&select, &values).await?;
         client.batch_execute("RESET enable_sort").await?;
+
         let entry = |row: &tokio_postgres::Row| {
             let key = String::from_utf8_lossy(row.get(0)).into_owned();
-            let (existed, row) = (row.get(1), row.get(2));
+            let existed = row.get(1);
+            let row = row.get(2);
             (key, NetChange { existed, row })
         };
         let rows: Rows = found.iter().map(entry).collect();
+
         if let Some((last, _)) = rows.last_key_value() {
             self.from = [last.as_bytes(), &[0]].concat();
         }

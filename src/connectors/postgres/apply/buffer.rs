@@ -53,7 +53,8 @@ impl Buffer<'_> {
 
     /// Stores a piece. `share` may write it a second time after a crash.
     pub(super) async fn add_piece(&self, piece: &Piece) -> Result<u64, Error> {
-        let (id, index) = (piece.id.cast_signed(), i64::from(piece.index));
+        let id = piece.id.cast_signed();
+        let index = i64::from(piece.index);
         let bytes = &piece.bytes[..];
         let values = [
             (&self.owner as _, Type::TEXT),
@@ -61,6 +62,7 @@ impl Buffer<'_> {
             (&index as _, Type::INT8),
             (&bytes as _, Type::BYTEA),
         ];
+
         let insert = "INSERT INTO consortium.pieces VALUES ($1, $2, $3, $4)
             ON CONFLICT (owner, id, index) DO UPDATE SET bytes = excluded.bytes";
         self.client.execute_typed(insert, &values).await
@@ -76,12 +78,14 @@ impl Buffer<'_> {
             SELECT bytes FROM used
             WHERE (SELECT sum(octet_length(bytes)) FROM used) <= {ROW_BYTES_MAX} ORDER BY index"
         );
-        let (id, count) = (head.id.cast_signed(), i64::from(head.pieces));
+        let id = head.id.cast_signed();
+        let count = i64::from(head.pieces);
         let values = [
             (&self.owner as _, Type::TEXT),
             (&id as _, Type::INT8),
             (&count as _, Type::INT8),
         ];
+
         let rows = self.client.query_typed(&take, &values).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
@@ -111,11 +115,19 @@ pub(super) fn decode_all(parts: &[StoredPart]) -> Result<Vec<Change>, Trouble> {
 fn encode(changes: &[Change]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(changes.iter().map(Change::bytes).sum());
     bytes.push(RAW_ROWS);
-    for it in changes {
-        let (length, stamp) = (it.row.as_ref().map(String::len), it.stamp.clone());
-        let header: Header<&str> = (&it.table, &it.key, length, it.existed, it.version, stamp);
+
+    for change in changes {
+        let length = change.row.as_ref().map(String::len);
+        let header: Header<&str> = (
+            &change.table,
+            &change.key,
+            length,
+            change.existed,
+            change.version,
+            change.stamp.clone(),
+        );
         serde_json::to_writer(&mut bytes, &header).expect("a header must serialise to JSON");
-        bytes.extend_from_slice(it.row.as_deref().unwrap_or_default().as_bytes());
+        bytes.extend_from_slice(change.row.as_deref().unwrap_or_default().as_bytes());
     }
     bytes
 }
@@ -124,14 +136,18 @@ fn decode(bytes: &[u8]) -> Option<Vec<Change>> {
     let Some(mut rest) = bytes.strip_prefix(&[RAW_ROWS]) else {
         return serde_json::from_slice(bytes).ok();
     };
+
     let mut changes = Vec::new();
     while !rest.is_empty() {
         let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<Header<String>>();
         let (table, key, length, existed, version, stamp) = values.next()?.ok()?;
         let (row, after) = rest[values.byte_offset()..].split_at_checked(length.unwrap_or(0))?;
         let row = str::from_utf8(row).ok()?;
+
         let mut change = Change::new(&table, &key, length.map(|_| row));
-        (change.existed, change.version, change.stamp) = (existed, version, stamp);
+        change.existed = existed;
+        change.version = version;
+        change.stamp = stamp;
         changes.push(change);
         rest = after;
     }

@@ -49,6 +49,7 @@ impl Format {
         let Ok(modifiers) = modifiers.collect::<Result<Vec<_>, _>>() else {
             return Self::Unknown;
         };
+
         let text = |chars_min, chars_max| Self::Text {
             chars_min,
             chars_max,
@@ -61,6 +62,7 @@ impl Format {
             fraction_digits_max: FRACTION_DIGITS_MAX.min(*modifiers.first().unwrap_or(&usize::MAX)),
             zone,
         };
+
         match (&name[..], &modifiers[..]) {
             ("text" | "character varying", []) => text(0, usize::MAX),
             ("character varying", [length]) => text(0, *length),
@@ -103,7 +105,9 @@ impl Format {
             } => is_decimal(text, whole_digits_max, scale),
             Self::Boolean => matches!(text, "t" | "f"),
             Self::Uuid => {
-                let lengths = text.split('-').map(|it| is_hex(it).then_some(it.len()));
+                let lengths = text
+                    .split('-')
+                    .map(|group| is_hex(group).then_some(group.len()));
                 lengths.eq([8, 4, 4, 4, 12].map(Some))
             }
             Self::Bytes => {
@@ -115,7 +119,9 @@ impl Format {
                 fraction_digits_max,
                 zone,
             } => {
-                let parts = text.strip_suffix(zone).and_then(|it| it.split_once(' '));
+                let parts = text
+                    .strip_suffix(zone)
+                    .and_then(|rest| rest.split_once(' '));
                 parts.is_some_and(|(date, time)| {
                     is_date(date.as_bytes()) && is_time(time.as_bytes(), fraction_digits_max)
                 })
@@ -127,7 +133,7 @@ impl Format {
 
 fn is_hex(text: &str) -> bool {
     text.bytes()
-        .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+        .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn are_digits(text: &[u8]) -> bool {
@@ -142,6 +148,7 @@ fn is_decimal(text: &str, whole_digits_max: usize, scale: Option<usize>) -> bool
         Some(_) => return false,
         None => (unsigned, ""),
     };
+
     let is_zero = whole == "0" && fraction.bytes().all(|digit| digit == b'0');
     are_digits(whole.as_bytes())
         && (whole == "0" || !whole.starts_with('0') && whole.len() <= whole_digits_max)
@@ -162,17 +169,23 @@ fn is_date(text: &[u8]) -> bool {
     let [_, _, _, _, b'-', _, _, b'-', _, _] = text else {
         return false;
     };
-    let (Some(year @ 1..), Some(month @ 1..=12), Some(day @ 1..)) =
-        (number(&text[..4]), number(&text[5..7]), number(&text[8..]))
-    else {
+    let Some(year @ 1..) = number(&text[..4]) else {
         return false;
     };
+    let Some(month @ 1..=12) = number(&text[5..7]) else {
+        return false;
+    };
+    let Some(day @ 1..) = number(&text[8..]) else {
+        return false;
+    };
+
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    day <= match month {
+    let days_in_month = match month {
         2 => 28 + u32::from(is_leap),
         4 | 6 | 9 | 11 => 30,
         _ => 31,
-    }
+    };
+    day <= days_in_month
 }
 
 /// Accepts `HH:MM:SS`, optionally with a fraction that does not end in zero.
@@ -180,7 +193,8 @@ fn is_time(text: &[u8], fraction_digits_max: usize) -> bool {
     let [_, _, b':', _, _, b':', _, _, fraction @ ..] = text else {
         return false;
     };
-    let is_below = |at: usize, end| number(&text[at..at + 2]).is_some_and(|it| it < end);
+
+    let is_below = |at: usize, end| number(&text[at..at + 2]).is_some_and(|value| value < end);
     let is_fraction = match fraction {
         [] => true,
         [b'.', digits @ ..] => {
@@ -188,6 +202,7 @@ fn is_time(text: &[u8], fraction_digits_max: usize) -> bool {
         }
         _ => false,
     };
+
     is_fraction && is_below(0, 24) && is_below(3, 60) && is_below(6, 60)
 }
 

@@ -55,6 +55,7 @@ impl TableCopy<'_> {
         if self.is_keyless() {
             return quoted(SERIAL);
         }
+
         let text = |name: &String| {
             let text = format!("format('%s', {}) COLLATE \"C\"", quoted(name));
             format!("replace(replace({text}, '%', '%25'), '/', '%2F')")
@@ -102,7 +103,9 @@ pub(super) fn exact_cast(text: &str, column: &Column, key: &str) -> String {
         "xml" => format!(r"regexp_replace({text}, '^\n', E'\n\n')::xml"),
         _ => format!("{text}::{kind}"),
     };
-    let (name, kind_name) = (escape_literal(&column.name), escape_literal(kind));
+
+    let name = escape_literal(&column.name);
+    let kind_name = escape_literal(kind);
     let reject = format!("consortium.reject({key}, {name}, {text}, {kind_name})::{kind}");
     format!(
         "CASE WHEN octet_length({text}) > {QUOTED_BYTES_MAX} \

@@ -72,9 +72,11 @@ impl Fault {
 
     /// Names both major versions if the owner's newer PostgreSQL may explain the fault.
     pub(super) fn with_versions(self, owners: Option<u32>, ours: u32) -> Self {
-        let Some(owners) = owners.filter(|it| self.is_about_data && *it > ours) else {
-            return self;
+        let owners = match owners {
+            Some(owners) if self.is_about_data && owners > ours => owners,
+            _ => return self,
         };
+
         let Self { what, next, .. } = self;
         Self::new(
             format!(
@@ -132,14 +134,19 @@ impl Trouble {
 
 impl From<tokio_postgres::Error> for Trouble {
     fn from(error: tokio_postgres::Error) -> Self {
-        let Some(said) = error.as_db_error() else {
+        let Some(db_error) = error.as_db_error() else {
             return Self::Halt(error.into());
         };
-        let code = said.code().code();
+        let code = db_error.code().code();
         if UNAVAILABLE.iter().any(|start| code.starts_with(start)) {
             return Self::Halt(error.into());
         }
-        let what = format!("{}. {}", said.message(), said.detail().unwrap_or_default());
+
+        let what = format!(
+            "{}. {}",
+            db_error.message(),
+            db_error.detail().unwrap_or_default()
+        );
         let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
         let mut fault = Fault::new(
             what.trim_end_matches([' ', '.']).replace('\n', "; "),

@@ -26,25 +26,25 @@ struct Filled {
 }
 
 pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(), Halt> {
-    let (ledger, report) = (&plan.ledger, plan.report);
+    let ledger = &plan.ledger;
+    let report = plan.report;
     let rows = positions(plan, 0)
         .await?
         .into_iter()
-        .map(|(_, it)| it.totals.held);
-    let (rows, mut done) = (rows.fold(0, u64::saturating_add), 0);
+        .map(|(_, position)| position.totals.held)
+        .fold(0, u64::saturating_add);
+
     let all = Query::List(Range::of(TABLES), None).limited(LIMIT_MAX);
     let mut page = recent::page(plan, &all, writer.next, plan.is_again.get()).await?;
-    let (height, time_us, signer) = (page.height.0, page.time_us, String::new());
-    let (at, sequence) = (
-        Stamp {
-            height,
-            time_us,
-            signer,
-        },
-        page.sequence,
-    );
+    let sequence = page.sequence;
+    let at = Stamp {
+        height: page.height.0,
+        time_us: page.time_us,
+        signer: String::new(),
+    };
 
     report.begin("fill", rows);
+    let mut done = 0;
     let mut filled: Option<Filled> = None;
     let mut shared = Tables::new();
     loop {
@@ -52,31 +52,37 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
             let Some(owner) = owner_of(&entry.key) else {
                 continue;
             };
-            if let Some(before) = filled.take_if(|it| it.owner != owner) {
+
+            if let Some(before) = filled.take_if(|filled| filled.owner != owner) {
                 before.end(writer, &at).await?;
             }
-            if !plan.excepted.contains(owner) {
-                if filled.is_none() && plan.has_history {
-                    history::record_gap(writer.begun().await?, owner, &at).await?;
-                }
-                let tables = shared.entry(owner.into()).or_default();
-                match Place::of(&entry.key) {
-                    Some((_, Place::Schema(table))) => _ = tables.insert(table.into()),
-                    Some((_, Place::Row(..))) => done += 1,
-                    Some((_, Place::Position)) => {
-                        if let Some(version) = &entry.version {
-                            writer.source(owner).hear(version.time_us);
-                        }
-                    }
-                    None => {}
-                }
-                Filled::add(&mut filled, owner, &entry, writer).await?;
+            if plan.excepted.contains(owner) {
+                continue;
             }
+
+            if filled.is_none() && plan.has_history {
+                history::record_gap(writer.begun().await?, owner, &at).await?;
+            }
+
+            let tables = shared.entry(owner.into()).or_default();
+            match Place::of(&entry.key) {
+                Some((_, Place::Schema(table))) => _ = tables.insert(table.into()),
+                Some((_, Place::Row(..))) => done += 1,
+                Some((_, Place::Position)) => {
+                    if let Some(version) = &entry.version {
+                        writer.source(owner).hear(version.time_us);
+                    }
+                }
+                None => {}
+            }
+            Filled::add(&mut filled, owner, &entry, writer).await?;
         }
+
         if let Some(Filled { owner, part, .. }) = &mut filled {
             writer.put_aside(owner, mem::take(part)).await?;
         }
         report.advance(done);
+
         skip_excepted(plan, &mut page.answer.next);
         match ledger.members.next_page(&page, &ledger.rules).await? {
             Some(next) => page = next,
@@ -84,13 +90,16 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
         }
     }
     report.end();
+
     if let Some(last) = filled {
         last.end(writer, &at).await?;
     }
     writer.drop_strays(&shared).await?;
+
     // Other commits are repeated if the server loses them in a crash, but `--again` would not be.
     let durably = "SET LOCAL synchronous_commit = local";
     writer.begun().await?.batch_execute(durably).await?;
+
     writer.next = sequence;
     writer.expire_audiences();
     writer.commit().await
@@ -106,11 +115,13 @@ impl Filled {
         if filled.is_none() {
             writer.begin_fill(owner).await?;
         }
+
         let filled = filled.get_or_insert_with(|| Self {
             owner: owner.into(),
             part: Part::default(),
             position: None,
         });
+
         filled.part.add_entry_with_flaws(entry);
         filled.position = filled.part.position.take().or(filled.position.take());
         Ok(())
@@ -132,6 +143,7 @@ fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;
     };
+
     let mut spaces = plan.excepted.iter().map(|owner| space_of(owner));
     if let Some(space) = spaces.find(|space| key.starts_with(space.as_bytes())) {
         // `0` is the character that follows `/`.

@@ -19,16 +19,26 @@ pub(super) async fn record(
     changes: &[Change],
     at: &Stamp,
 ) -> Result<u64, Error> {
-    let is_storable = |it: &&Change| it.version > 0 && !it.key.contains('\0');
+    let is_storable = |change: &&Change| change.version > 0 && !change.key.contains('\0');
     let changes = changes.iter().filter(is_storable);
-    let stamps = changes.clone().map(|it| it.stamp.as_ref().unwrap_or(at));
-    let tables: Vec<_> = changes.clone().map(|it| &it.table).collect();
-    let keys: Vec<_> = changes.clone().map(|it| &it.key).collect();
-    let rows: Vec<_> = changes.clone().map(|it| &it.row).collect();
-    let versions: Vec<_> = changes.map(|it| it.version.cast_signed()).collect();
-    let heights: Vec<_> = stamps.clone().map(|it| it.height.cast_signed()).collect();
-    let times: Vec<_> = stamps.clone().map(|it| it.time_us.cast_signed()).collect();
-    let signers: Vec<_> = stamps.map(|it| &it.signer).collect();
+    let stamps = changes
+        .clone()
+        .map(|change| change.stamp.as_ref().unwrap_or(at));
+
+    let tables: Vec<_> = changes.clone().map(|change| &change.table).collect();
+    let keys: Vec<_> = changes.clone().map(|change| &change.key).collect();
+    let rows: Vec<_> = changes.clone().map(|change| &change.row).collect();
+    let versions: Vec<_> = changes.map(|change| change.version.cast_signed()).collect();
+    let heights: Vec<_> = stamps
+        .clone()
+        .map(|stamp| stamp.height.cast_signed())
+        .collect();
+    let times: Vec<_> = stamps
+        .clone()
+        .map(|stamp| stamp.time_us.cast_signed())
+        .collect();
+    let signers: Vec<_> = stamps.map(|stamp| &stamp.signer).collect();
+
     let insert = format!(
         "INSERT INTO consortium.history
         SELECT $1, name, key, version, height, {TIME} us, signer, value::jsonb
@@ -68,7 +78,9 @@ pub(super) async fn record_disappeared(
             SELECT FROM ({present}) present(key)
             WHERE present.key = convert_to(newest.key, 'UTF8'))"
     );
-    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+
+    let height = at.height.cast_signed();
+    let time_us = at.time_us.cast_signed();
     let values = [
         (&owner as _, Type::TEXT),
         (&table as _, Type::TEXT),
@@ -87,7 +99,9 @@ pub(super) async fn record_gap(client: &Client, owner: &str, at: &Stamp) -> Resu
             tstzrange(least(coalesce(max(time), '-infinity'), {TIME} $2), {TIME} $2)
         FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
     );
-    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+
+    let height = at.height.cast_signed();
+    let time_us = at.time_us.cast_signed();
     let values = [
         (&height as _, Type::INT8),
         (&time_us as _, Type::INT8),

@@ -32,10 +32,14 @@ pub(super) struct Inspection {
 /// Checks that each row is valid and is stored under its own key.
 pub(super) fn inspect(schema: &Schema, rows: &Rows) -> Result<Inspection, Trouble> {
     let columns = &schema.columns;
-    let names: Vec<&str> = columns.iter().map(|it| schema.field(it)).collect();
+    let names: Vec<&str> = columns.iter().map(|column| schema.field(column)).collect();
     let places: BTreeMap<&str, usize> = names.iter().copied().zip(0..).collect();
-    let formats: Vec<Format> = columns.iter().map(|it| Format::of(&it.kind)).collect();
+    let formats: Vec<Format> = columns
+        .iter()
+        .map(|column| Format::of(&column.kind))
+        .collect();
     let key_places = schema.key_places();
+
     let mut found = Inspection {
         unknown_fields: BTreeSet::new(),
         is_canonical: vec![true; columns.len()],
@@ -46,6 +50,7 @@ pub(super) fn inspect(schema: &Schema, rows: &Rows) -> Result<Inspection, Troubl
         let Some(row) = &change.row else {
             continue;
         };
+
         let wrong = |why| Trouble::fault(format!("the row {key} is invalid: {why}"), ASK_OWNER);
         values.fill(None);
         // The fields are normally in the order of the columns.
@@ -53,7 +58,8 @@ pub(super) fn inspect(schema: &Schema, rows: &Rows) -> Result<Inspection, Troubl
         let mut take = |name: &str, value| {
             let expected = (names.get(next) == Some(&name)).then_some(next);
             if let Some(place) = expected.or_else(|| places.get(name).copied()) {
-                (values[place], next) = (value, place + 1);
+                values[place] = value;
+                next = place + 1;
             } else if !found.unknown_fields.contains(name) {
                 found.unknown_fields.insert(name.into());
             }
@@ -68,25 +74,31 @@ pub(super) fn inspect(schema: &Schema, rows: &Rows) -> Result<Inspection, Troubl
                 take(&name, value.as_str().map(|text| text.to_owned().into()));
             }
         }
+
         if key.contains('\0') || !schema.key.is_empty() && !is_key(key, &key_places, &values) {
             return Err(wrong("its key columns do not match its key".into()));
         }
+
         for (place, value) in values.iter().enumerate() {
             if found.is_canonical[place]
                 && value
                     .as_ref()
-                    .is_some_and(|it| !formats[place].recognises(it))
+                    .is_some_and(|text| !formats[place].recognises(text))
             {
                 found.is_canonical[place] = false;
                 found.copy_text = None;
             }
         }
-        if let Some(text) = found.copy_text.as_mut().filter(|_| !change.existed) {
+
+        if !change.existed
+            && let Some(text) = &mut found.copy_text
+        {
             let serial = schema.key.is_empty().then_some(Some(&key[..]));
             write_line(text, values.iter().map(Option::as_deref).chain(serial));
         }
         found.copy_text.take_if(|text| text.len() > COPY_BYTES_MAX);
     }
+
     Ok(found)
 }
 
@@ -97,6 +109,7 @@ fn is_key(key: &str, places: &[usize], values: &[Option<Cow<'_, str>>]) -> bool 
     {
         return values[*place].as_deref() == Some(key);
     }
+
     let parts = places.iter().map(|place| values[*place].as_deref());
     let parts = parts.collect::<Option<Vec<_>>>();
     parts.is_some_and(|parts| join_key(parts) == key)
@@ -123,6 +136,7 @@ fn write_line<'a>(line: &mut Vec<u8>, values: impl Iterator<Item = Option<&'a st
         }
         line.push(b'\t');
     }
+
     line.pop();
     line.push(b'\n');
 }

@@ -59,15 +59,18 @@ pub(super) async fn find(client: &Client, namespace: &str, table: &str) -> Resul
 
 pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
     let columns: Vec<String> = copy.schema.columns.iter().map(definition).collect();
-    let (name, columns) = (copy.name(), columns.join(", "));
-    let (protect, add_key) = (protect(&name), add_key(copy)?);
+    let name = copy.name();
+    let columns = columns.join(", ");
+    let protect = protect(&name);
+    let add_key = add_key(copy)?;
     let create = format!("CREATE TABLE {name} ({columns}); {protect}; {add_key}");
     Ok(copy.client.batch_execute(&create).await?)
 }
 
 /// Drops a copy unless another object depends on it, and returns whether it did.
 pub(super) async fn drop_copy(client: &Client, namespace: &str, name: &str) -> Result<bool, Error> {
-    let (child, parent) = (child_name(namespace, name), qualified(namespace, name));
+    let child = child_name(namespace, name);
+    let parent = qualified(namespace, name);
     drop_if_unused(client, &format!("DROP TABLE IF EXISTS {child}, {parent}")).await
 }
 
@@ -102,14 +105,17 @@ impl<'a> Migration<'a> {
 
     /// Returns the old and the new definition of each column that remains.
     fn kept(&self) -> impl Iterator<Item = (&'a Column, &'a Column)> + use<'a> {
-        let (old, new) = (self.old.schema, self.new.schema);
+        let old = self.old.schema;
+        let new = self.new.schema;
         let pair = move |column| Some((column_of(old, new.field(column))?, column));
         new.columns.iter().filter_map(pair)
     }
 
     /// Returns whether the copy has a row that the backlog neither deletes nor replaces.
     pub(super) async fn has_current_rows(&self) -> Result<bool, Error> {
-        let (client, table, key) = (self.old.client, self.old.storage(), self.old.key_text());
+        let client = self.old.client;
+        let table = self.old.storage();
+        let key = self.old.key_text();
         let ask = format!(
             "SELECT EXISTS (SELECT convert_to({key}, 'UTF8') FROM {table}
                 EXCEPT SELECT key FROM consortium.backlog WHERE owner = $1 AND name = $2)"
@@ -124,11 +130,14 @@ impl<'a> Migration<'a> {
     /// Alters the copy, after deleting its rows if `empties` is true, which it must be if the
     /// key changes. Returns notes for the operator.
     pub(super) async fn run(&self, empties: bool) -> Result<Vec<String>, Trouble> {
-        let (client, table) = (self.new.client, self.new.name());
+        let client = self.new.client;
+        let table = self.new.name();
         let rows = client
             .query_typed(COLUMN_NUMBERS, &[(&table, Type::TEXT)])
             .await?;
-        let numbers: BTreeMap<String, i16> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        let numbers: BTreeMap<String, i16> =
+            rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+
         // A dropped column first gets a new name, because another column may take over its name.
         let mut retired = BTreeMap::new();
         for column in self.dropped() {
@@ -138,28 +147,37 @@ impl<'a> Migration<'a> {
                 retired.insert(&column.name[..], name);
             }
         }
+
         if empties {
             let delete = format!("DELETE FROM {}", self.old.storage());
             client.batch_execute(&delete).await?;
         }
+
         let mut names = retired.clone();
         let renamed = self.kept().filter(|(old, new)| old.name != new.name);
         names.extend(renamed.map(|(old, new)| (&old.name[..], new.name.clone())));
         self.rename(&names).await?;
 
         let changes_key = self.changes_key();
-        let retyped: Vec<_> = self.kept().filter(|(a, b)| a.kind != b.kind).collect();
+        let retyped: Vec<_> = self
+            .kept()
+            .filter(|(old, new)| old.kind != new.kind)
+            .collect();
         let columns: Vec<&str> = retyped.iter().map(|(_, new)| &new.name[..]).collect();
         let views = views::drop_dependent(client, &table, &columns, changes_key).await?;
+
         if changes_key {
             self.drop_key(&names).await?;
         }
-        let add = self.added().map(|it| format!("ADD {}", definition(it)));
+        let add = self
+            .added()
+            .map(|column| format!("ADD {}", definition(column)));
         self.alter(add.collect()).await?;
         self.retype(&retyped, !empties).await?;
         if changes_key {
             client.batch_execute(&add_key(self.new)?).await?;
         }
+
         views::restore(client, &views).await?;
 
         let mut notes = Vec::new();
@@ -175,6 +193,7 @@ impl<'a> Migration<'a> {
                      but it is no longer updated"
                 );
             }
+
             notes.push(note);
         }
         Ok(notes)
@@ -185,12 +204,15 @@ impl<'a> Migration<'a> {
         if !self.saves_dropped_values {
             return Ok(());
         }
-        let (key, table) = (self.old.key_text(), self.old.storage());
+
+        let key = self.old.key_text();
+        let table = self.old.storage();
         let value = output_text(&column.name);
         let in_copy = format!("SELECT {key}, {value} FROM {table}");
         let in_backlog = "SELECT convert_from(key, 'UTF8'), value::jsonb ->> $5 \
             FROM consortium.backlog WHERE owner = $1 AND name = $2";
-        let (height, field) = (self.height.cast_signed(), self.old.schema.field(column));
+        let height = self.height.cast_signed();
+        let field = self.old.schema.field(column);
         let values = [
             (&self.old.owner as _, Type::TEXT),
             (&self.old.table as _, Type::TEXT),
@@ -198,6 +220,7 @@ impl<'a> Migration<'a> {
             (&height as _, Type::INT8),
             (&field as _, Type::TEXT),
         ];
+
         for rows in [&in_copy, in_backlog] {
             let insert = format!(
                 "INSERT INTO consortium.dropped_values
@@ -213,41 +236,38 @@ impl<'a> Migration<'a> {
     /// Renames columns through temporary names, because they may exchange their names.
     async fn rename(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
         let table = self.new.name();
-        let (mut first, mut second) = (String::new(), String::new());
+        let mut first = String::new();
+        let mut second = String::new();
         for (index, (old, new)) in names.iter().enumerate() {
             let between = quoted(&format!("consortium/{index}"));
             first += &format!("ALTER TABLE {table} RENAME {} TO {between};", quoted(old));
             second += &format!("ALTER TABLE {table} RENAME {between} TO {};", quoted(new));
         }
+
         self.new.client.batch_execute(&(first + &second)).await
     }
 
     /// Removes the old key. `names` has the current names of the columns that were renamed.
     async fn drop_key(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
-        let (client, table) = (self.old.client, self.old.name());
+        let client = self.old.client;
+        let table = self.old.name();
         if self.old.is_keyless() {
             let child = self.old.storage();
             return client.batch_execute(&format!("DROP TABLE {child}")).await;
         }
+
         let keys = client
             .query_typed(PRIMARY_KEY, &[(&table, Type::TEXT)])
             .await?;
-        let constraint = |row: &tokio_postgres::Row| quoted(row.get(0));
-        let constraints = keys.iter().map(constraint);
-        self.alter(
-            constraints
-                .map(|it| format!("DROP CONSTRAINT {it}"))
-                .collect(),
-        )
-        .await?;
+        let drop_constraint =
+            |row: &tokio_postgres::Row| format!("DROP CONSTRAINT {}", quoted(row.get(0)));
+        self.alter(keys.iter().map(drop_constraint).collect())
+            .await?;
+
         let columns = self.old.schema.key.iter();
         let columns = columns.map(|old| quoted(names.get(&old[..]).unwrap_or(old)));
-        self.alter(
-            columns
-                .map(|it| format!("ALTER {it} DROP NOT NULL"))
-                .collect(),
-        )
-        .await
+        let allow_nulls = columns.map(|column| format!("ALTER {column} DROP NOT NULL"));
+        self.alter(allow_nulls.collect()).await
     }
 
     /// Changes the types of columns. A row that is not in the backlog has kept its text on the
@@ -272,9 +292,11 @@ impl<'a> Migration<'a> {
             }
             actions.push(action);
         }
+
         if !cleared.is_empty() {
             // The backlog will overwrite these values, which may not fit the new type.
-            let (table, key) = (self.new.storage(), self.new.key_text());
+            let table = self.new.storage();
+            let key = self.new.key_text();
             let clear = format!(
                 "UPDATE {table} SET {} WHERE convert_to({key}, 'UTF8') IN (
                     SELECT b.key FROM consortium.backlog b WHERE b.owner = $1 AND b.name = $2)",
@@ -286,6 +308,7 @@ impl<'a> Migration<'a> {
             ];
             self.new.client.execute_typed(&clear, &names).await?;
         }
+
         self.alter(actions).await
     }
 
@@ -301,7 +324,7 @@ impl<'a> Migration<'a> {
 /// Returns the columns of `schema` whose fields `other` does not have.
 fn only_in<'a>(schema: &'a Schema, other: &'a Schema) -> impl Iterator<Item = &'a Column> {
     let columns = schema.columns.iter();
-    columns.filter(|it| column_of(other, schema.field(it)).is_none())
+    columns.filter(|column| column_of(other, schema.field(column)).is_none())
 }
 
 /// Returns whether every stored value is already a value of the type `new`. PostgreSQL then does
@@ -325,11 +348,19 @@ fn add_key(copy: TableCopy<'_>) -> Result<String, Trouble> {
             key.join(", ")
         ));
     }
-    if copy.schema.columns.iter().any(|it| it.name == SERIAL) {
+
+    if copy
+        .schema
+        .columns
+        .iter()
+        .any(|column| column.name == SERIAL)
+    {
         let what = format!("the column name {SERIAL} is reserved");
         return Err(Trouble::fault(what, ASK_OWNER));
     }
-    let (child, serial) = (copy.storage(), quoted(SERIAL));
+
+    let child = copy.storage();
+    let serial = quoted(SERIAL);
     Ok(format!(
         "CREATE TABLE {child} ({serial} text COLLATE \"C\" PRIMARY KEY) INHERITS ({table}); {}",
         protect(&child)

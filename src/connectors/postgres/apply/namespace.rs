@@ -69,6 +69,7 @@ pub(super) async fn ensure(
     let name = source.namespace.as_ref().or(chosen);
     let name = name.cloned().unwrap_or_else(|| schema_name(owner));
     let uses = uses(client, &name).await?;
+
     let is_new = source.namespace.is_none();
     // The operator may put a schema on a search path on purpose, by naming it or once it exists.
     let is_chosen = chosen.is_some() || source.is_namespace_chosen;
@@ -90,10 +91,12 @@ pub(super) async fn ensure(
     if let Some(why) = refusal {
         return Err(unusable(owner, &name, why));
     }
+
     if !uses.is_schema {
         let create = format!("CREATE SCHEMA {}", quoted(&name));
         client.batch_execute(&create).await?;
     }
+
     source.namespace = Some(name.clone());
     source.is_namespace_chosen = is_chosen;
     Ok(name)
@@ -110,6 +113,7 @@ pub(super) async fn review(
     let Some(old) = &source.namespace else {
         return Ok(());
     };
+
     let old_uses = uses(client, old).await?;
     let Some(new) = plan.schemas.get(owner) else {
         if old_uses.is_role && !source.is_namespace_chosen {
@@ -120,6 +124,7 @@ pub(super) async fn review(
         }
         return Ok(());
     };
+
     if new != old {
         if is_reserved(new) || uses(client, new).await?.is_schema {
             return Err(unusable(owner, new, "that name is reserved or in use"));
@@ -129,6 +134,7 @@ pub(super) async fn review(
             client.batch_execute(&rename).await?;
         }
     }
+
     source.namespace = Some(new.clone());
     source.is_namespace_chosen = true;
     Ok(())

@@ -85,6 +85,7 @@ impl<'a> Owner<'a> {
             self.source.retry.on_changes();
             self.write(transaction).await.map_err(Trouble::into_halt)?;
         }
+
         if transaction.buffered.is_fill && self.plan.has_history {
             self.record_disappeared(&transaction.at).await?;
         }
@@ -96,6 +97,7 @@ impl<'a> Owner<'a> {
         let start = Instant::now();
         self.source.is_deferred = false;
         self.source.fault = self.attempt(None).await?;
+
         if let Some(fault) = self.source.fault.take() {
             let ask = "SELECT current_setting('server_version_num')::int4 / 10000";
             let ours: i32 = self.client.query_typed_one(ask, &[]).await?.get(0);
@@ -111,10 +113,12 @@ impl<'a> Owner<'a> {
     /// Applies `transaction`, or the backlog if there is none. If that fails because of this
     /// member's tables, undoes all changes and returns the reason.
     async fn attempt(&mut self, transaction: Option<&Transaction>) -> Result<Option<Fault>, Halt> {
-        let (start, mut held) = (Instant::now(), Vec::new());
-        if transaction.is_none() {
-            held = backlog::tables(self.client, self.name).await?;
-        }
+        let start = Instant::now();
+        let held = match transaction {
+            Some(_) => Vec::new(),
+            None => backlog::tables(self.client, self.name).await?,
+        };
+
         // The state of these tables is restored if the savepoint is rolled back.
         let mut before = Vec::new();
         for (name, table) in &self.source.tables {
@@ -139,15 +143,18 @@ impl<'a> Owner<'a> {
                 return Ok(Some(fault));
             }
         }
+
         for (name, table) in before {
             if self.source.tables[&name] != table {
                 self.source.unsaved.insert(name);
             }
         }
+
         if let Some(received) = self.source.received.take() {
             self.source.position = received.position;
             self.source.height = received.height;
         }
+
         for note in &self.notes {
             self.plan.report.note(&plain(note));
         }
@@ -169,20 +176,24 @@ impl<'a> Owner<'a> {
                 format!("{ASK_OWNER}, and then you must add --again"),
             ));
         }
+
         for name in held {
             match self.source.tables.get_mut(name) {
                 Some(table) => table.is_held = true,
                 None => return Err(self.about(name, without_schema())),
             }
         }
+
         let due = self.source.names(Table::is_due);
         for name in &due {
             let prepared = self.prepare(name).await;
             prepared.map_err(|trouble| self.about(name, trouble))?;
         }
+
         if let Some(transaction) = transaction {
             self.write(transaction).await?;
         }
+
         for name in &due {
             let released = self.release(name).await;
             released.map_err(|trouble| self.about(name, trouble))?;
@@ -213,13 +224,16 @@ impl<'a> Owner<'a> {
         if !table.is_held {
             return Ok(());
         }
+
         let schema = table.target()?;
         table.is_converting = table.awaits_conversion(&schema);
         if table.is_converting {
             return Ok(());
         }
+
         table.is_held = false;
         self.migrate(name, schema).await?;
+
         let backlog = self.backlog(name);
         let mut reader = backlog.read();
         while let Some(rows) = reader.next().await? {
@@ -233,12 +247,14 @@ impl<'a> Owner<'a> {
     /// from the ledger into the backlog.
     async fn migrate(&mut self, name: &str, schema: Schema) -> Result<(), Trouble> {
         let mut table = self.source.tables[name].clone();
+
         let found = match &self.source.namespace {
             Some(namespace) => migrate::find(self.client, namespace, name).await?,
             None => Found::Nothing,
         };
         let is_known = table.applied.is_some();
         let has_copy = is_known && !table.is_absent && found == Found::Copy;
+
         // The copy of a table that is no longer shared is not created again once it is gone.
         let is_unwanted = self.plan.drops_removed || is_known && !has_copy;
         table.is_absent = schema.ended.is_some() && is_unwanted;
@@ -246,6 +262,7 @@ impl<'a> Owner<'a> {
             let namespace = self.copy(name, &schema).namespace;
             table.is_absent = migrate::drop_copy(self.client, namespace, name).await?;
         }
+
         let needs_rows = if table.is_absent {
             false
         } else if has_copy {
@@ -258,10 +275,12 @@ impl<'a> Owner<'a> {
             let what = "a relation of that name exists and was not created by apply";
             return Err(Trouble::fault(what, "rename or drop it"));
         };
+
         if needs_rows && !table.is_replaced {
             table.hidden_fields.clear();
             self.reload(name).await?;
         }
+
         table.applied = Some(schema);
         table.pending = None;
         table.is_replaced = false;
@@ -283,21 +302,27 @@ impl<'a> Owner<'a> {
             height: self.source.newest().height,
             saves_dropped_values: !self.plan.drops_removed,
         };
+
         // `share` deletes all rows before it changes a key, and never reuses a field. Its earlier
         // releases did neither.
         let needs_rows = table.is_replaced
-            || migration.added().any(|it| table.may_hide(new.field(it)))
+            || migration
+                .added()
+                .any(|column| table.may_hide(new.field(column)))
             || migration.changes_key() && migration.has_current_rows().await?;
+
         let empties = needs_rows || migration.changes_key();
         let notes = migration.run(empties).await?;
+
         if empties && !needs_rows {
             self.backlog(name).on_emptied_copy().await?;
         }
         if empties {
             table.hidden_fields.clear();
         } else {
-            table.hide(migration.dropped().map(|it| old.field(it).into()));
+            table.hide(migration.dropped().map(|column| old.field(column).into()));
         }
+
         let owner = self.name;
         let notes = notes.iter().map(|note| format!("{owner}.{name}: {note}"));
         self.notes.extend(notes);
@@ -306,7 +331,8 @@ impl<'a> Owner<'a> {
 
     /// Replaces the backlog of a table by all its rows after the last complete transaction.
     async fn reload(&self, table: &str) -> Result<(), Trouble> {
-        let (owner, ledger) = (self.name, &self.plan.ledger);
+        let owner = self.name;
+        let ledger = &self.plan.ledger;
         let unavailable = |why: &str| {
             Trouble::fault(
                 format!("its rows cannot be reloaded from the ledger yet: {why}"),
@@ -314,6 +340,7 @@ impl<'a> Owner<'a> {
             )
         };
         let of_ledger = |(Halt::Passing(why) | Halt::Stop(why, _))| unavailable(&why);
+
         let newest = self.source.newest();
         let state = State::At(newest.height);
         let position = ledger.get(Place::Position.key(owner), state).await;
@@ -322,18 +349,26 @@ impl<'a> Owner<'a> {
         if position.unwrap_or_default() != newest.position {
             return Err(unavailable("the block contains further changes"));
         }
+
         let backlog = self.backlog(table);
         backlog.clear().await?;
+
         let mut listing = ledger.list(Place::Row(table, "").key(owner), state);
-        let (mut rows, mut bytes, mut fetched) = (Rows::new(), 0, BTreeSet::new());
+        let mut rows = Rows::new();
+        let mut bytes = 0;
+        let mut fetched = BTreeSet::new();
         while let Some((key, stored)) = listing.next().await.map_err(of_ledger)? {
             let whole = match LargeRow::of(&stored) {
                 Some(head) => self.fetch(&head, &mut fetched).await.map_err(of_ledger)?,
                 None => rows::sanitize(&stored),
             };
+
             bytes += key.len() + whole.len();
-            let (existed, row) = (false, Some(whole));
-            rows.insert(key, NetChange { existed, row });
+            let change = NetChange {
+                existed: false,
+                row: Some(whole),
+            };
+            rows.insert(key, change);
             if bytes > BATCH_BYTES_MAX {
                 backlog.add(&mem::take(&mut rows)).await?;
                 bytes = 0;
@@ -356,13 +391,22 @@ impl<'a> Owner<'a> {
 
     /// Writes the rows of `transaction` in batches.
     async fn write(&mut self, transaction: &Transaction) -> Result<(), Trouble> {
-        let (client, owner, report) = (self.client, self.name, self.plan.report);
-        let (buffer, buffered) = (Buffer { client, owner }, &transaction.buffered);
+        let report = self.plan.report;
+        let buffer = Buffer {
+            client: self.client,
+            owner: self.name,
+        };
+        let buffered = &transaction.buffered;
         if buffered.rows >= SHOWN_ROWS {
             report.begin("write", buffered.rows);
         }
-        let (mut parts, mut bytes, mut done) = (Vec::new(), 0, 0);
-        let (mut fetched, mut schemas, mut next) = (BTreeSet::new(), None, None);
+
+        let mut parts = Vec::new();
+        let mut bytes = 0;
+        let mut done = 0;
+        let mut fetched = BTreeSet::new();
+        let mut schemas = None;
+        let mut next = None;
         for number in 1..=buffered.parts {
             let part = buffer.part(number).await?;
             bytes += part.bytes().len();
@@ -370,6 +414,7 @@ impl<'a> Owner<'a> {
             if bytes < PREPARED_BYTES {
                 continue;
             }
+
             bytes = 0;
             let schemas = schemas.get_or_insert_with(|| self.schemas()).clone();
             let started = Preparation::start(mem::take(&mut parts), schemas, self.plan.has_history);
@@ -380,10 +425,12 @@ impl<'a> Owner<'a> {
                 report.advance(done);
             }
         }
+
         if let Some(last) = next {
             done += self.write_prepared(last, transaction, &mut fetched).await?;
             report.advance(done);
         }
+
         let mut rest = decode_all(&parts)?;
         rest.extend_from_slice(&transaction.changes);
         self.write_changes(rest, transaction, &mut fetched).await?;
@@ -393,9 +440,15 @@ impl<'a> Owner<'a> {
 
     /// Returns the definitions of the copies that take rows. They do not change during a write.
     fn schemas(&self) -> Schemas {
-        let takes_rows = |it: &Table| !self.source.is_deferred && !it.is_held && !it.is_absent;
-        let tables = self.source.tables.iter().filter(|(_, it)| takes_rows(it));
-        let applied = tables.filter_map(|(name, it)| Some((name.clone(), it.applied.clone()?)));
+        let takes_rows =
+            |table: &Table| !self.source.is_deferred && !table.is_held && !table.is_absent;
+        let tables = self
+            .source
+            .tables
+            .iter()
+            .filter(|(_, table)| takes_rows(table));
+        let applied =
+            tables.filter_map(|(name, table)| Some((name.clone(), table.applied.clone()?)));
         Schemas::new(applied.collect())
     }
 
@@ -433,17 +486,20 @@ impl<'a> Owner<'a> {
         transaction: &Transaction,
         fetched: &mut BTreeSet<u64>,
     ) -> Result<(), Trouble> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for mut change in changes {
-            if let Some(stored) = change.row.as_ref().filter(|it| !fields::is_ordinary(it)) {
+            if let Some(stored) = change.row.as_ref().filter(|row| !fields::is_ordinary(row)) {
                 change.row = Some(
                     self.whole_row(stored, &transaction.buffered, fetched)
                         .await?,
                 );
             }
+
             bytes += change.bytes();
             self.source.retry.on_new_rows(change.bytes());
             batch.push(change);
+
             if bytes > BATCH_BYTES_MAX {
                 self.write_batch(mem::take(&mut batch), &transaction.at)
                     .await?;
@@ -463,7 +519,9 @@ impl<'a> Owner<'a> {
         let Some(head) = LargeRow::of(stored.as_bytes()) else {
             return Ok(rows::sanitize(stored.as_bytes()));
         };
-        let (client, owner) = (self.client, self.name);
+
+        let client = self.client;
+        let owner = self.name;
         let pieces = Buffer { client, owner }.take_pieces(&head).await?;
         Ok(match head.join(&pieces) {
             Ok(row) => rows::sanitize(row.as_bytes()),
@@ -500,16 +558,21 @@ impl<'a> Owner<'a> {
         inspection: Option<Inspection>,
     ) -> Result<(), Trouble> {
         let table = self.source.tables.get(name);
-        if self.source.is_deferred || table.is_some_and(|it| it.is_held) {
+        if self.source.is_deferred || table.is_some_and(|table| table.is_held) {
             return Ok(self.backlog(name).add(rows).await?);
         }
-        if table.is_some_and(|it| it.is_absent) {
+        if table.is_some_and(|table| table.is_absent) {
             return Ok(());
         }
-        let schema = table.and_then(|it| it.applied.as_ref());
+
+        let schema = table.and_then(|table| table.applied.as_ref());
         let copy = self.copy(name, schema.ok_or_else(without_schema)?);
-        let inspection = inspection.map_or_else(|| inspect(copy.schema, rows), Ok)?;
+        let inspection = match inspection {
+            Some(inspection) => inspection,
+            None => inspect(copy.schema, rows)?,
+        };
         let unknown_fields = copy.write(rows, inspection).await?;
+
         if self.table(name).hide(unknown_fields) {
             self.source.unsaved.insert(name.into());
         }
@@ -525,11 +588,13 @@ impl<'a> Owner<'a> {
                     .into(),
                 Some(schema) if !table.is_absent => {
                     let copy = self.copy(name, schema);
-                    let (key, storage) = (copy.key_text(), copy.storage());
+                    let key = copy.key_text();
+                    let storage = copy.storage();
                     format!("SELECT convert_to({key}, 'UTF8') FROM {storage}")
                 }
                 Some(_) | None => continue,
             };
+
             history::record_disappeared(self.client, self.name, name, &present, at).await?;
         }
         Ok(())

@@ -54,16 +54,22 @@ fn prepare(changes: Vec<Change>, schemas: &Schemas, has_history: bool) -> Prepar
     if has_history || !values.all(fields::is_ordinary) {
         return Prepared::Changes(changes);
     }
+
     // The text for `COPY` can be many times as long as its rows. To bound memory, the remaining
     // tables are inspected only when they are written.
     let mut text_bytes = 0;
     let inspected = |(name, rows): (String, Rows)| {
-        let schema = schemas.get(&name).filter(|_| text_bytes < BATCH_BYTES_MAX);
-        let inspection = schema.and_then(|it| inspect(it, &rows).ok());
-        let text = inspection.as_ref().and_then(|it| it.copy_text.as_ref());
+        let inspection = match schemas.get(&name) {
+            Some(schema) if text_bytes < BATCH_BYTES_MAX => inspect(schema, &rows).ok(),
+            _ => None,
+        };
+        let text = inspection
+            .as_ref()
+            .and_then(|found| found.copy_text.as_ref());
         text_bytes += text.map_or(0, Vec::capacity);
         (name, rows, inspection)
     };
+
     Prepared::Merged {
         changes_count: changes.len() as u64,
         bytes: changes.iter().map(Change::bytes).sum(),

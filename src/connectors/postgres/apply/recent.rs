@@ -38,6 +38,7 @@ pub(super) async fn page(
         sleep(AGAIN).await;
         page = plan.ledger.page(query, State::Since(0)).await?;
     }
+
     let height = page.height;
     if page.sequence < next {
         let older = format!(
@@ -49,6 +50,7 @@ pub(super) async fn page(
         }
         plan.report.note(&older);
     }
+
     if let Some(age) = page.stale_for {
         let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
         plan.report.note(&format!(
@@ -56,5 +58,6 @@ pub(super) async fn page(
              too few members confirm it"
         ));
     }
+
     Ok(page)
 }

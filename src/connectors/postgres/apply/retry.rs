@@ -68,7 +68,10 @@ impl Retry {
         let work = (now - start).saturating_sub(mem::take(&mut self.allowance));
         let earlier = self.balanced_at.filter(|at| *at > now - work);
         let balanced_at = earlier.unwrap_or(now - work) + work * 2;
-        let debt = (balanced_at.saturating_duration_since(now)).min(DEBT_MOST + REST_MOST);
+        let debt = balanced_at
+            .saturating_duration_since(now)
+            .min(DEBT_MOST + REST_MOST);
+
         self.balanced_at = Some(now + debt);
         self.rests_until = Some(now + debt.saturating_sub(DEBT_MOST));
     }

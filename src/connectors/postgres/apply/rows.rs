@@ -48,9 +48,11 @@ pub(super) type Object = BTreeMap<String, Value>;
 pub(super) fn merge(changes: Vec<Change>) -> BTreeMap<String, Rows> {
     let mut tables = BTreeMap::<String, Rows>::new();
     for change in changes {
-        let (existed, row) = (change.existed, None);
         let rows = tables.entry(change.table).or_default();
-        let net = rows.entry(change.key).or_insert(NetChange { existed, row });
+        let net = rows.entry(change.key).or_insert(NetChange {
+            existed: change.existed,
+            row: None,
+        });
         net.row = change.row;
     }
     tables
@@ -65,6 +67,7 @@ pub(super) fn sanitize(row: &[u8]) -> String {
         Some(left_out) if field.is_empty() => left_out.iter().all(is_text),
         _ => !field.is_empty() && !field.contains('\0') && (value.is_null() || is_text(value)),
     };
+
     match serde_json::from_slice::<Object>(row) {
         Ok(object) if object.iter().all(is_valid) => {
             serde_json::to_string(&object).expect("a row must serialise to JSON")
@@ -111,6 +114,7 @@ impl TableCopy<'_> {
                 (false, None) => {}
             }
         }
+
         let mut deleted = Parameters::default();
         for (key, row) in &deleted_keys {
             deleted.push(key, row);
@@ -120,7 +124,8 @@ impl TableCopy<'_> {
         let mut values = Vec::new();
         let mut same = Vec::new();
         for (column, is_canonical) in self.schema.columns.iter().zip(inspection.is_canonical) {
-            let (name, text) = (quoted(&column.name), self.text(column));
+            let name = quoted(&column.name);
+            let text = self.text(column);
             if self.schema.key.contains(&column.name) {
                 same.push(format!("t.{name} = {text}::{}", column.kind));
             }
@@ -131,12 +136,16 @@ impl TableCopy<'_> {
                 exact_cast(&text, column, "u.key")
             });
         }
+
         if self.is_keyless() {
             same.push(format!("t.{} = u.key", quoted(SERIAL)));
             names.push(quoted(SERIAL));
             values.push("u.key".into());
         }
-        let (names, values, same) = (names.join(", "), values.join(", "), same.join(" AND "));
+
+        let names = names.join(", ");
+        let values = values.join(", ");
+        let same = same.join(" AND ");
         let table = self.storage();
 
         // Delete rows before inserting any. Keys such as 1.0 and 1.00 differ on the ledger but are
@@ -144,12 +153,15 @@ impl TableCopy<'_> {
         // be deleted.
         let delete = format!("DELETE FROM {table} t USING {ROWS} WHERE {same}");
         self.change_all(&delete, &deleted).await?;
+
         let update = format!("UPDATE {table} t SET ({names}) = ROW({values}) FROM {ROWS}");
         self.change_all(&format!("{update} WHERE {same}"), &updated)
             .await?;
+
         let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
         let is_many = inserted.rows.len() >= COPY_ROWS_MIN;
-        if let Some(text) = inspection.copy_text.filter(|_| is_many)
+        if is_many
+            && let Some(text) = inspection.copy_text
             && self.can_start_copy(&insert).await?
         {
             let copy = format!("COPY {table} ({names}) FROM STDIN");
@@ -162,6 +174,7 @@ impl TableCopy<'_> {
         } else if !inserted.rows.is_empty() {
             self.insert(&insert, &inserted).await?;
         }
+
         Ok(inspection.unknown_fields)
     }
 
@@ -182,6 +195,7 @@ impl TableCopy<'_> {
     /// trigger objects. `COPY` also refuses row-level security, and would ignore rules.
     async fn can_start_copy(&self, insert: &str) -> Result<bool, Trouble> {
         self.insert(insert, &Parameters::default()).await?;
+
         let ask = "SELECT NOT (relrowsecurity OR relhasrules) FROM pg_class \
                    WHERE oid = $1::regclass";
         let table = self.storage();
@@ -194,6 +208,7 @@ impl TableCopy<'_> {
         if rows.rows.is_empty() {
             return Ok(());
         }
+
         let first_missed = format!(
             "WITH met AS ({statement} RETURNING u.n) SELECT $2[min(n)] FROM ( \
              SELECT generate_series(1, cardinality($2)) EXCEPT SELECT n FROM met) missed(n)"
@@ -202,6 +217,7 @@ impl TableCopy<'_> {
             (&rows.rows as _, Type::TEXT_ARRAY),
             (&rows.keys as _, Type::TEXT_ARRAY),
         ];
+
         let missed = self.client.query_typed_one(&first_missed, &values).await?;
         match missed.get::<_, Option<&str>>(0) {
             Some(key) => Err(Trouble::fault(

@@ -144,8 +144,10 @@ impl Table {
             let old = old.and_then(|old| column_of(old, new.field(column)));
             old.is_some_and(|old| !keeps_text(&old.kind, &column.kind))
         };
+
         let mut columns = new.columns.iter();
-        !new.converting.is_empty() || columns.any(|it| new.is_converting(it) && has_new_text(it))
+        !new.converting.is_empty()
+            || columns.any(|column| new.is_converting(column) && has_new_text(column))
     }
 
     /// Adds to `hidden_fields`, and returns whether that changed anything.
@@ -176,7 +178,10 @@ impl Table {
 
 /// Returns the column of `schema` whose values are stored under `field`.
 pub(super) fn column_of<'a>(schema: &'a Schema, field: &str) -> Option<&'a Column> {
-    schema.columns.iter().find(|it| schema.field(it) == field)
+    schema
+        .columns
+        .iter()
+        .find(|column| schema.field(column) == field)
 }
 
 pub(super) fn without_schema() -> Trouble {

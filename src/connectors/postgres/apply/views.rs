@@ -36,8 +36,10 @@ pub(super) async fn drop_dependent(
     if columns.is_empty() && !includes_key {
         return Ok(Vec::new());
     }
+
     // With this lock, nobody can create another view on the table in the meantime.
     client.batch_execute(&format!("LOCK {table}")).await?;
+
     let values = [
         (&table as _, Type::TEXT),
         (&columns as _, Type::TEXT_ARRAY),
@@ -50,6 +52,7 @@ pub(super) async fn drop_dependent(
         grant: row.get(2),
     };
     let views: Vec<View> = rows.await?.iter().map(view).collect();
+
     for view in views.iter().rev() {
         let statement = format!("DROP VIEW {}", view.name);
         let dropped = client.batch_execute(&statement).await;
@@ -70,6 +73,7 @@ pub(super) async fn restore(client: &Client, views: &[View]) -> Result<(), Troub
 impl View {
     async fn restore(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
         client.batch_execute(&self.create).await?;
+
         let name = [(&self.name as _, Type::TEXT)];
         let revoke: String = client.query_typed_one(REVOKE, &name).await?.get(0);
         let statements = format!("{revoke}; {}", self.grant);

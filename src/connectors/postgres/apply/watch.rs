@@ -32,7 +32,7 @@ pub(super) struct Applied {
 
 impl Applied {
     pub(super) fn note(&mut self, sources: &BTreeMap<String, Source>) {
-        let totals = |(owner, it): (&String, &Source)| (owner.clone(), it.position.totals);
+        let totals = |(owner, source): (&String, &Source)| (owner.clone(), source.position.totals);
         self.totals = sources.iter().map(totals).collect();
     }
 
@@ -48,12 +48,15 @@ impl Applied {
         };
         for (owner, Position { totals, .. }) in shared {
             let here = self.totals.get(owner).copied().unwrap_or_default();
-            lag.rows = (lag.rows).saturating_add(totals.rows.saturating_sub(here.rows));
-            lag.bytes = (lag.bytes).saturating_add(totals.bytes.saturating_sub(here.bytes));
+            let rows = totals.rows.saturating_sub(here.rows);
+            let bytes = totals.bytes.saturating_sub(here.bytes);
+            lag.rows = lag.rows.saturating_add(rows);
+            lag.bytes = lag.bytes.saturating_add(bytes);
         }
-        match self.since.filter(|_| lag.rows > 0) {
-            Some(since) => lag.seconds = age(since),
-            None => self.since = Some(SystemTime::now()),
+
+        match self.since {
+            Some(since) if lag.rows > 0 => lag.seconds = age(since),
+            _ => self.since = Some(SystemTime::now()),
         }
         lag
     }
@@ -84,7 +87,7 @@ pub(super) async fn audience_positions(
             let key = Place::Position.key(owner);
             let held = plan.ledger.get(key, State::Since(height)).await;
             let position = held.ok().flatten();
-            let position = position.and_then(|it| serde_json::from_slice(&it).ok());
+            let position = position.and_then(|json| serde_json::from_slice(&json).ok());
             found.extend(position.map(|position| (owner.clone(), position)));
         }
     }
@@ -107,12 +110,14 @@ async fn positions_and_end(
     height: u64,
 ) -> Result<(Vec<(String, Position)>, u64), Halt> {
     let mut end = 0;
-    let (mut next, mut found) = (Some(Query::Spaces(Range::of(TABLES))), Vec::new());
+    let mut next = Some(Query::Spaces(Range::of(TABLES)));
+    let mut found = Vec::new();
     while let Some(query) = next {
         let page = plan.ledger.page(&query, State::Since(height)).await?;
         end = page.sequence;
         let answer = page.answer;
         next = query.after(&answer);
+
         for space in answer.spaces {
             let prefix = String::from_utf8_lossy(&space.prefix);
             let owner = prefix.trim_start_matches(TABLES).trim_end_matches('/');
@@ -120,7 +125,9 @@ async fn positions_and_end(
                 let held = plan
                     .ledger
                     .get(Place::Position.key(owner), State::Since(height));
-                let position = held.await?.and_then(|it| serde_json::from_slice(&it).ok());
+                let position = held
+                    .await?
+                    .and_then(|json| serde_json::from_slice(&json).ok());
                 found.extend(position.map(|position| (owner.to_owned(), position)));
             }
         }

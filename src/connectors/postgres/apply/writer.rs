@@ -84,15 +84,18 @@ impl<'a> Writer<'a> {
         require_utf8(&client).await?;
         alone(&client, "apply").await?;
         client.batch_execute(SETTINGS).await?;
+
         client.batch_execute(BEGIN).await?;
         state::set_up(&client).await?;
         let stored = state::load(&client).await?;
         let is_fill_due = plan.is_again.get() || is_fill_due(plan, stored.as_ref())?;
+
         // If the stored position belongs to another ledger, ignore it and start at event 0.
         let chain = plan.ledger.rules.chain().to_string();
         let here = stored.as_ref().filter(|stored| stored.chain == chain);
         let next = here.map_or(0, |stored| stored.next);
-        let (saved, sources) = stored.map(|it| (it.next, it.sources)).unzip();
+        let (saved, sources) = stored.map(|stored| (stored.next, stored.sources)).unzip();
+
         let mut writer = Self {
             plan,
             applied,
@@ -112,6 +115,7 @@ impl<'a> Writer<'a> {
             incomplete: BTreeMap::new(),
             incomplete_bytes: 0,
         };
+
         writer.review().await?;
         writer.sql = Box::pin(Sql::open(plan, signals, &writer.client)).await?;
         writer.client.batch_execute("COMMIT").await?;
@@ -121,10 +125,12 @@ impl<'a> Writer<'a> {
 
     /// Takes account of new options, and of copies that were dropped while `apply` was not running.
     async fn review(&mut self) -> Result<(), Halt> {
-        let (plan, client) = (self.plan, &self.client);
+        let plan = self.plan;
+        let client = &self.client;
         for (owner, source) in &mut self.sources {
             let reviewed = namespace::review(client, plan, owner, source).await;
             reviewed.map_err(Trouble::into_stop)?;
+
             let copies = strays::copies(client, source).await?;
             for (name, table) in &mut source.tables {
                 let is_unwanted = plan.drops_removed && table.condition() == Condition::Ended;
@@ -135,6 +141,7 @@ impl<'a> Writer<'a> {
                     source.unsaved.insert(name.clone());
                 }
             }
+
             note_ended(plan, owner, source, source.tables.keys());
             source.save(client, owner).await?;
         }
@@ -168,7 +175,9 @@ impl<'a> Writer<'a> {
     /// Returns the time until a commit should try to apply a member's backlog, or to reload an
     /// audience or a space.
     pub(super) fn until_retry(&self) -> Option<Duration> {
-        let waits = self.deferred().map(|(_, it)| it.retry.wait(Instant::now()));
+        let waits = self
+            .deferred()
+            .map(|(_, source)| source.retry.wait(Instant::now()));
         let spaces = self.sql.as_ref().and_then(Sql::until_due);
         waits.chain(self.until_audiences()).chain(spaces).min()
     }
@@ -187,6 +196,7 @@ impl<'a> Writer<'a> {
         if let Some(sql) = &mut self.sql {
             self.has_sql_changed |= sql.take(event).await?;
         }
+
         let is_shared = event.event.sequence >= self.next && self.take_shared(event).await?;
         Ok(is_shared || self.has_sql_changed)
     }
@@ -203,16 +213,23 @@ impl<'a> Writer<'a> {
             Some(Operation::ChangeReaders(prefix, _)) => self.on_readers(&prefix, event),
             Some(_) | None => {}
         }
+
         if parts.is_empty() {
             return Ok(false);
         }
+
         let stamp = Stamp::of(event);
         self.applied.borrow_mut().works_on(stamp.time_us);
+
         for (owner, part) in parts {
             self.source(&owner).hear(stamp.time_us);
             let was_open =
                 self.source(&owner).waiting.is_some() || self.incomplete.contains_key(&owner);
-            if part.position.as_ref().map_or(was_open, |it| it.is_open()) {
+            if part
+                .position
+                .as_ref()
+                .map_or(was_open, |position| position.is_open())
+            {
                 self.put_aside(&owner, part).await?;
             } else {
                 self.finish(&owner, part, &stamp).await?;
@@ -226,6 +243,7 @@ impl<'a> Writer<'a> {
         let client = self.begun().await?;
         Buffer { client, owner }.clear().await?;
         self.take_incomplete(owner);
+
         let source = self.source(owner);
         for name in source.names(|table| table.buffered.is_some()) {
             source.table_mut(&name).buffered = None;
@@ -234,6 +252,7 @@ impl<'a> Writer<'a> {
         for name in source.names(|table| table.applied.is_none()) {
             source.remove_table(&name);
         }
+
         source.position_flaw = None;
         source.has_too_many_tables = false;
         source.waiting = None;
@@ -243,10 +262,9 @@ impl<'a> Writer<'a> {
     /// Starts reloading the tables of `owner`. The parts that follow contain all of its rows.
     pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
         self.discard_incomplete(owner).await?;
-        self.source(owner)
-            .waiting
-            .insert(Waiting::default())
-            .is_fill = true;
+
+        let waiting = self.source(owner).waiting.insert(Waiting::default());
+        waiting.is_fill = true;
         Ok(())
     }
 
@@ -254,12 +272,15 @@ impl<'a> Writer<'a> {
     /// deletes their metadata. `shared` lists the tables in that state.
     pub(super) async fn drop_strays(&mut self, shared: &Tables) -> Result<(), Halt> {
         self.begun().await?;
-        let (plan, client) = (self.plan, &self.client);
+        let plan = self.plan;
+        let client = &self.client;
         for (owner, source) in &mut self.sources {
             if plan.excepted.contains(owner) || source.subscription.is_some() {
                 continue;
             }
-            let is_shared = |name: &String| shared.get(owner).is_some_and(|it| it.contains(name));
+
+            let is_shared =
+                |name: &String| shared.get(owner).is_some_and(|names| names.contains(name));
             let namespace = source.namespace.clone().unwrap_or_default();
             for table in strays::copies(client, source).await? {
                 // If our metadata does not list this table's name, drop the table only with
@@ -268,6 +289,7 @@ impl<'a> Writer<'a> {
                 {
                     continue;
                 }
+
                 let name = qualified(&namespace, &table);
                 let note = if migrate::drop_copy(client, &namespace, &table).await? {
                     format!("drops {name}, because the ledger has no such table")
@@ -276,11 +298,13 @@ impl<'a> Writer<'a> {
                 };
                 plan.report.note(&plain(&note));
             }
+
             for name in source.names(|_| true) {
                 if !is_shared(&name) {
                     source.remove_table(&name);
                 }
             }
+
             if !shared.contains_key(owner) {
                 Buffer { client, owner }.clear().await?;
                 backlog::clear_all(client, owner).await?;
@@ -298,6 +322,7 @@ impl<'a> Writer<'a> {
             self.source(owner).waiting.get_or_insert_default();
         }
         self.buffer_all_but_rows(owner, &mut part).await?;
+
         self.incomplete_bytes += part.changes.iter().map(Change::bytes).sum::<usize>();
         let rows = self.incomplete.entry(owner.into()).or_default();
         rows.append(&mut part.changes);
@@ -336,6 +361,7 @@ impl<'a> Writer<'a> {
         if part.position.is_some() {
             source.position_flaw = None;
         }
+
         for (name, schema) in mem::take(&mut part.schemas) {
             source.buffer(&name, Definition::valid(schema));
         }
@@ -347,7 +373,8 @@ impl<'a> Writer<'a> {
                     report.note(&plain(&note));
                 }
                 Some(Place::Schema(name)) => {
-                    let text = value.map(|it| String::from_utf8(it.into()).unwrap_or_default());
+                    let text =
+                        value.map(|bytes| String::from_utf8(bytes.into()).unwrap_or_default());
                     source.buffer(
                         name,
                         text.map_or(Definition::Deleted, Definition::Unreadable),
@@ -358,6 +385,7 @@ impl<'a> Writer<'a> {
                 Some(Place::Row(..)) | None => {}
             }
         }
+
         for piece in &part.pieces {
             let client = self.begun().await?;
             Buffer { client, owner }.add_piece(piece).await?;
@@ -374,6 +402,7 @@ impl<'a> Writer<'a> {
     ) -> Result<(), Halt> {
         let mut changes = self.take_incomplete(owner);
         changes.append(&mut last.changes);
+
         let source = self.source(owner);
         let has_only_rows =
             source.waiting.is_none() && source.position_flaw.is_none() && has_only_rows(&last);
@@ -384,6 +413,7 @@ impl<'a> Writer<'a> {
             }
             self.buffer_all_but_rows(owner, &mut last).await?;
         }
+
         let source = self.source(owner);
         source.received = Some(Received {
             position: last.position.unwrap_or_else(|| source.newest().position),
@@ -392,6 +422,7 @@ impl<'a> Writer<'a> {
         if has_only_rows {
             return self.gather(owner, changes, at).await;
         }
+
         let transaction = Transaction {
             buffered: source.waiting.take().unwrap_or_default(),
             changes,
@@ -405,6 +436,7 @@ impl<'a> Writer<'a> {
             source.retry = Retry::default();
             backlog::clear_all(&self.client, owner).await?;
         }
+
         self.owner(owner).settle(&transaction).await?;
         let client = &self.client;
         Buffer { client, owner }.clear().await?;
@@ -425,6 +457,7 @@ impl<'a> Writer<'a> {
             self.gathered_bytes += change.bytes();
             gathered.changes.push(change);
         }
+
         if self.gathered_bytes > BATCH_BYTES_MAX {
             self.flush().await?;
         }
@@ -450,13 +483,15 @@ impl<'a> Writer<'a> {
         self.flush().await?;
         self.tend_audiences().await?;
         self.buffer_incomplete().await?;
+
         let now = Instant::now();
         let due = self
             .deferred()
-            .filter(|(_, it)| it.retry.wait(now).is_zero());
+            .filter(|(_, source)| source.retry.wait(now).is_zero());
         for owner in Vec::from_iter(due.map(|(owner, _)| owner.clone())) {
             self.owner(&owner).retry().await?;
         }
+
         for owner in mem::take(&mut self.changed) {
             let source = self.sources.entry(owner.clone()).or_default();
             note_ended(self.plan, &owner, source, source.unsaved.iter());
@@ -467,8 +502,12 @@ impl<'a> Writer<'a> {
         }
         state::save_position(&self.client, self.plan, self.next).await?;
         self.client.batch_execute("COMMIT").await?;
-        self.sql.iter_mut().for_each(Sql::on_commit);
-        (self.is_begun, self.has_sql_changed) = (false, false);
+
+        if let Some(sql) = &mut self.sql {
+            sql.on_commit();
+        }
+        self.is_begun = false;
+        self.has_sql_changed = false;
         self.saved = Some(self.first_needed());
         self.saved_at = Instant::now();
         self.report();
@@ -478,6 +517,7 @@ impl<'a> Writer<'a> {
     fn report(&mut self) {
         self.applied.borrow_mut().note(&self.sources);
         self.advance_to(self.next);
+
         let mut applying = Applying::default();
         for (owner, source) in self.followed() {
             if let Some(fault) = source.pause() {
@@ -491,6 +531,7 @@ impl<'a> Writer<'a> {
                 }
             }
         }
+
         self.plan.report.applying(applying);
     }
 
@@ -529,6 +570,7 @@ fn complete_definitions(source: &mut Source, is_fill: bool) {
             table.is_held = false;
             table.is_replaced = true;
         }
+
         table.complete();
         // `drop_strays` removes a table that the fill does not contain. Until then, it is ignored.
         if is_stray {
@@ -548,7 +590,7 @@ fn note_ended<'a>(
 ) {
     for name in names {
         let table = source.tables.get(name).filter(|table| !table.is_absent);
-        if let Some(reason) = table.and_then(|it| it.newest()?.ended.as_ref()) {
+        if let Some(reason) = table.and_then(|table| table.newest()?.ended.as_ref()) {
             plan.report.note(&plain(&format!(
                 "{owner}.{name} is no longer shared ({reason}). Its copy keeps the last rows"
             )));
@@ -579,9 +621,12 @@ fn is_fill_due(plan: &Plan<'_>, stored: Option<&Stored>) -> Result<bool, Halt> {
         // A complete history has to be built by replaying all events. That is impossible if this
         // ledger started from another ledger's state, because no event describes the inherited
         // rows.
-        let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
+        let is_successor = rules
+            .genesis()
+            .is_some_and(|genesis| genesis.successor_of.is_some());
         return Ok(!plan.has_history || is_successor);
     };
+
     if stored.chain != rules.chain().to_string() {
         let next =
             format!("check --dir. If this ledger is the successor of the other one, {FILL_AGAIN}");
@@ -590,6 +635,7 @@ fn is_fill_due(plan: &Plan<'_>, stored: Option<&Stored>) -> Result<bool, Halt> {
             next,
         ));
     }
+
     if stored.has_history && !plan.has_history {
         let next = "add --history to keep recording history, or --again to stop recording it";
         return Err(Halt::stop(
@@ -597,5 +643,6 @@ fn is_fill_due(plan: &Plan<'_>, stored: Option<&Stored>) -> Result<bool, Halt> {
             next,
         ));
     }
+
     Ok(plan.has_history != stored.has_history || !stored.excepted.is_subset(&plan.excepted))
 }

@@ -132,15 +132,17 @@ impl Address {
             None if text.is_empty() => BTreeMap::new(),
             None => [("dbname".into(), text.into())].into(),
         };
+
         given.retain(|key, _| !IGNORED.contains(&&key[..]));
         for (key, name, harmless) in REFUSED {
             let value = given.remove(key).or_else(|| variable(name));
-            if value.is_some_and(|it| !it.is_empty() && !harmless.contains(&&it[..])) {
+            if value.is_some_and(|value| !value.is_empty() && !harmless.contains(&&value[..])) {
                 return Err(format!(
                     "this value of the parameter {key} or the variable {name} is not supported"
                 ));
             }
         }
+
         // libpq accepts these two as older spellings of `sslmode`.
         for (key, required, optional) in [("ssl", "true", None), ("requiressl", "1", Some("0"))] {
             match given.remove(key).as_deref() {
@@ -154,6 +156,7 @@ impl Address {
                 _ => return Err(format!("use sslmode instead of the parameter {key}")),
             }
         }
+
         let is_known = |key: &String| KEYS.iter().any(|(known, _)| known == key);
         if !given.keys().all(is_known) {
             let known = KEYS.map(|(key, _)| key).join(", ");
@@ -161,17 +164,20 @@ impl Address {
                 "unsupported parameter; the supported ones are: {known}"
             ));
         }
+
         for (key, name) in KEYS.into_iter().chain(SETTINGS) {
             if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
                 given.entry(key.into()).or_insert(value);
             }
         }
-        if variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1')) {
+        if variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1')) {
             given.entry("sslmode".into()).or_insert("require".into());
         }
+
         // As in libpq, an empty value overrides the variable, and then stands for the default.
         given
             .retain(|key, value| !value.is_empty() || key == "sslmode" || key == "channel_binding");
+
         // A service often has no HOME, and libpq then asks the user database too.
         Self::of(given, std::env::home_dir().unwrap_or_default())
     }
@@ -191,6 +197,7 @@ impl Address {
                 );
             }
         };
+
         if get("sslrootcert") == Some("system") && tls != Tls::VerifyFull {
             return Err("sslrootcert=system requires sslmode=verify-full".into());
         }
@@ -198,20 +205,26 @@ impl Address {
             return Err("sslmode=verify-full requires host in addition to hostaddr".into());
         }
         for (key, values) in CHOICES {
-            if get(key).is_some_and(|it| !values.contains(&it)) {
+            if get(key).is_some_and(|value| !values.contains(&value)) {
                 return Err(format!("{key} must be one of: {}", values.join(", ")));
             }
         }
+
         let seconds = get("connect_timeout").map(str::parse).transpose();
         let seconds = seconds.or(Err("connect_timeout must be a number of seconds"))?;
+        let limit = match seconds {
+            Some(seconds) if seconds > 0 => Duration::from_secs(seconds),
+            _ => CONNECT_WITHIN,
+        };
         let ports = ports(&given)?;
         let user = get("user").map(str::to_owned);
         let user = user.or_else(|| whoami::username().ok());
+
         Ok(Self {
             user: user.ok_or("cannot determine the current user name; specify a user")?,
             port: ports[0],
             ports,
-            limit: (seconds.filter(|it| *it > 0)).map_or(CONNECT_WITHIN, Duration::from_secs),
+            limit,
             tls,
             given,
             home,
@@ -226,11 +239,14 @@ impl Address {
     pub(super) fn servers(&self) -> impl Iterator<Item = Self> {
         self.ports.iter().enumerate().map(|(place, port)| {
             let mut server = self.clone();
-            (server.port, server.ports) = (*port, vec![*port]);
+            server.port = *port;
+            server.ports = vec![*port];
             for key in ["host", "hostaddr"] {
                 let list = server.given.remove(key).unwrap_or_default();
-                let own = list.split(',').nth(place).filter(|it| !it.is_empty());
-                server.given.extend(own.map(|it| (key.into(), it.into())));
+                let own = list.split(',').nth(place).filter(|host| !host.is_empty());
+                server
+                    .given
+                    .extend(own.map(|host| (key.into(), host.into())));
             }
             server
         })
@@ -258,8 +274,8 @@ impl Address {
                 // Anyone can create a socket in /tmp. If this system keeps its sockets elsewhere,
                 // `psql` would not look there, so we accept only one of our own user.
                 let [usual, temporary] = SOCKETS.map(inside);
-                let is_trusted = temporary.symlink_metadata().is_ok_and(|it| {
-                    it.uid() == rustix::process::geteuid().as_raw()
+                let is_trusted = temporary.symlink_metadata().is_ok_and(|socket| {
+                    socket.uid() == rustix::process::geteuid().as_raw()
                         || !Path::new(SOCKETS[0]).exists()
                 });
                 Some(if is_trusted && !usual.exists() {
@@ -290,11 +306,19 @@ impl Address {
         if let Some(password) = self.get("password") {
             return Some(password.into());
         }
+
         let path = self.file("passfile", ".pgpass")?;
         let is_private = path.metadata().ok()?.permissions().mode() & 0o077 == 0;
-        let text = std::fs::read_to_string(path).ok().filter(|_| is_private)?;
-        let host = Some(self.host()).filter(|host| !SOCKETS.contains(host));
-        let (host, port) = (host.unwrap_or("localhost"), self.port.to_string());
+        if !is_private {
+            return None;
+        }
+        let text = std::fs::read_to_string(path).ok()?;
+
+        let host = match self.host() {
+            host if SOCKETS.contains(&host) => "localhost",
+            host => host,
+        };
+        let port = self.port.to_string();
         let wanted = [host, &port, self.database(), &self.user];
         text.lines().find_map(|line| password_in(line, wanted))
     }
@@ -304,12 +328,13 @@ impl Address {
 fn ports(given: &BTreeMap<String, String>) -> Result<Vec<u16>, &'static str> {
     let count = |key: &str| given.get(key).map(|list| list.split(',').count());
     let hosts = count("host").or(count("hostaddr")).unwrap_or(1);
-    if count("hostaddr").is_some_and(|it| it != hosts) {
+    if count("hostaddr").is_some_and(|count| count != hosts) {
         return Err("host and hostaddr must list the same number of servers");
     }
-    if count("port").is_some_and(|it| it != 1 && it != hosts) {
+    if count("port").is_some_and(|count| count != 1 && count != hosts) {
         return Err("give one port, or one for each host");
     }
+
     let listed = given.get("port").map_or("", String::as_str).split(',');
     let read = |port: &str| match port {
         "" => Ok(PORT),
@@ -321,7 +346,10 @@ fn ports(given: &BTreeMap<String, String>) -> Result<Vec<u16>, &'static str> {
 }
 
 fn host_and_port(server: &str) -> (&str, &str) {
-    match server.strip_prefix('[').and_then(|it| it.split_once(']')) {
+    match server
+        .strip_prefix('[')
+        .and_then(|rest| rest.split_once(']'))
+    {
         Some((host, port)) => (host, port.trim_start_matches(':')),
         None => server.split_once(':').unwrap_or((server, "")),
     }
@@ -338,16 +366,20 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = server.split(',').map(host_and_port).unzip();
-    let (host, port) = (&hosts.join(",")[..], &ports.join(",")[..]);
+    let host = &hosts.join(",")[..];
+    let port = &ports.join(",")[..];
+
     if server.contains('@') || database.contains('@') {
         return Err("in a URL's password, write @ as %40 and / as %2F".into());
     }
+
     let mut pairs = vec![("user", user), ("password", password), ("host", host)];
     pairs.extend([("port", port), ("dbname", database)]);
     pairs.retain(|(_, value)| !value.is_empty());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         pairs.push(pair.split_once('=').ok_or("a parameter has no =")?);
     }
+
     let decoded = |(key, value): (&str, &str)| {
         let value = percent_decode_str(value).decode_utf8();
         Ok((key.into(), value.or(Err("the URL is not UTF-8"))?.into()))
@@ -363,16 +395,19 @@ fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
         let (key, rest) = text
             .split_once('=')
             .ok_or("a parameter is missing its = sign; write name=value")?;
+
         let rest = rest.trim_start();
         let quoted = rest.strip_prefix('\'');
         let (value, rest) = match quoted {
             Some(rest) => until(rest, |letter| letter == '\''),
             None => until(rest, char::is_whitespace),
         };
-        let ended = quoted.is_none().then_some("");
-        text = rest
-            .or(ended)
-            .ok_or("a quote is not closed in the connection string")?;
+
+        text = match rest {
+            Some(rest) => rest,
+            None if quoted.is_none() => "",
+            None => return Err("a quote is not closed in the connection string".into()),
+        };
         pairs.insert(key.trim().into(), value);
     }
     Ok(pairs)
@@ -383,8 +418,10 @@ fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
 fn password_in(mut line: &str, wanted: [&str; 4]) -> Option<String> {
     for wanted in wanted {
         let (field, rest) = until(line, |letter| letter == ':');
-        let fits = field == wanted || line.starts_with("*:");
-        line = rest.filter(|_| fits)?;
+        if field != wanted && !line.starts_with("*:") {
+            return None;
+        }
+        line = rest?;
     }
     Some(until(line, |letter| letter == ':').0)
 }
@@ -392,7 +429,8 @@ fn password_in(mut line: &str, wanted: [&str; 4]) -> Option<String> {
 /// Splits `text` at the first unescaped character that satisfies `is_end`. Returns the unescaped
 /// first part, and the rest if such a character was found.
 fn until(text: &str, is_end: impl Fn(char) -> bool) -> (String, Option<&str>) {
-    let (mut value, mut letters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => value.extend(letters.next()),

@@ -44,10 +44,12 @@ impl Link {
             let socket = UnixStream::connect(&path).await;
             return Ok(Self::plain(socket.map_err(no_server(path.display()))?));
         }
+
         let mut socket = dial(address).await?;
         if address.tls == Tls::Disable {
             return Ok(Self::plain(socket));
         }
+
         let mut request = BytesMut::new();
         frontend::ssl_request(&mut request);
         socket.write_all(&request).await?;
@@ -60,6 +62,7 @@ impl Link {
             b'N' => "the server does not support TLS".into(),
             _ => return Err(Halt::passing("the database is not accepting connections")),
         };
+
         // Unlike libpq, we do not try again without TLS, because we may have failed on a
         // certificate or an algorithm with which `psql` gets an encrypted connection.
         Err(Halt::stop(
@@ -94,24 +97,25 @@ impl Link {
                     .into(),
             ));
         };
+
         let mut config = tls::config(address)?;
-        config.enable_sni = address.get("sslsni").is_none_or(|it| it.starts_with('1'));
+        config.enable_sni = address
+            .get("sslsni")
+            .is_none_or(|value| value.starts_with('1'));
         let connector = TlsConnector::from(Arc::new(config));
         let stream = match connector.connect(name, socket).await {
             Ok(stream) => stream,
             Err(why) if why.kind() == io::ErrorKind::InvalidData => {
-                let cause = why.get_ref().and_then(|it| it.downcast_ref());
+                let cause = why.get_ref().and_then(|cause| cause.downcast_ref());
                 return Ok(Err(
                     cause.map_or_else(|| why.to_string(), obstacles::describe)
                 ));
             }
             Err(why) => return Err(why.into()),
         };
-        let own = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::first);
+
+        let (_, connection) = stream.get_ref();
+        let own = connection.peer_certificates().and_then(<[_]>::first);
         Ok(Ok(Self {
             end_point: own.and_then(|own| tls::end_point(own)),
             ..Self::plain(stream)
@@ -121,13 +125,12 @@ impl Link {
 
 async fn dial(address: &Address) -> Result<TcpStream, Halt> {
     use rustix::net::sockopt;
-    let (host, port) = (
-        address.get("hostaddr").unwrap_or(address.host()),
-        address.port,
-    );
+    let host = address.get("hostaddr").unwrap_or(address.host());
+    let port = address.port;
     let socket = TcpStream::connect((host, port)).await;
     let socket = socket.map_err(no_server(format!("{host}:{port}")))?;
     socket.set_nodelay(true)?;
+
     let silence = std::time::Duration::from_secs(KEEPALIVE_SECONDS);
     let kept = sockopt::set_socket_keepalive(&socket, true)
         .and_then(|()| sockopt::set_tcp_keepidle(&socket, silence))

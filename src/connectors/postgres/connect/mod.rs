@@ -115,6 +115,7 @@ pub(super) async fn session(address: &Address, access: Access) -> Result<Session
             "set it to primary or read-write, or omit it",
         ));
     }
+
     let mut reasons = Vec::new();
     for server in address.servers() {
         match session_with(server, access).await {
@@ -135,19 +136,25 @@ async fn session_with(address: Address, access: Access) -> Result<Session, Halt>
             "read-only" => Role::ReadOnlyPrimary,
             _ => Role::Primary,
         };
+
         if let Some(why) = role.objection(access, address.get("target_session_attrs")) {
-            let (host, port) = (address.host(), address.port);
+            let host = address.host();
+            let port = address.port;
             return Err(Halt::passing(format!("the server at {host}:{port} {why}")));
         }
+
         Ok((pooler::process_id(&connection.client).await?, connection))
     });
     let (process, connection) = opening.await?;
     let is_proxied = pooler::check(&address, &connection.client, process).await?;
+
     let backend = watchdog::BACKEND;
     let set_up =
         format!("{SETTINGS}; SELECT {backend} FROM pg_stat_activity WHERE pid = {process}");
     let backend = in_time(&address, text_of(&connection.client, &set_up)).await?;
-    let (connection, mut watchdog) = (Arc::new(connection), JoinSet::new());
+
+    let connection = Arc::new(connection);
+    let mut watchdog = JoinSet::new();
     // A check reads its rows only as fast as the ledger responds, which would look like silence.
     if access == Access::Write {
         watchdog.spawn(watchdog::watch(
@@ -156,6 +163,7 @@ async fn session_with(address: Address, access: Access) -> Result<Session, Halt>
             backend,
         ));
     }
+
     Ok(Session {
         connection,
         address,
@@ -214,6 +222,7 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
     if let Some(options) = address.get("options") {
         config.options(options);
     }
+
     let link = Link::open(address).await?;
     let transfers = link.transfers.clone();
     let connected = config.connect_raw(link, link::Opened).await;
@@ -228,6 +237,7 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
                 }
             }
         };
+
         // If the connection fails, the next use of the client reports an error.
         let task = tokio::spawn(async {
             tokio::select! {
@@ -235,6 +245,7 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
                 () = closed.then(|_| sleep(CLOSE_WITHIN)) => {}
             }
         });
+
         Connection {
             client,
             task: task.abort_handle(),
@@ -250,13 +261,14 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
 pub(super) async fn alone(client: &Client, what: &str) -> Result<(), Halt> {
     let take = "SELECT pg_try_advisory_lock(hashtextextended('consortium ' || $1, 0))";
     let taken = client.query_typed_one(take, &[(&what, Type::TEXT)]).await?;
-    let verb = what.split(' ').next().unwrap_or(what);
-    let other = || {
-        Halt::passing(format!(
-            "another {verb} is already running in this database"
-        ))
-    };
-    taken.get::<_, bool>(0).then_some(()).ok_or_else(other)
+    if taken.get::<_, bool>(0) {
+        return Ok(());
+    }
+
+    let command = what.split(' ').next().unwrap_or(what);
+    Err(Halt::passing(format!(
+        "another {command} is already running in this database"
+    )))
 }
 
 /// Quotes an SQL identifier.

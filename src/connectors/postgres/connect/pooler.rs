@@ -29,6 +29,7 @@ async fn announced_process_id(client: &Client) -> Result<i32, Halt> {
     let (writer, mut request) = duplex(1024);
     let token = client.cancel_token();
     token.cancel_query_raw(Link::plain(writer), Opened).await?;
+
     let _length_and_code = request.read_u64().await?;
     Ok(request.read_i32().await?)
 }
@@ -39,7 +40,9 @@ pub(super) async fn check(address: &Address, client: &Client, process: i32) -> R
     if announced_process_id(client).await? == process {
         return Ok(false);
     }
-    let (mut ours, mut others) = (vec![process], Vec::new());
+
+    let mut ours = vec![process];
+    let mut others = Vec::new();
     let sampled = in_time(address, async {
         let other = connect(address).await??;
         for _ in 0..SAMPLES {
@@ -55,6 +58,7 @@ pub(super) async fn check(address: &Address, client: &Client, process: i32) -> R
                 "cannot open a second session to find out the connection pooler's mode: {why}"
             ))
         })?;
+
     if is_shared(&ours, &others) {
         return Err(Halt::stop(
             "this address leads to a connection pooler in transaction or statement mode, whose \
@@ -68,7 +72,7 @@ pub(super) async fn check(address: &Address, client: &Client, process: i32) -> R
 /// Returns whether two clients that have seen these server processes lack sessions of their own.
 fn is_shared(ours: &[i32], others: &[i32]) -> bool {
     let varies = |processes: &[i32]| processes.windows(2).any(|pair| pair[0] != pair[1]);
-    varies(ours) || varies(others) || others.iter().any(|it| ours.contains(it))
+    varies(ours) || varies(others) || others.iter().any(|process| ours.contains(process))
 }
 
 #[cfg(test)]

@@ -32,7 +32,9 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
     let provider = ring::default_provider();
     let vouching = vouching(address)?;
     let revocations = address.file("sslcrl", ".postgresql/root.crl");
-    if let Some(path) = revocations.filter(|_| vouching.is_some()) {
+    if vouching.is_some()
+        && let Some(path) = revocations
+    {
         return Err(Halt::stop(
             format!(
                 "certificate revocation lists are not supported, but {} exists",
@@ -43,12 +45,14 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
         ));
     }
     // As in OpenSSL, a chain must end at a self-signed certificate that is valid now.
-    let is_root = |it: &CertificateDer<'_>| {
-        read(it).is_ok_and(|it| {
-            it.tbs_certificate.issuer == it.tbs_certificate.subject
-                && check_validity(&it, UnixTime::now()).is_ok()
+    let is_root = |der: &CertificateDer<'_>| {
+        read(der).is_ok_and(|certificate| {
+            let contents = &certificate.tbs_certificate;
+            contents.issuer == contents.subject
+                && check_validity(&certificate, UnixTime::now()).is_ok()
         })
     };
+
     let (anchors, intermediates): (Vec<_>, _) =
         vouching.iter().flatten().cloned().partition(is_root);
     let mut roots = RootCertStore::empty();
@@ -60,6 +64,7 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
         checks_name: address.tls == Tls::VerifyFull,
         algorithms: provider.signature_verification_algorithms,
     };
+
     let versions = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)].into_iter();
     let versions = versions.filter(|(name, _)| address.allows_tls_version(name));
     let versions: Vec<_> = versions.map(|(_, version)| version).collect();
@@ -73,10 +78,12 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
         })?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(trust));
-    let chain = address.file("sslcert", ".postgresql/postgresql.crt");
-    let Some(chain) = chain.filter(|_| address.get("sslcertmode") != Some("disable")) else {
-        return Ok(builder.with_no_client_auth());
+
+    let chain = match address.file("sslcert", ".postgresql/postgresql.crt") {
+        Some(chain) if address.get("sslcertmode") != Some("disable") => chain,
+        _ => return Ok(builder.with_no_client_auth()),
     };
+
     let path = address.file("sslkey", ".postgresql/postgresql.key");
     let path = path.ok_or_else(|| {
         unusable(
@@ -92,6 +99,7 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
             "give it the permissions 0600, or 0640 if root owns it",
         ));
     }
+
     let key = std::fs::read(&path).map_err(|why| unusable(&path, why))?;
     let identity = pem::certified_key(certificates(&chain)?, &key);
     let identity = SingleCertAndKey::from(identity.map_err(|why| unusable(&path, why))?);
@@ -178,6 +186,7 @@ impl ServerCertVerifier for Trust {
         let Some(vouching) = &self.vouching else {
             return Ok(ServerCertVerified::assertion());
         };
+
         // A certificate is trusted if it is itself in the root certificate file.
         if vouching.iter().any(|known| known == own) {
             check_validity(&read(own)?, now)?;
@@ -195,6 +204,7 @@ impl ServerCertVerifier for Trust {
                 algorithms,
             )?;
         }
+
         if self.checks_name {
             verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
         }
@@ -210,15 +220,19 @@ impl ServerCertVerifier for Trust {
         if ParsedCertificate::try_from(own).is_ok() {
             return crypto::verify_tls12_signature(message, own, signed, &self.algorithms);
         }
+
         let key = read(own)?.tbs_certificate.subject_public_key_info;
         let key = key.subject_public_key.raw_bytes();
         let schemes = self.algorithms.mapping.iter();
         let schemes = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
-        if algorithms.any(|it| {
-            it.verify_signature(key, message, signed.signature())
+        let is_valid = algorithms.any(|algorithm| {
+            algorithm
+                .verify_signature(key, message, signed.signature())
                 .is_ok()
-        }) {
+        });
+
+        if is_valid {
             Ok(HandshakeSignatureValid::assertion())
         } else {
             Err(CertificateError::BadSignature.into())
@@ -234,6 +248,7 @@ impl ServerCertVerifier for Trust {
         if ParsedCertificate::try_from(own).is_ok() {
             return crypto::verify_tls13_signature(message, own, signed, &self.algorithms);
         }
+
         let key = read(own)?.tbs_certificate.subject_public_key_info.to_der();
         let key = key.or(Err(CertificateError::BadEncoding))?.into();
         crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)

@@ -43,6 +43,7 @@ async fn until_lost(address: &Address, connection: &Connection, backend: &str) {
     let ours = format!("FROM pg_catalog.pg_stat_activity WHERE {BACKEND} = {backend}");
     let ask = format!("SELECT wait_event_type IS DISTINCT FROM 'Client' {ours}");
     let transfers = || connection.transfers.load(Ordering::Relaxed);
+
     loop {
         // Let the heartbeat leave first, so that it does not count as progress.
         tokio::task::yield_now().await;
@@ -51,6 +52,7 @@ async fn until_lost(address: &Address, connection: &Connection, backend: &str) {
         if transfers() != before {
             continue;
         }
+
         let is_lost = in_time(address, async {
             let other = match connect(address).await? {
                 // A server that has no connection to spare can still be working for us.
@@ -60,6 +62,7 @@ async fn until_lost(address: &Address, connection: &Connection, backend: &str) {
             if text_of(&other.client, &ask).await? == "t" || transfers() != before {
                 return Ok(false);
             }
+
             // If the process still exists, its locks would keep our next session out.
             let end = format!("SELECT pg_catalog.pg_terminate_backend(pid) {ours}");
             other.client.batch_execute(&end).await?;

@@ -36,18 +36,23 @@ impl Arrivals {
 
     /// Admits the newly created tables. `newest_oid` was read before `selection`.
     pub(super) fn on_poll(&self, selection: &Selection, newest_oid: u32) {
-        (self.verdicts.borrow_mut()).retain(|oid, _| selection.table(*oid).is_some());
+        self.verdicts
+            .borrow_mut()
+            .retain(|oid, _| selection.table(*oid).is_some());
+
         if let Some(before) = self.newest_oid.replace(Some(newest_oid)) {
             // A new partitioned table can have an old table as a partition.
             self.admit(selection, |table| {
-                table.definition.parts.iter().all(|it| it.oid > before)
+                table.definition.parts.iter().all(|part| part.oid > before)
             });
         }
     }
 
     fn admit(&self, selection: &Selection, is_admitted: impl Fn(&&Table) -> bool) {
         let tables = selection.tables.iter().filter(is_admitted);
-        (self.verdicts.borrow_mut()).extend(tables.map(|it| (it.definition.oid, None)));
+        self.verdicts
+            .borrow_mut()
+            .extend(tables.map(|table| (table.definition.oid, None)));
     }
 
     /// Returns `selection`, with a flaw for each table that must be held back.
@@ -62,11 +67,13 @@ impl Arrivals {
         if plan.choice.publication().is_some() {
             return Ok(selection);
         }
+
         // A poll can change the verdicts while we wait for the ledger.
         let mut verdicts = self.verdicts.borrow().clone();
-        let fit = selection.tables.iter().filter(|it| it.flaw.is_none());
-        let mut unknown = Vec::from_iter(fit.map(|it| it.definition.oid));
+        let fit = selection.tables.iter().filter(|table| table.flaw.is_none());
+        let mut unknown = Vec::from_iter(fit.map(|table| table.definition.oid));
         unknown.retain(|oid| !verdicts.contains_key(oid));
+
         if !unknown.is_empty() {
             let audiences = leftovers::audiences(&plan.ledger, &plan.owner).await?;
             let mut found =
@@ -76,6 +83,7 @@ impl Arrivals {
                 verdicts.insert(oid, stored.entry(oid).or_insert(found.remove(&oid)).clone());
             }
         }
+
         for place in 0..selection.tables.len() {
             if let Some(Some(addition)) = verdicts.get(&selection.tables[place].definition.oid) {
                 Rc::make_mut(&mut selection).tables[place].flaw = Some(Flaw {

@@ -50,8 +50,10 @@ pub(super) struct Inventory {
 impl Inventory {
     /// Reads the audience's space, and checks its readers.
     pub(super) async fn read(plan: &Plan<'_>) -> Result<Self, Halt> {
-        let (keyring, prefix) = (plan.ledger.keyring()?, space_of(&plan.owner));
+        let keyring = plan.ledger.keyring()?;
+        let prefix = space_of(&plan.owner);
         keyring.expire();
+
         let mut inventory = Self {
             space: checked_space(plan, keyring).await?,
             prefix,
@@ -61,6 +63,7 @@ impl Inventory {
             others: BTreeMap::new(),
             obsolete: Vec::new(),
         };
+
         if inventory.space.is_some() {
             inventory.read_entries(plan, keyring).await?;
         }
@@ -74,13 +77,13 @@ impl Inventory {
         let position_key = keyring.stored_key(position_key.as_bytes()).await?;
         let query = Query::Get(position_key.clone(), None);
         let mut page = plan.ledger.page(&query, State::Since(0)).await?;
-        if let Some(version) = page.answer.entries.pop().and_then(|it| it.version)
+        if let Some(version) = page.answer.entries.pop().and_then(|entry| entry.version)
             && let Some(envelope) = version.value.clone()
         {
             let opened = plan.ledger.open(&position_key, &version).await?;
             let read = opened
                 .ok()
-                .and_then(|it| serde_json::from_slice(&it.1).ok());
+                .and_then(|(_, json)| serde_json::from_slice(&json).ok());
             let position = read.unwrap_or_else(|| {
                 // The count of rows provides serial numbers, which must not be used again.
                 let mut position = Position::default();
@@ -99,12 +102,14 @@ impl Inventory {
             if stored_key == position_key {
                 continue;
             }
+
             let header = Header::read(version.value.as_deref().unwrap_or_default());
             if header.is_ok_and(|header| header.epoch < first_epoch) {
                 has_old_entries = true;
                 self.obsolete.push(stored_key);
                 continue;
             }
+
             match plan.ledger.open(&stored_key, &version).await? {
                 Ok((key, value)) => self.add(key, value),
                 Err(why) => {
@@ -113,6 +118,7 @@ impl Inventory {
                 }
             }
         }
+
         if has_old_entries {
             plan.report.note(
                 "a reader was added without the past, so the tables will be removed from the \
@@ -152,6 +158,7 @@ impl Inventory {
         if self.space.is_some() {
             return Ok(());
         }
+
         let rules = Rules {
             writers: [Who::Member(member(plan).into())].into(),
             ..Rules::default()
@@ -161,10 +168,13 @@ impl Inventory {
         let told = keyring
             .create_space(new, &plan.readers, Names::Hidden)
             .await?;
-        let is_occupied = told.result.as_ref().map(|it| it.code) == Some(Code::Occupied as u16);
+
+        let is_occupied =
+            told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16);
         if !is_occupied {
             judge(plan, &told)?;
         }
+
         keyring.expire();
         self.space = checked_space(plan, keyring).await?;
         if self.space.is_none() {
@@ -179,6 +189,7 @@ impl Inventory {
         if self.checked_at.elapsed() < READERS_EVERY {
             return Ok(());
         }
+
         let now = plan.ledger.keyring()?.space(self.prefix.as_bytes()).await?;
         self.checked_at = Instant::now();
         if now != self.space {
@@ -239,17 +250,20 @@ impl Inventory {
         if Some(sealer.epoch()) != self.space.as_ref().map(|space| space.epoch) {
             return Err(readers_changed());
         }
+
         let nonce = [u64::from(position.run), position.step].map(u64::to_le_bytes);
         let put = |key: &str, value: &[u8]| {
             let sealed = sealer.seal(key.as_bytes(), value, nonce.as_flattened())?;
             let envelope = Bytes::from(sealed.envelope);
             Ok::<_, ConfidentialError>((Bytes::from(sealed.stored_key), Some(envelope)))
         };
+
         let json = serde_json::to_vec(position).expect("a position must serialise to JSON");
         let first = put(&Place::Position.key(&plan.owner), &json)?;
         let condition = written.map_or(Condition::Absent, Condition::Value);
         let mut all = Transaction::default().only_if(first.0.clone(), condition);
         all.changes.push(first);
+
         let mut deleted = Vec::new();
         for (key, value) in &changes {
             if let Some(value) = value {
@@ -260,12 +274,14 @@ impl Inventory {
                 deleted.push(&key[self.prefix.len()..]);
             }
         }
+
         if !deleted.is_empty() {
             let key = [&self.prefix, DELETED].concat();
             all.changes.push(put(&key, deleted.join("\0").as_bytes())?);
         }
+
         // The order of the names would otherwise show, and members check sorted keys faster.
-        all.changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        all.changes.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         Ok(all)
     }
 }
@@ -291,15 +307,18 @@ async fn checked_space(
 ) -> Result<Option<ConfidentialSpace>, Halt> {
     let prefix = space_of(&plan.owner);
     let space = keyring.space(prefix.as_bytes()).await?;
-    let Some(space) = space.filter(|it| !it.is_removed && it.prefix == prefix.as_bytes()) else {
+    let Some(space) = space.filter(|space| !space.is_removed && space.prefix == prefix.as_bytes())
+    else {
         return Ok(None);
     };
+
     if space.names != Names::Hidden {
         return Err(Halt::stop(
             format!("the space {prefix} would show the keys of the rows to all members"),
             "choose another name with --audience, or create that space again with --hide-keys",
         ));
     }
+
     let readers = || space.readers.values().map(|reader| &reader.who);
     let is_expected = |who: &&Who| plan.readers.contains(who) || who.member() == Some(member(plan));
     if let Some(who) = readers().find(|who| !is_expected(who)) {
@@ -312,6 +331,7 @@ async fn checked_space(
             ),
         ));
     }
+
     for who in &plan.readers {
         if readers().all(|reader| reader != who) {
             plan.report.note(&plain(&format!(
@@ -320,6 +340,7 @@ async fn checked_space(
             )));
         }
     }
+
     // This fails unless our own key can read the space, so that no entry is mistaken for damaged.
     keyring.sealer(prefix.as_bytes()).await?;
     Ok(Some(space))

@@ -147,6 +147,7 @@ impl Catalog {
                 ..definition
             })
         };
+
         let rows = client.query(&self.definitions, &[&oids]).await?;
         rows.iter().map(read).collect()
     }
@@ -159,7 +160,7 @@ impl Catalog {
         condition: &str,
         columns: &[Attribute],
     ) -> Result<Option<String>, Halt> {
-        let types: Vec<u32> = columns.iter().map(|it| it.kind.type_oid).collect();
+        let types: Vec<u32> = columns.iter().map(|column| column.kind.type_oid).collect();
         let row = client
             .query_one(&self.dependencies, &[&condition, &types])
             .await?;
@@ -172,8 +173,9 @@ impl Catalog {
         client: &Client,
         kinds: BTreeSet<TypeId>,
     ) -> Result<Types, Halt> {
-        let oids: Vec<u32> = kinds.iter().map(|it| it.type_oid).collect();
-        let modifiers: Vec<i32> = kinds.iter().map(|it| it.modifier).collect();
+        let oids: Vec<u32> = kinds.iter().map(|kind| kind.type_oid).collect();
+        let modifiers: Vec<i32> = kinds.iter().map(|kind| kind.modifier).collect();
+
         let read = |row: &tokio_postgres::Row| {
             let id = TypeId {
                 type_oid: row.get("type"),
@@ -186,6 +188,7 @@ impl Catalog {
             };
             (id, definition)
         };
+
         let rows = client.query(&self.types, &[&oids, &modifiers]).await?;
         Ok(rows.iter().map(read).collect())
     }
@@ -193,7 +196,7 @@ impl Catalog {
 
 impl Definition {
     pub(super) fn column(&self, number: i16) -> Option<&Attribute> {
-        self.columns.iter().find(|it| it.number == number)
+        self.columns.iter().find(|column| column.number == number)
     }
 
     /// Returns the table's schema and name.
@@ -214,6 +217,7 @@ impl Definition {
         let same_column = |(a, b): (&Attribute, &Attribute)| {
             (a.number, &a.name, a.kind) == (b.number, &b.name, b.kind)
         };
+
         self.parts.len() == other.parts.len()
             && self.columns.len() == other.columns.len()
             && self.parts.iter().zip(&other.parts).all(same_part)

@@ -100,7 +100,8 @@ impl Follower<'_> {
                 (oid, Some(old.unwrap_or_else(|| new.clone())), Some(new))
             }
         };
-        if let Some(partition) = described.filter(|it| *it != oid) {
+
+        if let Some(partition) = described.filter(|described| *described != oid) {
             self.on_partition(oid, partition).await?;
         }
         let Some(table) = self.followed(oid).await? else {
@@ -109,11 +110,13 @@ impl Follower<'_> {
         let Shape {
             name, key_places, ..
         } = &table.shape;
+
         for (new, old) in new.iter_mut().flatten().zip(old.iter().flatten()) {
             if *new == Cell::Unchanged && matches!(old, Cell::Text(_)) {
                 *new = *old;
             }
         }
+
         if let Some(screen) = &table.screen {
             old = old.map(|old| screen.project(&old));
             if let Some(row) = new.take() {
@@ -132,6 +135,7 @@ impl Follower<'_> {
                 }
             }
         }
+
         let mut old_key = None;
         if let Some(old) = &old {
             if table.shape.is_keyless() {
@@ -144,6 +148,7 @@ impl Follower<'_> {
             }
             old_key = old_key.filter(|key| self.outbox.limits.accepts_key(name, key));
         }
+
         let mut new_key = None;
         if let Some(new) = new {
             new_key = self.put(&table, old_key.as_deref(), &new, xid).await?;
@@ -151,6 +156,7 @@ impl Follower<'_> {
                 return Ok(());
             }
         }
+
         // If the update changed the row's key, delete the old row only after writing the new one.
         // If a crash makes us repeat this update, we need the old row for its large unchanged
         // (TOASTed) values, which the stream omits.
@@ -172,12 +178,20 @@ impl Follower<'_> {
     /// partition is also shared on its own, it has missed those changes.
     async fn on_partition(&mut self, root: u32, partition: u32) -> Result<(), Halt> {
         let mut tables = self.selection.tables.iter();
-        let table = tables.find(|it| it.definition.oid == root);
-        let table = table.filter(|it| it.definition.parts.iter().any(|it| it.oid == partition));
+        let table = tables.find(|table| table.definition.oid == root);
+        let table = table.filter(|table| {
+            table
+                .definition
+                .parts
+                .iter()
+                .any(|part| part.oid == partition)
+        });
+
         let is_affected = |entry: &Entry| {
             let is_known = || table.is_some_and(|table| entry.has_stream_of(table));
             entry.origin.oid == partition || entry.origin.oid == root && !is_known()
         };
+
         let affected = self.entries.iter().filter(|(_, entry)| is_affected(entry));
         for name in affected.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.compare_later(&name).await?;
@@ -200,30 +214,38 @@ impl Follower<'_> {
         let holes: Vec<usize> = holes.collect();
         let is_complete =
             holes.is_empty() || self.complete(table, old_key, &holes, &mut row).await?;
+
         let key = match self.outbox.limits.admit(&table.shape, &mut row) {
             Ok(key) => key.unwrap_or_else(|| self.outbox.serial_key()),
             // The column may have stopped being the key, which the next poll will show.
             Err(Obstacle::NullKey) => return self.compare_later(name).await.map(|()| None),
             Err(obstacle) => return self.block(name, obstacle).await.map(|()| None),
         };
+
         // A comparison that is required anyway also supplies the values that we could not find.
         let is_repaired = !table.shape.is_keyless() && self.comparisons.is_required(name);
         let has_value = |place: &usize| row.values[*place].is_some();
         if !is_complete && !is_repaired || table.unmarked_places.iter().any(has_value) {
             self.compare_later(name).await?;
         }
+
         match self.comparisons.tally(name) {
             Some(tally) if table.shape.is_keyless() => {
                 tally.streamed_without_key(key.clone(), digest(&row), xid);
             }
             Some(tally) if is_repaired && !holes.is_empty() => {
-                let old_key = old_key.filter(|it| is_complete || *it == key);
-                let lsn = self.outbox.position.unfinished.map_or(0, |it| it.lsn);
+                let old_key = old_key.filter(|old_key| is_complete || *old_key == key);
+                let lsn = self
+                    .outbox
+                    .position
+                    .unfinished
+                    .map_or(0, |unfinished| unfinished.lsn);
                 tally.streamed_in_part(old_key, is_complete, &key, &holes, lsn);
             }
             Some(tally) => tally.streamed(&key),
             None => {}
         }
+
         let existed = is_complete && old_key == Some(&key);
         self.outbox.put_row(name, &key, &row, existed).await?;
         Ok(Some(key))
@@ -241,14 +263,18 @@ impl Follower<'_> {
         row: &mut Row<'r>,
     ) -> Result<bool, Halt> {
         let Shape { name, schema, .. } = &table.shape;
+
         let mut tables = self.selection.tables.iter();
-        if let Some(source) = tables.find(|it| it.definition.oid == table.oid && it.is_whole()) {
+        if let Some(source) =
+            tables.find(|source| source.definition.oid == table.oid && source.is_whole())
+        {
             self.plan.report.note(&format!(
                 "updates of {0} omit unchanged long values, so share has to read them from the \
                  ledger. To make this faster, run: ALTER TABLE {0} REPLICA IDENTITY FULL;",
                 source.target().trim_start_matches("public.")
             ));
         }
+
         let stored = match old_key {
             Some(key) => self.outbox.row(name, key).await?,
             None => None,
@@ -257,10 +283,12 @@ impl Follower<'_> {
             row.left_out.extend(holes);
             return Ok(false);
         };
+
         for place in holes {
             row.values[*place] = stored.values[*place].take();
-            row.left_out
-                .extend(stored.left_out.contains(place).then_some(place));
+            if stored.left_out.contains(place) {
+                row.left_out.push(*place);
+            }
         }
         Ok(true)
     }
@@ -274,9 +302,11 @@ impl Follower<'_> {
             };
             let name = &table.shape.name;
             self.comparisons.cancel(name);
+
             for key in self.outbox.drafted(name) {
                 self.outbox.delete_row(name, &key, false).await?;
             }
+
             let prefix = Place::Row(name, "").key(&self.plan.owner);
             let mut stored = self.outbox.list(prefix).await?;
             while let Some((key, _)) = stored.next().await? {
@@ -320,10 +350,13 @@ impl Follower<'_> {
         let Some((name, old)) = found.map(|(name, entry)| (name.clone(), entry.clone())) else {
             return Ok(None);
         };
-        let source = self.source;
+
         // If the key had more columns for a while, two rows may have had the same key on the
         // ledger.
-        let identity = attributes.iter().filter(|it| it.is_identity).count();
+        let identity = attributes
+            .iter()
+            .filter(|attribute| attribute.is_identity)
+            .count();
         let Matched {
             now,
             attributes,
@@ -332,21 +365,30 @@ impl Follower<'_> {
             restricted,
         } = self.match_columns(&old, attributes).await?;
         let (screen, streamed) = restricted.unzip();
-        let describe = |(it, number): (&pgoutput::Attribute, i16)| Attribute {
+
+        let describe = |(attribute, number): (&pgoutput::Attribute, i16)| Attribute {
             number,
-            name: it.name.clone(),
+            name: attribute.name.clone(),
             kind: TypeId {
-                type_oid: it.type_oid,
-                modifier: it.modifier,
+                type_oid: attribute.type_oid,
+                modifier: attribute.modifier,
             },
-            is_filled: (now.columns.iter()).any(|it| it.number == number && it.is_filled),
+            is_filled: now
+                .columns
+                .iter()
+                .any(|column| column.number == number && column.is_filled),
             ..Attribute::default()
         };
         let described: Vec<Attribute> = attributes.iter().zip(numbers).map(describe).collect();
-        let kinds = described.iter().map(|it| it.kind).collect();
-        let types = source.catalog.types(&source.client, kinds).await?;
-        let column = |it| SourceColumn::new(it, &types, self.selection.money_scale);
+        let kinds = described.iter().map(|attribute| attribute.kind).collect();
+        let types = self
+            .source
+            .catalog
+            .types(&self.source.client, kinds)
+            .await?;
+        let column = |attribute| SourceColumn::new(attribute, &types, self.selection.money_scale);
         let columns: Vec<SourceColumn> = described.iter().map(column).collect();
+
         let mut entry = old.clone();
         let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
         entry.set_streamed(streamed.unwrap_or_default());
@@ -355,19 +397,23 @@ impl Follower<'_> {
             self.comparisons.cancel(&name);
             return self.compare_later(&name).await.map(|()| None);
         }
+
         if entry != old {
             self.altered_at = Instant::now();
             self.comparisons.cancel(&name);
         }
+
         let shape = Shape::new(&name, &entry.schema, &columns);
         let is_narrower = |now: &Part| !now.is_identity_full && now.identity.len() < identity;
         if must_compare || !is_certain || now.parts.first().is_some_and(is_narrower) {
             entry.schema.copied = None;
             self.comparisons.cancel(&name);
         }
+
         let unmarked_places = (0..columns.len()).filter(|at| entry.lacks_type_mark(&columns[*at]));
         let unmarked_places = unmarked_places.collect();
         self.store(&name, entry).await?;
+
         let is_identity = |place: &usize| attributes[*place].is_identity;
         Ok(Some(Followed {
             oid,
@@ -384,10 +430,17 @@ impl Follower<'_> {
         entry: &Entry,
         attributes: &[pgoutput::Attribute],
     ) -> Result<Matched, Halt> {
-        let (source, oid) = (self.source, entry.origin.oid);
-        let table = self.selection.table(oid).filter(|it| it.flaw.is_none());
-        let binding = table.and_then(|it| it.binding.as_ref());
-        let names: Vec<&str> = attributes.iter().map(|it| &it.name[..]).collect();
+        let source = self.source;
+        let oid = entry.origin.oid;
+        let table = self
+            .selection
+            .table(oid)
+            .filter(|table| table.flaw.is_none());
+        let binding = table.and_then(|table| table.binding.as_ref());
+        let names: Vec<&str> = attributes
+            .iter()
+            .map(|attribute| &attribute.name[..])
+            .collect();
         let mut matched = Matched {
             is_certain: true,
             now: source.definition(oid).await?.unwrap_or_default(),
@@ -395,6 +448,7 @@ impl Follower<'_> {
             numbers: Vec::new(),
             restricted: None,
         };
+
         if let Some(binding) = binding {
             let numbers = entry.align_restricted(&names, &matched.now);
             if let Some(numbers) = numbers
@@ -407,15 +461,20 @@ impl Follower<'_> {
             }
             return Ok(matched);
         }
+
         // The restriction of a table that is no longer selected is unknown.
         if table.is_none() && self.plan.is_for_audience() {
             return Ok(matched);
         }
+
         let published = published(&matched.now, self.selection.column_list(oid));
-        let published: Vec<i16> = published.map(|it| it.number).collect();
+        let published: Vec<i16> = published.map(|column| column.number).collect();
         match entry.align(&names, &matched.now, &published) {
             Alignment::Certain(numbers) => matched.numbers = numbers,
-            Alignment::Likely(numbers) => (matched.numbers, matched.is_certain) = (numbers, false),
+            Alignment::Likely(numbers) => {
+                matched.numbers = numbers;
+                matched.is_certain = false;
+            }
             Alignment::Unknown => {}
         }
         Ok(matched)

@@ -97,9 +97,11 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
     let source = Source::of(plan).await?;
     let schemas = Place::Schema("").key(&plan.owner);
     let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
-    let (choice, bindings) = (choose(plan, &entries), source.bindings().await?);
+    let choice = choose(plan, &entries);
+    let bindings = source.bindings().await?;
     let selection = Selection::read(&source, &choice, Earlier::Proposed(&bindings)).await?;
     let names = assign_names(&selection.tables, &entries);
+
     let scanners = Scanners::new(source.another().await?, &plan.ledger, &plan.owner);
     let (scanners, findings) = scanners.await?;
     let mut checker = Checker {
@@ -110,11 +112,13 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         scanned_rows: 0,
         awaits_share,
     };
+
     let rows = selection
         .tables
         .iter()
-        .map(|it| it.definition.estimated_rows);
+        .map(|table| table.definition.estimated_rows);
     plan.report.begin("check", rows.sum());
+
     let mut all = Vec::new();
     let named = |name: &str| Checked {
         table: format!("{}.{name}", plan.owner),
@@ -135,6 +139,7 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         }
         all.push(checked);
     }
+
     for (name, entry) in &entries {
         if entry.is_live() && !names.contains(name) {
             let mut checked = named(name);
@@ -142,6 +147,7 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
             all.push(checked);
         }
     }
+
     plan.report.end();
     Ok(all)
 }
@@ -152,6 +158,7 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
     if !is_empty {
         return plan.choice.clone();
     }
+
     let live = || entries.iter().filter(|(_, entry)| entry.is_live());
     let name = |(name, Entry { origin, .. }): (&String, &Entry)| {
         if origin.name.is_empty() {
@@ -169,15 +176,23 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
             ..Restriction::default()
         }),
     };
+
     let publication = live().find_map(|(_, entry)| entry.origin.publication.clone());
     publication.map_or_else(own, Choice::Publication)
 }
 
 fn is_defined_like(entry: &Entry, table: &Table) -> bool {
-    let shared = entry.schema.columns.iter().map(|it| (&it.name, &it.kind));
+    let shared = entry
+        .schema
+        .columns
+        .iter()
+        .map(|column| (&column.name, &column.kind));
     let key = entry.schema.key_places().into_iter();
     let key = key.map(|place| table.columns[place].number);
-    shared.eq(table.columns.iter().map(|it| (&it.name, &it.kind)))
+    shared.eq(table
+        .columns
+        .iter()
+        .map(|column| (&column.name, &column.kind)))
         && key.eq(table.key_numbers().iter().copied())
 }
 
@@ -198,8 +213,12 @@ impl Checker<'_> {
         });
         let mut jobs = JoinSet::new();
         jobs.spawn(scanner.clone().run(Job::Check(before.height.0)));
+
         // Rows of a table without a key are numbered, so those from this number on are new.
-        let is_new = |key: &str| key.parse().is_ok_and(|it: u64| it >= position.totals.rows);
+        let is_new = |key: &str| {
+            key.parse()
+                .is_ok_and(|serial: u64| serial >= position.totals.rows)
+        };
         let mut tally = Tally::new(0, false);
         let mut suspects = Suspects::default();
         let end = loop {
@@ -246,6 +265,7 @@ impl Checker<'_> {
                 Found::Failed(halt) => return Err(halt),
             }
         };
+
         let leftovers = tally.leftovers().into_iter();
         suspects
             .by_key
@@ -253,6 +273,7 @@ impl Checker<'_> {
         if suspects.by_key.is_empty() && suspects.unlisted.is_empty() {
             return Ok(());
         }
+
         let height = if self.awaits_share {
             self.wait_for_share(end).await?
         } else {
@@ -264,6 +285,7 @@ impl Checker<'_> {
             self.discard_inserted(&mut suspects, &shape, height, is_new)
                 .await?;
         }
+
         for (key, how) in &suspects.by_key {
             checked.add(key, how);
         }
@@ -277,7 +299,7 @@ impl Checker<'_> {
     async fn position(&self) -> Result<(Page, Position), Halt> {
         let key = Place::Position.key(&self.plan.owner);
         let (page, version) = self.plan.ledger.version(key, State::Since(0)).await?;
-        let position = version.and_then(|it| serde_json::from_slice(&it.value?).ok());
+        let position = version.and_then(|version| serde_json::from_slice(&version.value?).ok());
         Ok((page, position.unwrap_or_default()))
     }
 
@@ -289,7 +311,9 @@ impl Checker<'_> {
             "SELECT pg_try_advisory_lock_shared({LOCK}), \
              NOT pg_try_advisory_xact_lock_shared(hashtextextended('consortium share ' || $1, 0))"
         );
-        let mut progress = (0, Instant::now());
+
+        let mut last_step = 0;
+        let mut progressed_at = Instant::now();
         loop {
             let is_sharing: bool = self
                 .source
@@ -298,6 +322,7 @@ impl Checker<'_> {
                 .await?
                 .get(1);
             let (page, position) = self.position().await?;
+
             if !is_sharing {
                 let note = "share is not running, so recent changes count as differences";
                 self.plan.report.note(note);
@@ -305,10 +330,11 @@ impl Checker<'_> {
             if !is_sharing || position.lsn >= lsn {
                 return Ok(page.height.0);
             }
-            let (step, since) = progress;
-            if position.step != step {
-                progress = (position.step, Instant::now());
-            } else if since.elapsed() > STALLED_AFTER {
+
+            if position.step != last_step {
+                last_step = position.step;
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() > STALLED_AFTER {
                 return Err(Halt::passing("share is running, but is not catching up"));
             }
             sleep(AGAIN).await;
@@ -327,10 +353,12 @@ impl Checker<'_> {
             let key = Place::Row(&shape.name, &suspect.0).key(&self.plan.owner);
             let (_, version) = self.plan.ledger.version(key, State::Since(height)).await?;
             // The versions that a successor ledger inherited can have any height.
-            let is_written = version
-                .is_some_and(|it| it.height > before.height.0 && it.time_us >= before.time_us);
+            let is_written = version.is_some_and(|version| {
+                version.height > before.height.0 && version.time_us >= before.time_us
+            });
             Ok::<_, Halt>((!is_written).then_some(suspect))
         };
+
         let lookups = stream::iter(std::mem::take(&mut suspects.by_key)).map(look_up);
         let remaining: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
         suspects.by_key = remaining.into_iter().flatten().collect();
@@ -348,6 +376,7 @@ impl Checker<'_> {
         if suspects.unlisted.is_empty() {
             return Ok(());
         }
+
         let Plan { ledger, owner, .. } = self.plan;
         let mut listing = ledger.list(Place::Row(&shape.name, "").key(owner), State::Since(height));
         while let Some((key, stored)) = listing.next().await? {
@@ -369,6 +398,7 @@ impl Suspects {
             }
             return;
         };
+
         match tally.scanned(&key, || digest, u64::MAX) {
             Verdict::Correct => {}
             Verdict::Missing => self.by_key.push((key, NOT_ON_LEDGER)),

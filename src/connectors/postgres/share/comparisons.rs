@@ -110,8 +110,11 @@ impl Comparisons {
     }
 
     pub(super) fn tally(&mut self, table: &str) -> Option<&mut Tally> {
-        let comparison = self.running.get_mut(table).filter(|it| it.has_begun);
-        comparison.map(|it| &mut it.tally)
+        let comparison = self
+            .running
+            .get_mut(table)
+            .filter(|comparison| comparison.has_begun);
+        comparison.map(|comparison| &mut comparison.tally)
     }
 
     pub(super) fn is_running(&self, table: &str) -> bool {
@@ -120,9 +123,11 @@ impl Comparisons {
 
     /// Cancels the waiting comparisons that are not needed or have grown too much.
     pub(super) fn cancel_stalled(&mut self) {
-        self.running.retain(|_, it| {
-            let has_grown = it.tally.keys_count() > it.keys_count + WAITING_KEYS_MAX;
-            it.waits_for.is_none() || it.purpose != Purpose::Background && !has_grown
+        self.running.retain(|_, comparison| {
+            let has_grown =
+                comparison.tally.keys_count() > comparison.keys_count + WAITING_KEYS_MAX;
+            comparison.waits_for.is_none()
+                || comparison.purpose != Purpose::Background && !has_grown
         });
     }
 
@@ -132,17 +137,19 @@ impl Comparisons {
 
     /// Returns whether a comparison is running that will make `table` complete.
     pub(super) fn is_required(&self, table: &str) -> bool {
-        let purpose = self.running.get(table).map(|it| it.purpose);
+        let purpose = self.running.get(table).map(|comparison| comparison.purpose);
         matches!(purpose, Some(Purpose::Required | Purpose::Updates))
     }
 
     pub(super) fn is_clearing(&self, table: &str) -> bool {
         let comparison = self.running.get(table);
-        comparison.is_some_and(|it| it.purpose == Purpose::Clear)
+        comparison.is_some_and(|comparison| comparison.purpose == Purpose::Clear)
     }
 
     pub(super) fn is_cleared(&self, table: &str) -> bool {
-        self.running.get(table).is_some_and(|it| it.is_cleared)
+        self.running
+            .get(table)
+            .is_some_and(|comparison| comparison.is_cleared)
     }
 
     /// Describes the required comparisons that are waiting for another session.
@@ -175,6 +182,7 @@ impl Follower<'_> {
         if let Some(comparison) = self.comparisons.running.get_mut(name) {
             comparison.is_outdated = true;
         }
+
         match self.entries.get(name) {
             Some(entry) if entry.schema.copied.is_some() => {
                 let mut entry = entry.clone();
@@ -189,22 +197,29 @@ impl Follower<'_> {
     /// another, and only if `is_quiet` is set and no other background comparison is running.
     pub(super) fn next_background_table(&mut self, is_quiet: bool) -> Option<String> {
         let Comparisons { running, sweep, .. } = &mut self.comparisons;
-        let (pause, sweep_at) = (self.plan.compare_every, &self.exchange.sweep_at);
+        let pause = self.plan.compare_every;
+        let sweep_at = &self.exchange.sweep_at;
         let now = Instant::now();
         let later = now + pause.min(SWEEP_PAUSE_MAX);
-        let is_busy = running.values().any(|it| it.purpose == Purpose::Background);
+        let is_busy = running
+            .values()
+            .any(|comparison| comparison.purpose == Purpose::Background);
+
         if sweep_at.get().is_none() {
             sweep_at.set(Some(now + pause.min(FIRST_SWEEP_WITHIN)));
         } else if is_busy || !sweep.is_empty() {
             sweep_at.set(Some(later));
         }
+
         if pause.is_zero() || is_busy || !is_quiet {
             return None;
         }
+
         if sweep.is_empty() && sweep_at.get().is_some_and(|due| due <= now) {
             sweep.extend(self.entries.keys().rev().cloned());
             sweep_at.set(Some(later));
         }
+
         let is_current = |name: &String| self.entries[name].schema.copied.is_some();
         let name = std::iter::from_fn(|| sweep.pop()).find(is_current);
         name.filter(|name| self.entries[name].is_live())
@@ -214,12 +229,17 @@ impl Follower<'_> {
         &mut self,
         due: &[(&String, &Table, Purpose)],
     ) -> Result<(), Halt> {
-        let required = due.iter().filter(|(.., it)| *it == Purpose::Required);
+        let required = due
+            .iter()
+            .filter(|(.., purpose)| *purpose == Purpose::Required);
         let rows = required.map(|(_, table, _)| table.definition.estimated_rows);
-        if let (Some(rows), None) = (rows.reduce(u64::saturating_add), self.comparisons.progress) {
+        if self.comparisons.progress.is_none()
+            && let Some(rows) = rows.reduce(u64::saturating_add)
+        {
             self.plan.report.begin("copy", rows);
             self.comparisons.progress = Some(0);
         }
+
         for &(name, table, purpose) in due {
             let entry = match purpose {
                 Purpose::Probe => self.preview(name, table),
@@ -227,6 +247,7 @@ impl Follower<'_> {
                     self.entries[name].clone()
                 }
             };
+
             self.comparisons.next_id += 1;
             let scanner = Scanner {
                 id: self.comparisons.next_id,
@@ -249,6 +270,7 @@ impl Follower<'_> {
                 waits_for: None,
                 keys_count: 0,
             };
+
             match purpose {
                 Purpose::Required => comparison.run(Job::Wait),
                 Purpose::Probe => comparison.run(Job::Scan),
@@ -276,10 +298,12 @@ impl Follower<'_> {
         // The listing must include everything that the stream has delivered so far.
         self.flush().await?;
         self.outbox.drain().await?;
+
         let streams_updates = comparison.scanner.table.streams_updates;
         comparison.tally = Tally::new(self.source.next_xid().await?, streams_updates);
         comparison.has_begun = true;
         comparison.is_outdated = false;
+
         let job = job(self.outbox.height);
         let is_empty = !self.outbox.may_have_rows(&comparison.scanner.shape.name);
         let is_copy = is_empty && matches!(job, Job::Compare(_));
@@ -289,11 +313,14 @@ impl Follower<'_> {
 
     pub(super) async fn on_finding(&mut self, finding: Finding) -> Result<(), Halt> {
         let running = &mut self.comparisons.running;
-        let found = running.iter().find(|(_, it)| it.scanner.id == finding.id);
+        let found = running
+            .iter()
+            .find(|(_, comparison)| comparison.scanner.id == finding.id);
         let name = found.map(|(name, _)| name.clone());
         let Some((name, mut comparison)) = name.and_then(|name| running.remove_entry(&name)) else {
             return Ok(());
         };
+
         let scanner = comparison.scanner.clone();
         let is_step_over = matches!(finding.found, Found::End | Found::Turn);
         comparison.waits_for = None;
@@ -301,7 +328,7 @@ impl Follower<'_> {
             Found::Ready => self.begin(&mut comparison, Job::Compare).await?,
             Found::Listed(rows) => {
                 for (key, digest) in rows {
-                    let digest = digest.filter(|_| !comparison.rewrites);
+                    let digest = if comparison.rewrites { None } else { digest };
                     if scanner.shape.is_keyless() {
                         comparison.tally.listed_without_key(key, digest);
                     } else {
@@ -335,6 +362,7 @@ impl Follower<'_> {
             Found::Blocked(obstacle) => return self.block(&name, obstacle).await,
             Found::Failed(halt) => return Err(halt),
         }
+
         if is_step_over {
             self.delete_leftovers(&mut comparison).await?;
             if !comparison.leftovers.is_empty() {
@@ -348,6 +376,7 @@ impl Follower<'_> {
                 return self.finish(&name, &comparison).await;
             }
         }
+
         comparison.keys_count = comparison.tally.keys_count();
         self.comparisons.running.insert(name, comparison);
         Ok(())
@@ -360,7 +389,9 @@ impl Follower<'_> {
         chunk: &Chunk,
     ) -> Result<Option<Obstacle>, Halt> {
         let shape = comparison.scanner.shape.clone();
-        let (name, limits) = (&shape.name, self.outbox.limits);
+        let name = &shape.name;
+        let limits = self.outbox.limits;
+
         let mut admitted = Vec::with_capacity(chunk.rows.len());
         for scanned in &chunk.rows {
             let mut row = shape.row(scanned.values());
@@ -370,8 +401,9 @@ impl Follower<'_> {
                 Ok(key) => admitted.push((key, row, scanned)),
             }
         }
+
         // In key order, consecutive operations change neighbouring pages of the ledger's tree.
-        admitted.sort_by(|a, b| a.0.cmp(&b.0));
+        admitted.sort_by(|(a, ..), (b, ..)| a.cmp(b));
         for (key, mut row, scanned) in admitted {
             let tally = &mut comparison.tally;
             let (key, verdict) = match key {
@@ -385,6 +417,7 @@ impl Follower<'_> {
                     (self.outbox.serial_key(), verdict)
                 }
             };
+
             let existed = verdict != Verdict::Missing;
             match verdict {
                 Verdict::Correct => continue,
@@ -406,11 +439,13 @@ impl Follower<'_> {
                     }
                 }
             }
+
             comparison.differences += 1;
             self.outbox.put_row(name, &key, &row, existed).await?;
         }
-        if let (Purpose::Required, Some(done)) =
-            (comparison.purpose, &mut self.comparisons.progress)
+
+        if comparison.purpose == Purpose::Required
+            && let Some(done) = &mut self.comparisons.progress
         {
             *done += chunk.rows.len() as u64;
             self.plan.report.advance(*done);
@@ -453,6 +488,7 @@ impl Follower<'_> {
             entry.finish_comparison();
             self.store(name, entry).await?;
         }
+
         self.conclude().await
     }
 }

@@ -116,13 +116,14 @@ impl Filter {
         bound: Option<&Self>,
         replaced: Option<&Self>,
     ) -> Result<Self, Halt> {
-        if let Some(bound) = bound.filter(|it| !it.parsed.text.is_empty())
+        if let Some(bound) = bound.filter(|bound| !bound.parsed.text.is_empty())
             && bound.columns(definition).eq(&bound.parsed.columns)
             && bound.is_current(source).await?
         {
             return Ok(bound.clone());
         }
-        let all = published(definition, None).map(|it| (it.number, it.name.clone()));
+
+        let all = published(definition, None).map(|column| (column.number, column.name.clone()));
         let mut filter = bound.cloned().unwrap_or_else(|| Self {
             inputs: all.collect(),
             ..Self::default()
@@ -130,6 +131,7 @@ impl Filter {
         filter.alias.get_or_insert_with(|| definition.name.clone());
         // The line break ends a comment.
         filter.parsed.text = format!("({}\n)", conditions.join("\n) AND ("));
+
         let defaults = role_defaults(source, &filter.parsed.text).await?;
         let earlier = bound.or(replaced);
         filter.settings = match earlier {
@@ -143,15 +145,18 @@ impl Filter {
             }
             None => psql_settings(source, &defaults),
         };
+
         source.client.batch_execute("BEGIN").await?;
         let parsed = filter.parse(source, definition.oid, conditions).await;
         source.client.batch_execute("ROLLBACK").await?;
         parsed?;
+
         if let Some(word) = relative_time(&filter.parsed.text, &filter.sql) {
             return Err(invalid(&format!(
                 "the meaning of '{word}' changes over time"
             )));
         }
+
         filter.parsed.columns = filter.columns(definition).cloned().collect();
         filter.parsed.dependencies = filter.dependencies(source).await?;
         Ok(filter)
@@ -168,16 +173,24 @@ impl Filter {
         let client = &source.client;
         let types = column_types(client, oid).await?;
         self.inputs.retain(|(number, _)| types.contains_key(number));
+
         let declarations = self.inputs.iter().map(|(number, name)| {
             let kind = &types[number];
             format!("{} {} {}", quoted(name), kind.name, kind.collation)
         });
         let declarations = declarations.collect::<Vec<_>>().join(", ");
-        let (table, text) = (format!("pg_temp.{}", self.alias()), &self.parsed.text);
+        let table = format!("pg_temp.{}", self.alias());
+        let text = &self.parsed.text;
         let create = format!("CREATE TABLE {table} ({declarations})");
         client.batch_execute(&create).await?;
-        self.parsed.settings = setting(self.settings.iter().map(|it| (&it.0[..], &it.1[..])));
+
+        self.parsed.settings = setting(
+            self.settings
+                .iter()
+                .map(|(name, value)| (&name[..], &value[..])),
+        );
         client.batch_execute(&self.parsed.settings).await?;
+
         // These requests cannot contain a second statement.
         let check = format!("ALTER TABLE {table} ADD CHECK ({text})");
         client.execute_typed(&check, &[]).await?;
@@ -187,10 +200,12 @@ impl Filter {
             let index = format!("CREATE INDEX ON {table} ((true)) WHERE {condition}");
             client.execute_typed(&index, &[]).await?;
         }
+
         client.batch_execute(&setting(SETTINGS)).await?;
         let ask = "SELECT pg_get_expr(conbin, conrelid), coalesce(conkey, '{}') \
             FROM pg_constraint WHERE conrelid = $1::regclass";
         let row = client.query_typed_one(ask, &[(&table, Type::TEXT)]).await?;
+
         let input = |place: i16| self.inputs.get(usize::try_from(place - 1).ok()?).cloned();
         let inputs: Option<_> = row.get::<_, Vec<i16>>(1).into_iter().map(input).collect();
         self.inputs =
@@ -203,14 +218,20 @@ impl Filter {
     /// Returns whether `new`, which has the same text, may have been read with other settings. If
     /// an earlier release stored this filter, only the printed constants can show that.
     pub(super) fn is_reinterpreted_by(&self, new: &Self) -> bool {
-        let [before, after] = [self, new].map(|it| it.sql.split('\'').skip(1).step_by(2));
-        self.settings.is_empty() && !before.eq(after)
+        fn constants(sql: &str) -> impl Iterator<Item = &str> {
+            sql.split('\'').skip(1).step_by(2)
+        }
+
+        self.settings.is_empty() && !constants(&self.sql).eq(constants(&new.sql))
     }
 
     fn input_types(&self, types: &BTreeMap<i16, ColumnType>) -> String {
-        let inputs = self.inputs.iter().filter_map(|it| types.get(&it.0));
+        let inputs = self
+            .inputs
+            .iter()
+            .filter_map(|(number, _)| types.get(number));
         inputs
-            .flat_map(|it| [&it.name, " ", &it.collation, ","])
+            .flat_map(|kind| [&kind.name, " ", &kind.collation, ","])
             .collect()
     }
 
@@ -225,7 +246,9 @@ impl Filter {
 
     /// Returns the columns of those inputs that have not been dropped.
     fn columns<'a>(&'a self, definition: &'a Definition) -> impl Iterator<Item = &'a Attribute> {
-        self.inputs.iter().filter_map(|it| definition.column(it.0))
+        self.inputs
+            .iter()
+            .filter_map(|(number, _)| definition.column(*number))
     }
 
     async fn dependencies(&self, source: &Source) -> Result<Option<String>, Halt> {
@@ -269,6 +292,7 @@ impl Filter {
             !self.parsed.text.is_empty(),
             "a stored filter must be parsed before it is used"
         );
+
         let named = values.into_iter().zip(&self.inputs);
         let named = named.map(|(value, (_, name))| format!("{value} AS {}", quoted(name)));
         format!(
@@ -290,7 +314,7 @@ impl Filter {
 
     /// Returns the condition for a query on the table. Returns `None` if an input was dropped.
     pub(super) fn for_table(&self, definition: &Definition) -> Option<String> {
-        let names = Vec::from_iter(self.columns(definition).map(|it| quoted(&it.name)));
+        let names = Vec::from_iter(self.columns(definition).map(|column| quoted(&column.name)));
         (names.len() == self.inputs.len()).then(|| self.applied_to(names))
     }
 
@@ -314,15 +338,19 @@ impl Filter {
     ) -> Result<bool, Halt> {
         // One query reads both conditions, so it cannot give each its own settings. The number of
         // digits only affects how values are printed.
-        let [ours, theirs] = [self, other]
-            .map(|it| Vec::from_iter(it.settings.iter().filter(|it| it.0 != "extra_float_digits")));
-        if ours != theirs {
+        let affects_meaning = |(name, _): &&(String, String)| name != "extra_float_digits";
+        let ours = self.settings.iter().filter(affects_meaning);
+        let theirs = other.settings.iter().filter(affects_meaning);
+        if !ours.eq(theirs) {
             return Ok(false);
         }
+
         let columns = column_types(client, oid).await?.into_iter();
-        let columns =
-            columns.map(|(number, it)| format!("NULL::{} {} AS c{number}", it.name, it.collation));
-        let row = |it: &Self| it.named(it.inputs.iter().map(|input| format!("c{}", input.0)));
+        let columns = columns
+            .map(|(number, kind)| format!("NULL::{} {} AS c{number}", kind.name, kind.collation));
+        let row = |filter: &Self| {
+            filter.named(filter.inputs.iter().map(|(number, _)| format!("c{number}")))
+        };
         let explain = format!(
             "EXPLAIN (COSTS OFF) SELECT FROM (SELECT {} OFFSET 0) anything, \
              LATERAL (SELECT FROM {} WHERE {}) inside, \
@@ -333,6 +361,7 @@ impl Filter {
             row(other),
             other.parsed.text
         );
+
         let begin = format!(
             "BEGIN; SET LOCAL constraint_exclusion = on; {}",
             self.settings()
@@ -340,6 +369,7 @@ impl Filter {
         client.batch_execute(&begin).await?;
         let plan = client.query_typed(&explain, &[]).await;
         client.batch_execute("ROLLBACK").await?;
+
         let is_empty =
             |line: &tokio_postgres::Row| line.get::<_, &str>(0) == "  One-Time Filter: false";
         Ok(plan?.last().is_some_and(is_empty))
@@ -371,7 +401,8 @@ async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<Stri
     let ask = "SELECT lower(name), reset_val FROM pg_settings WHERE reset_val IS NOT NULL";
     let rows = source.client.query_typed(ask, &[]).await?;
     let mut defaults: BTreeMap<String, String> =
-        rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+
     let role = source
         .client
         .query_typed_one("SELECT current_user::text", &[])
@@ -379,9 +410,10 @@ async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<Stri
     if let Some(path) = defaults.get_mut("search_path") {
         *path = with_role(path, role.get(0));
     }
+
     // These two would also change how the server reads the rest of our queries.
     for (name, affected) in [("standard_conforming_strings", '\\'), ("array_nulls", '{')] {
-        if defaults.get(name).is_some_and(|it| it == "off") && condition.contains(affected) {
+        if defaults.get(name).is_some_and(|value| value == "off") && condition.contains(affected) {
             return Err(invalid(&format!(
                 "it contains {affected} although {name} is off"
             )));
@@ -397,6 +429,7 @@ fn with_role(path: &str, role: &str) -> String {
         is_quoted ^= letter == '"';
         letter == ',' && !is_quoted
     });
+
     let names = names.map(|name| {
         let is_role = name.trim() == "\"$user\"" || name.trim().eq_ignore_ascii_case("$user");
         if is_role { quoted(role) } else { name.into() }
@@ -425,9 +458,13 @@ fn psql_settings(source: &Source, defaults: &BTreeMap<String, String>) -> Settin
 fn relative_time(typed: &str, printed: &str) -> Option<&'static str> {
     let count = |text: &str, word: &str| {
         let constants = text.split(['\'', '$']).skip(1);
-        let words = constants.flat_map(|it| it.split(|letter: char| !letter.is_alphabetic()));
-        words.filter(|it| it.eq_ignore_ascii_case(word)).count()
+        let words =
+            constants.flat_map(|constant| constant.split(|letter: char| !letter.is_alphabetic()));
+        words
+            .filter(|other| other.eq_ignore_ascii_case(word))
+            .count()
     };
+
     let words = ["now", "today", "tomorrow", "yesterday"];
     words
         .into_iter()

@@ -138,26 +138,31 @@ impl<'a> Follower<'a> {
             self.compare_all().await?;
         }
         self.on_new_selection().await?;
+
         let mut polls = self.exchange.polls.subscribe();
         self.exchange.is_started.set(true);
         self.exchange.poll_now.notify_one();
         self.plan.report.waits(None);
+
         let mut ticks = interval(LOOK_EVERY);
         let mut poll: Option<Rc<Poll>> = None;
         let mut found_at = Instant::now();
         let mut finding: Option<Finding> = None;
         loop {
-            if let Some(poll) = poll.take_if(|it| self.has_reached(it.watermark)) {
+            if let Some(poll) = poll.take_if(|poll| self.has_reached(poll.watermark)) {
                 stream = self.on_poll(&poll, stream).await?;
             }
-            if let Some(finding) = finding.take_if(|it| self.has_reached(it.watermark)) {
+            if let Some(finding) = finding.take_if(|finding| self.has_reached(finding.watermark)) {
                 // Each operation must say how recent its rows can be (see `recovery`).
                 self.outbox.position.lsn = self.seen;
                 self.on_finding(finding).await?;
                 self.flush().await?;
             }
+
             // Most commits complete within milliseconds, so the pause starts short and doubles.
-            let pause = self.held_since.map(|it| it.elapsed().min(COMMIT_PAUSE_MAX));
+            let pause = self
+                .held_since
+                .map(|since| since.elapsed().min(COMMIT_PAUSE_MAX));
             let awaits_standby = self.streamed > self.seen && (poll.is_some() || finding.is_some());
             let standby_pause = found_at.elapsed().min(COMMIT_PAUSE_MAX);
             tokio::select! {
@@ -173,7 +178,8 @@ impl<'a> Follower<'a> {
                     stream.acknowledge(self.seen, true).await?;
                 }
                 found = self.comparisons.next_finding(), if finding.is_none() => {
-                    (finding, found_at) = (found, Instant::now());
+                    finding = found;
+                    found_at = Instant::now();
                     stream.acknowledge(self.seen, true).await?;
                 }
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => {
@@ -207,10 +213,12 @@ impl<'a> Follower<'a> {
     /// Holds or releases the stream, depending on whether the current commit is complete.
     async fn hold_until_committed(&mut self) -> Result<(), Halt> {
         let &Current { xid, lsn, .. } = self.current.as_ref().expect("a transaction has begun");
-        let includes = |it: &Snapshot| it.includes(xid) && it.replicated_lsn > lsn;
+        let includes =
+            |snapshot: &Snapshot| snapshot.includes(xid) && snapshot.replicated_lsn > lsn;
         if !includes(&self.snapshot) {
             self.renew_snapshot().await?;
         }
+
         let is_complete = includes(&self.snapshot);
         let since = self.held_since.unwrap_or_else(Instant::now);
         self.held_since = (!is_complete).then_some(since);
@@ -222,10 +230,12 @@ impl<'a> Follower<'a> {
 
     /// Starts the stream at `seen`. If the slot is already beyond that, compares all tables.
     async fn open_stream(&mut self) -> Result<Replication, Halt> {
-        let (plan, source) = (self.plan, self.source);
+        let plan = self.plan;
+        let source = self.source;
         let address = &source.client.address;
         let mut stream = Replication::open(address).await?;
         source.free_slot().await?;
+
         let publications = publications(plan, source, &self.outbox.position);
         let started = in_time(address, async {
             if source.version >= FAILOVER_VERSION {
@@ -234,6 +244,7 @@ impl<'a> Follower<'a> {
             stream.start(&source.slot, &publications, self.seen).await
         });
         started.await.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
+
         self.relations.clear();
         // Nobody else can move the slot while we are reading it.
         self.confirmed = source.confirmed_lsn().await?;
@@ -251,6 +262,7 @@ impl<'a> Follower<'a> {
             self.outbox.position.lsn = self.seen;
             self.outbox.send().await?;
         }
+
         self.streamed = self.seen;
         witness::on_start(&mut self.outbox.position, &publications, self.seen);
         Ok(stream)
@@ -281,7 +293,12 @@ impl<'a> Follower<'a> {
         if old == Some(&entry) {
             return Ok(());
         }
-        for oid in old.into_iter().chain([&entry]).map(|it| it.origin.oid) {
+
+        for oid in old
+            .into_iter()
+            .chain([&entry])
+            .map(|entry| entry.origin.oid)
+        {
             self.relations.entry(oid).and_modify(Relation::forget);
         }
         self.outbox.set_schema(name, &entry.stored()).await?;
@@ -290,15 +307,19 @@ impl<'a> Follower<'a> {
     }
 
     async fn on_poll(&mut self, poll: &Poll, stream: Replication) -> Result<Replication, Halt> {
-        let (arrivals, polled) = (&self.exchange.arrivals, poll.selection.clone());
-        self.selection = arrivals
+        let polled = poll.selection.clone();
+        self.selection = self
+            .exchange
+            .arrivals
             .screen(self.plan, self.source, polled, &self.entries)
             .await?;
+
         self.on_new_selection().await?;
         if poll.started_at > self.altered_at {
             self.reconcile().await?;
             self.flush().await?;
         }
+
         // The slot of an earlier release must advance before it can use the second publication.
         let lacks_inserts =
             self.plan.choice.publication().is_none() && !self.outbox.position.inserts;
@@ -308,6 +329,7 @@ impl<'a> Follower<'a> {
             drop(stream);
             return self.open_stream().await;
         }
+
         let is_awaited = poll.is_checked || lacks_inserts && self.overview.has_unpublished_tables();
         if is_awaited && self.outbox.is_idle() && self.seen > self.outbox.durable_lsn {
             self.write_position().await?;
@@ -323,10 +345,12 @@ impl<'a> Follower<'a> {
 
     /// Lets the server discard the WAL whose changes are durable on the ledger.
     async fn on_tick(&mut self, mut stream: Replication) -> Result<Replication, Halt> {
-        let (plan, source) = (self.plan, self.source);
+        let plan = self.plan;
+        let source = self.source;
         if let Some(inventory) = &mut self.outbox.inventory {
             inventory.check_readers(plan).await?;
         }
+
         self.renew_snapshot().await?;
         // The server gives up a silent connection after `wal_sender_timeout`, but a proxy may not
         // pass that on.
@@ -334,15 +358,18 @@ impl<'a> Follower<'a> {
             return Err(stream.last_error().await.or_next(COMPARE_AGAIN));
         }
         self.reads_count = stream.reads_count();
+
         let durable = self.outbox.durable_lsn;
         let is_idle = self.has_reached(0) && self.outbox.is_idle();
         let shared = if is_idle { self.seen } else { durable };
         self.exchange.shared_lsn.set(shared);
+
         let silence = self.outbox.sent_at.elapsed();
         let is_due = |(bytes, time): &(u64, Duration)| shared >= durable + bytes && silence > *time;
         if is_idle && IDLE_POSITIONS.iter().any(is_due) {
             self.write_position().await?;
         }
+
         let is_listed = source.is_listed_as_standby(&plan.address).await?;
         if is_listed {
             plan.report.note(
@@ -351,10 +378,11 @@ impl<'a> Follower<'a> {
                  restarts of the stream, list those standbys by name",
             );
         }
+
         let may_restart = (self.has_reached(0) || self.held_since.is_some())
             && self
                 .advanced_at
-                .is_none_or(|it| it.elapsed() > ADVANCE_EVERY);
+                .is_none_or(|at| at.elapsed() > ADVANCE_EVERY);
         if durable > self.confirmed && !is_listed {
             stream.confirm(durable).await?;
             self.confirmed = durable;
@@ -370,6 +398,7 @@ impl<'a> Follower<'a> {
             stream = self.open_stream().await?;
             self.advanced_at = Some(Instant::now());
         }
+
         stream.acknowledge(self.seen, false).await?;
         Ok(stream)
     }
@@ -399,6 +428,7 @@ impl<'a> Follower<'a> {
                         COMPARE_AGAIN,
                     ));
                 }
+
                 // After a restart, the transaction at WAL position `due` may be only partly on the
                 // ledger. The server may resend earlier transactions before it. Skip those
                 // entirely, because they contained no changes to share.
@@ -424,7 +454,13 @@ impl<'a> Follower<'a> {
             }
             (Message::Change(change), Some(current)) => {
                 assert!(self.held_since.is_none(), "the commit must be complete");
-                let (lsn, xid, changes) = (current.lsn, current.xid, current.count);
+
+                let Current {
+                    lsn,
+                    xid,
+                    count: changes,
+                    ..
+                } = *current;
                 current.count += 1;
                 let described = current.described.take();
                 if changes >= current.shared {

@@ -28,7 +28,8 @@ fn member_of(owner: &str) -> &str {
 /// Returns all audiences of the member of `owner`, as `MEMBER/AUDIENCE`.
 pub(super) async fn audiences(ledger: &Ledger, owner: &str) -> Result<Vec<String>, Halt> {
     let prefix = format!("_private/{}/_tables/", member_of(owner));
-    let (mut found, mut next) = (Vec::new(), Some(Query::Spaces(Range::of(prefix))));
+    let mut found = Vec::new();
+    let mut next = Some(Query::Spaces(Range::of(prefix)));
     while let Some(query) = next {
         let answer = ledger.page(&query, State::Since(0)).await?.answer;
         next = query.after(&answer);
@@ -36,7 +37,7 @@ pub(super) async fn audiences(ledger: &Ledger, owner: &str) -> Result<Vec<String
             answer
                 .spaces
                 .iter()
-                .filter_map(|it| audience_of(&it.prefix)),
+                .filter_map(|space| audience_of(&space.prefix)),
         );
     }
     Ok(found)
@@ -50,7 +51,9 @@ pub(super) async fn notes(
 ) -> Result<Vec<String>, Halt> {
     let owners = audiences.into_iter().flatten().map(String::as_str);
     let owners = owners.chain([member_of(owner)]);
-    let owners: BTreeMap<String, &str> = owners.map(|it| (source.slot_of(it), it)).collect();
+    let owners: BTreeMap<String, &str> =
+        owners.map(|owner| (source.slot_of(owner), owner)).collect();
+
     let rows = source.client.query_typed(UNUSED, &[]).await?;
     let notes = rows.iter().filter_map(|row| {
         let name: &str = row.get(0);

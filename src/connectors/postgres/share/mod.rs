@@ -183,6 +183,7 @@ pub async fn end(
     let source = Source::open(address, ledger.rules.chain(), owner).await?;
     source.claim().await?;
     let existed = source.drop_slot().await? | source.drop_publications().await?;
+
     let audiences = timeout(END_LEDGER_WITHIN, leftovers::audiences(ledger, owner)).await;
     let audiences = audiences.ok().and_then(Result::ok);
     for note in leftovers::notes(&source, owner, audiences.as_deref()).await? {
@@ -203,7 +204,9 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
     for advice in source.check_server().await? {
         plan.report.note(&advice);
     }
+
     exchange.is_started.set(false);
+
     // If the server takes no further session, the next round looks for the primary again.
     let (lose, mut lost) = tokio::sync::mpsc::channel(1);
     let share = async || {
@@ -211,6 +214,7 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
         let session = session.inspect_err(|halt| _ = lose.try_send(halt.clone()))?;
         start::share(plan, session, exchange).await
     };
+
     let halt = tokio::select! {
         halt = persist(plan.report, share) => halt,
         Some(halt) = lost.recv() => halt,
@@ -219,6 +223,7 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
             Err(halt) => halt,
         },
     };
+
     if matches!(halt, Halt::Stop(..)) && exchange.is_slot_disposable.get() {
         // The watcher may have been interrupted in the middle of a transaction.
         let _fails_again_below = source.client.batch_execute("ROLLBACK").await;

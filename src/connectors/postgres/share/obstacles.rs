@@ -84,9 +84,10 @@ impl Follower<'_> {
     /// Stops sharing the table `name`, or postpones its next probe if it is already blocked.
     pub(super) async fn block(&mut self, name: &str, obstacle: Obstacle) -> Result<(), Halt> {
         self.end_table(name, obstacle.reason().into()).await?;
+
         let first = || Backoff::new(PROBE_PAUSE_MIN, PROBE_PAUSE_MAX);
         let before = self.blocked.remove(name);
-        let mut backoff = before.map_or_else(first, |it| it.backoff);
+        let mut backoff = before.map_or_else(first, |blocked| blocked.backoff);
         let blocked = Blocked {
             obstacle,
             probe_at: Instant::now() + backoff.next_delay(),

@@ -28,6 +28,7 @@ pub(super) fn plain_transaction(
     let mut all = Transaction::default()
         .only_if(key.clone(), condition)
         .put(key, json);
+
     let changes = changes.into_iter().map(|(key, row)| (key.into(), row));
     all.changes.extend(changes);
     all
@@ -41,6 +42,7 @@ pub(super) async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
         ..Rules::default()
     };
     let make = bytes_of(&Operation::CreateSpace(space_of(&plan.owner).into(), rules))?;
+
     let told = plan.client.submit(make, Wait::Durable).await?;
     if told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16) {
         Ok(())
@@ -62,6 +64,7 @@ pub(super) fn judge(plan: &Plan<'_>, told: &Submitted) -> Result<(), Halt> {
             TABLES.into()
         }
     };
+
     match &told.result {
         Some(result) if result.code == 0 => Ok(()),
         Some(result) if result.code == Code::StaleEpoch as u16 => Err(readers_changed()),

@@ -141,6 +141,7 @@ impl<'a> Outbox<'a> {
         } else if written.is_none() {
             make_space(plan).await?;
         }
+
         position.run = SysRng.try_next_u32().map_err(Halt::passing)?;
         let mut outbox = Self {
             plan,
@@ -167,8 +168,10 @@ impl<'a> Outbox<'a> {
             height: 0,
             sent_at: Instant::now(),
         };
+
         outbox.send().await?;
         outbox.delete_obsolete_entries().await?;
+
         let mut listed = outbox.list(outbox.index_key("")).await?;
         while let Some((row, json)) = listed.next().await? {
             let head = LargeRow::of(&json);
@@ -180,7 +183,8 @@ impl<'a> Outbox<'a> {
     /// Deletes the entries of an audience's space that some of its readers cannot open.
     async fn delete_obsolete_entries(&mut self) -> Result<(), Halt> {
         let inventory = self.inventory.as_mut();
-        let keys = inventory.map_or_else(Vec::new, |it| mem::take(&mut it.obsolete));
+        let keys = inventory.map_or_else(Vec::new, |inventory| mem::take(&mut inventory.obsolete));
+
         let fitting = self.sizes.room / self.sizes.change(0, 0);
         for keys in keys.rchunks(fitting.clamp(1, self.changes_max())) {
             self.send_deleting(keys.to_vec()).await?;
@@ -212,13 +216,13 @@ impl<'a> Outbox<'a> {
     /// Returns false if the row is known to be absent, which is the case only for an audience.
     pub(super) fn may_have_row(&self, table: &str, key: &str) -> bool {
         let inventory = self.inventory.as_ref();
-        inventory.is_none_or(|it| it.has_row(&format!("{table}/{key}")))
+        inventory.is_none_or(|inventory| inventory.has_row(&format!("{table}/{key}")))
     }
 
     /// Returns false if `table` is known to have no rows, which is the case only for an audience.
     pub(super) fn may_have_rows(&self, table: &str) -> bool {
         let inventory = self.inventory.as_ref();
-        inventory.is_none_or(|it| it.keys(table).next().is_some())
+        inventory.is_none_or(|inventory| inventory.keys(table).next().is_some())
     }
 
     /// Returns the latest value of a row, from the unsent changes or else from the ledger.
@@ -229,6 +233,7 @@ impl<'a> Outbox<'a> {
         if !self.may_have_row(table, key) {
             return Ok(None);
         }
+
         let Plan { ledger, owner, .. } = self.plan;
         let key = Place::Row(table, key).key(owner);
         match self.draft.get(&key) {
@@ -236,6 +241,7 @@ impl<'a> Outbox<'a> {
             Some(drafted) => return Ok(drafted.clone()),
             None => {}
         }
+
         self.drain().await?;
         match ledger.get(key, State::Since(self.height)).await? {
             Some(stored) => ledger.whole(owner, stored).await.map(Some),
@@ -281,9 +287,11 @@ impl<'a> Outbox<'a> {
             }
             return Ok(());
         }
+
         let id = self.position.totals.rows;
         let (head, pieces) = LargeRow::split(row, id, self.limits.piece_bytes)
             .expect("the row must have been admitted");
+
         // The pieces and the head must form one transaction, even during a comparison.
         let was_copying = self.position.copying;
         self.position.copying |= self.position.unfinished.is_none();
@@ -292,6 +300,7 @@ impl<'a> Outbox<'a> {
             let key = Piece::key(&self.plan.owner, id, index);
             self.set(key, Some(piece)).await?;
         }
+
         let json = Some(head.to_json().into());
         self.set_row(table, key, json, Some(head), existed).await?;
         self.position.totals.bytes += bytes as u64;
@@ -322,15 +331,18 @@ impl<'a> Outbox<'a> {
         let exists = json.is_some();
         let stored_key = Place::Row(table, key).key(owner);
         let row = &stored_key[stored_key.len() - (table.len() + 1 + key.len())..];
+
         self.cache.remove(row);
         let inventory = self.inventory.as_mut();
-        let existed = inventory.map_or(existed, |it| it.set_row(row, exists));
+        let existed = inventory.map_or(existed, |inventory| inventory.set_row(row, exists));
         let old = self.large_rows.remove(row);
+
         if old.is_none() && head.is_none() {
             self.set_counting(stored_key, json, 1).await?;
             self.count_row(key, exists, existed);
             return Ok(());
         }
+
         let row = row.to_owned();
         let listed = head.as_ref().map(|head| head.to_json().into());
         let mut changes = vec![(stored_key, json), (self.index_key(&row), listed)];
@@ -339,8 +351,12 @@ impl<'a> Outbox<'a> {
             changes.extend((0..pieces).map(|index| (Piece::key(owner, id, index), None)));
         }
         self.large_rows.extend(head.map(|head| (row, head)));
-        let bytes = changes.iter().map(|it| self.size(&it.0, it.1.as_ref()));
+
+        let bytes = changes
+            .iter()
+            .map(|(key, value)| self.size(key, value.as_ref()));
         let bytes: usize = bytes.sum();
+
         // If the new row nearly fills an operation, the old pieces are deleted in the next one.
         // That also happens if there are too many pieces for one operation.
         let count = first_piece + PIECE_CHANGES * (changes.len() - first_piece);
@@ -353,6 +369,7 @@ impl<'a> Outbox<'a> {
             };
             self.set_counting(key, value, count).await?;
         }
+
         self.count_row(key, exists, existed);
         Ok(())
     }
@@ -393,7 +410,9 @@ impl<'a> Outbox<'a> {
     /// sent only if there are unsent changes, or if earlier parts were sent and readers need to
     /// learn that no more will follow.
     pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
-        (self.position.lsn, self.position.unfinished) = (lsn, None);
+        self.position.lsn = lsn;
+        self.position.unfinished = None;
+
         if self.draft.is_empty() && self.is_open == self.position.is_open() {
             Ok(())
         } else {
@@ -412,8 +431,9 @@ impl<'a> Outbox<'a> {
         let Some(oldest) = self.under_way.front_mut() else {
             return std::future::pending().await;
         };
+
         let told = (&mut oldest.told).await.or(Err(ClientError::Closed))??;
-        if told.result.as_ref().map(|it| it.code) == Some(Code::Costly as u16) {
+        if told.result.as_ref().map(|result| result.code) == Some(Code::Costly as u16) {
             let too_costly_at = Some(Instant::now());
             self.backlog.set(Backlog {
                 too_costly_at,
@@ -425,12 +445,15 @@ impl<'a> Outbox<'a> {
             ));
         }
         judge(self.plan, &told)?;
+
         self.window.on_durable(oldest.work);
         if told.height.0 > self.height {
             self.window.adjust(oldest.at.elapsed());
         }
-        (self.durable_lsn, self.durable_rows) = (oldest.lsn, oldest.rows);
+        self.durable_lsn = oldest.lsn;
+        self.durable_rows = oldest.rows;
         self.height = told.height.0;
+
         self.under_way.pop_front();
         self.note_backlog();
         Ok(())
@@ -488,6 +511,7 @@ impl<'a> Outbox<'a> {
     ) -> Result<(), Halt> {
         let bytes = self.size(&key, value.as_ref());
         self.make_room(bytes, count).await?;
+
         self.draft_changes += count;
         self.draft_bytes += bytes;
         self.draft.insert(key, value);
@@ -506,22 +530,33 @@ impl<'a> Outbox<'a> {
         while self.under_way.len() >= most || self.window.is_full() {
             self.settle().await?;
         }
+
         self.position.idle_since = self.draft.is_empty().then_some(self.changed_lsn);
         self.changed_lsn = changed_lsn(&self.position);
         self.position.step += 1;
         self.sent_at = Instant::now();
-        let (before, changes) = (self.written.take(), mem::take(&mut self.draft));
+
+        let before = self.written.take();
+        let changes = mem::take(&mut self.draft);
         let mut all = match &self.inventory {
-            Some(it) => it.seal(self.plan, &self.position, before, changes).await?,
+            Some(inventory) => {
+                inventory
+                    .seal(self.plan, &self.position, before, changes)
+                    .await?
+            }
             None => plain_transaction(&self.plan.owner, &self.position, before, changes),
         };
+
         let (position_key, _) = &all.conditions[0];
         let position = all.changes.iter().find(|(key, _)| key == position_key);
         self.written = position.and_then(|(_, value)| value.clone());
+
         self.draft_changes += stored_keys.len();
         all.changes
             .extend(stored_keys.into_iter().map(|key| (key, None)));
-        (self.draft_bytes, self.is_open) = (0, self.position.is_open());
+        self.draft_bytes = 0;
+        self.is_open = self.position.is_open();
+
         let operation = bytes_of(&Operation::Transact(all))?;
         let work = Work {
             bytes: operation.len(),

@@ -53,10 +53,10 @@ impl Follower<'_> {
         let selection = self.selection.clone();
         let names = assign_names(&selection.tables, &self.entries);
         for (name, table) in names.iter().zip(&selection.tables) {
-            let is_affected = |it: &&Entry| {
+            let is_affected = |entry: &&Entry| {
                 table.flaw.is_none()
                     && !self.blocked.contains_key(name)
-                    && !it.is_selected_like(table)
+                    && !entry.is_selected_like(table)
             };
             if let Some(mut entry) = self.entries.get(name).filter(is_affected).cloned() {
                 self.outbox.position.copying = true;
@@ -73,13 +73,16 @@ impl Follower<'_> {
         let selection = self.selection.clone();
         let names = assign_names(&selection.tables, &self.entries);
         let tables = || names.iter().zip(&selection.tables);
+
         let was_unpublished = mem::take(&mut self.overview.unpublished);
-        let mut problems = Vec::new();
+
         self.end_absent_tables(&names).await?;
         self.comparisons.cancel_stalled();
         for (name, _) in self.blocked.extract_if(.., |name, _| !names.contains(name)) {
             self.comparisons.cancel(&name);
         }
+
+        let mut problems = Vec::new();
         let mut due = Vec::new();
         for (name, table) in tables() {
             let target = table.target();
@@ -125,19 +128,22 @@ impl Follower<'_> {
                 }
             }
         }
+
         let missing = selection.missing.iter().chain(&selection.missing_schemas);
         problems.extend(missing.map(|name| format!("{name} is not shared: it does not exist")));
         self.overview.problems = problems;
         self.overview.is_known = true;
+
         let is_due = |wanted| due.iter().any(|(.., purpose)| *purpose == wanted);
         if is_due(Purpose::Updates) {
             self.overview.updates_compared_at = Some(Instant::now());
         }
         if let Some(name) = self.next_background_table(!is_due(Purpose::Required)) {
             // A table with a flaw stays live for one more poll, but may have lost its restriction.
-            let found = tables().find(|(other, it)| **other == name && it.flaw.is_none());
+            let found = tables().find(|(other, table)| **other == name && table.flaw.is_none());
             due.extend(found.map(|(name, table)| (name, table, Purpose::Background)));
         }
+
         self.relations.values_mut().for_each(Relation::retry);
         self.start_comparisons(&due).await?;
         self.conclude().await
@@ -151,7 +157,10 @@ impl Follower<'_> {
         for name in live.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let oid = self.entries[&name].origin.oid;
             let place = names.iter().position(|other| *other == name);
-            let renamed = selection.tables.iter().find(|it| it.definition.oid == oid);
+            let renamed = selection
+                .tables
+                .iter()
+                .find(|table| table.definition.oid == oid);
             let reason = match (place.map(|place| &selection.tables[place].flaw), renamed) {
                 (Some(None), _) => continue,
                 (None, Some(table)) => format!("it was renamed to {}", table.target()),
@@ -169,6 +178,7 @@ impl Follower<'_> {
                 }
                 (None, None) => "it is no longer selected for sharing".into(),
             };
+
             self.end_table(&name, reason).await?;
         }
         Ok(())
@@ -177,16 +187,25 @@ impl Follower<'_> {
     /// Marks a table as no longer shared, unless it already is. Its rows stay on the ledger.
     pub(super) async fn end_table(&mut self, name: &str, mut reason: String) -> Result<(), Halt> {
         self.comparisons.cancel(name);
-        let Some(mut entry) = self.entries.get(name).filter(|it| it.is_live()).cloned() else {
+        let Some(mut entry) = self
+            .entries
+            .get(name)
+            .filter(|entry| entry.is_live())
+            .cloned()
+        else {
             return Ok(());
         };
+
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         let note = format!("{name} is no longer shared, because {reason}");
         self.plan.report.note(&plain(&note));
+
         entry.schema.copied = None;
         entry.schema.ended = Some(reason);
         // A change of the selection may be unfinished, so the table must return in one transaction.
-        entry.origin.selection.iter_mut().for_each(String::clear);
+        if let Some(selection) = &mut entry.origin.selection {
+            selection.clear();
+        }
         self.store(name, entry).await
     }
 
@@ -213,7 +232,13 @@ impl Follower<'_> {
     }
 
     fn has_room_for(&self, name: &str) -> bool {
-        let has_room = || self.entries.values().filter(|it| it.is_live()).count() < TABLES_MAX;
+        let has_room = || {
+            self.entries
+                .values()
+                .filter(|entry| entry.is_live())
+                .count()
+                < TABLES_MAX
+        };
         match self.entries.get(name) {
             Some(entry) => entry.is_live() || has_room(),
             None => self.entries.len() < TABLES_EVER_MAX && has_room(),
@@ -226,6 +251,7 @@ impl Follower<'_> {
         let Some(mut entry) = self.entries.get(name).cloned() else {
             return Ok(());
         };
+
         entry.schema.copied = None;
         if entry.origin.oid != table.definition.oid {
             entry.origin.oid = 0;
@@ -245,12 +271,14 @@ impl Follower<'_> {
             self.store(name, entry).await?;
             return Ok((!self.comparisons.is_clearing(name)).then_some(Purpose::Clear));
         }
+
         let serial = self.outbox.position.step;
         let must_compare = entry.alter(&table.columns, table.key_numbers(), serial)
             | entry.mark(table, self.overview.is_known);
         let is_altered = old.is_none_or(|old| {
             old.schema.columns != entry.schema.columns || old.origin.numbers != entry.origin.numbers
         });
+
         if must_compare || is_altered || self.comparisons.is_clearing(name) {
             self.comparisons.cancel(name);
             self.relations
@@ -260,11 +288,12 @@ impl Follower<'_> {
         if must_compare {
             entry.schema.copied = None;
         }
+
         // A running comparison is not restarted for further updates, or it might never finish.
         let mut purpose = Purpose::Required;
         let is_current = entry.schema.copied.is_some();
         let last = self.overview.updates_compared_at;
-        let has_rested = last.is_none_or(|it| it.elapsed() > UPDATES_EVERY);
+        let has_rested = last.is_none_or(|at| at.elapsed() > UPDATES_EVERY);
         let may_start = !is_current || has_rested && !self.outbox.position.copying;
         if may_start && !self.comparisons.is_required(name) && entry.mark_unsent_rows(table) {
             entry.schema.copied = None;
@@ -272,6 +301,7 @@ impl Follower<'_> {
                 purpose = Purpose::Updates;
             }
         }
+
         let is_due = entry.schema.copied.is_none() && !self.comparisons.is_required(name);
         self.store(name, entry).await?;
         Ok(is_due.then_some(purpose))
@@ -284,11 +314,12 @@ impl Follower<'_> {
             self.selection
                 .tables
                 .iter()
-                .any(|it| it.definition.oid == oid)
+                .any(|table| table.definition.oid == oid)
         };
         let children = table.definition.children.iter();
         let children = children.filter(|child| !is_selected(child.oid));
         let names: Vec<&str> = children.map(|child| &child.name[..]).collect();
+
         (!names.is_empty()).then(|| {
             format!(
                 "{} is shared without the rows of the tables that inherit from it. To share those \
@@ -303,29 +334,39 @@ impl Follower<'_> {
     pub(super) async fn conclude(&mut self) -> Result<(), Halt> {
         let report = self.plan.report;
         let live = || self.entries.iter().filter(|(_, entry)| entry.is_live());
-        let comparing = live().filter(|(_, it)| it.schema.copied.is_none()).count();
+        let comparing = live()
+            .filter(|(_, entry)| entry.schema.copied.is_none())
+            .count();
         let problems = self.overview.problems.iter().cloned();
         let problems = problems.chain(self.comparisons.problems());
         let problems: Vec<String> = problems.map(|problem| plain(&problem)).collect();
-        problems.iter().for_each(|problem| report.note(problem));
+        for problem in &problems {
+            report.note(problem);
+        }
+
         report.sharing(Sharing {
             problems,
             comparing_tables: comparing as u64,
             repaired_rows: self.exchange.repaired_rows.get(),
         });
+
         if comparing > 0 || self.overview.has_unpublished_tables() {
             return Ok(());
         }
+
         let names: Vec<&str> = live().map(|(name, _)| &name[..]).collect();
         let names = Some(plain(&names.join(", ")));
+
         self.end_initial_copy().await?;
         self.comparisons.end_progress(report);
         if self.overview.announced != names {
             self.flush().await?;
             self.outbox.drain().await?;
             self.exchange.is_widening.set(false);
-            let list = names.as_deref().filter(|it| !it.is_empty());
-            let list = list.unwrap_or("no tables");
+            let list = match names.as_deref() {
+                Some("") | None => "no tables",
+                Some(list) => list,
+            };
             report.note(&format!("{} shares: {list}", self.plan.owner));
             self.overview.announced = names;
         }

@@ -57,7 +57,7 @@ pub(super) enum Refusal {
 pub(super) fn changed_lsn(position: &Position) -> u64 {
     let read = position
         .unfinished
-        .map_or(position.lsn, |it| it.lsn.saturating_add(1));
+        .map_or(position.lsn, |unfinished| unfinished.lsn.saturating_add(1));
     position.idle_since.unwrap_or(read)
 }
 

@@ -74,25 +74,31 @@ impl Restriction {
     /// Returns the arguments for one table. `selectors` are the entries of `tables` that name it.
     pub(super) fn arguments(&self, tables: &[String], selectors: &[&String]) -> Arguments {
         // This runs for every table in every poll, so it must not try each table on each argument.
-        let tables: BTreeMap<&str, &String> = tables.iter().map(|it| (it.as_str(), it)).collect();
+        let tables: BTreeMap<&str, &String> =
+            tables.iter().map(|table| (table.as_str(), table)).collect();
         let split = |argument: &String| {
             let argument = argument.trim();
             // A quoted name can contain colons, and the longest name is the one that is meant.
             let named = argument.rmatch_indices(':').find_map(|(colon, _)| {
-                let (table, rest) = (*tables.get(&argument[..colon])?, &argument[colon + 1..]);
+                let table = *tables.get(&argument[..colon])?;
+                let rest = &argument[colon + 1..];
                 // `invoice::text` is a cast.
                 (!rest.starts_with(':')).then(|| (Some(table), rest.trim().to_owned()))
             });
             named.unwrap_or_else(|| (None, argument.to_owned()))
         };
+
         let select = |arguments: &[String], is_named: bool| -> Vec<String> {
             let applies = |table: Option<&String>| match table {
                 Some(table) => is_named && selectors.contains(&table),
                 None => !is_named,
             };
             let all = arguments.iter().map(split);
-            all.filter(|it| applies(it.0)).map(|it| it.1).collect()
+            all.filter(|(table, _)| applies(*table))
+                .map(|(_, text)| text)
+                .collect()
         };
+
         let mut lists = select(&self.columns, true);
         if lists.is_empty() {
             lists = select(&self.columns, false);
@@ -100,7 +106,7 @@ impl Restriction {
         let names = lists.iter().flat_map(|list| list.split(','));
         Arguments {
             conditions: [false, true]
-                .map(|it| select(&self.conditions, it))
+                .map(|is_named| select(&self.conditions, is_named))
                 .concat(),
             columns: names.map(|name| name.trim().to_owned()).collect(),
         }
@@ -131,26 +137,29 @@ impl Binding {
         if arguments == Arguments::default() {
             return Ok(None);
         }
+
         // An option that has not changed keeps its columns, whatever their names are now.
         let Arguments {
             conditions,
             columns,
         } = &arguments;
-        let same_list = stored.filter(|it| it.arguments.columns == *columns);
-        let same_filter = stored.filter(|it| it.arguments.conditions == *conditions);
-        let same_filter = same_filter.filter(|it| it.flaw(definition).is_none());
+        let same_list = stored.filter(|binding| binding.arguments.columns == *columns);
+        let same_filter = stored.filter(|binding| binding.arguments.conditions == *conditions);
+        let same_filter = same_filter.filter(|binding| binding.flaw(definition).is_none());
         let numbers = match same_list {
             Some(stored) => stored.numbers.clone(),
             None => numbers(definition, columns)?,
         };
+
         let mut filter = None;
         if !conditions.is_empty() {
-            let bound = same_filter.and_then(|it| it.filter.as_ref());
-            let replaced = replaced.filter(|it| it.arguments.conditions == *conditions);
-            let replaced = replaced.and_then(|it| it.filter.as_ref());
+            let bound = same_filter.and_then(|binding| binding.filter.as_ref());
+            let replaced = replaced.filter(|binding| binding.arguments.conditions == *conditions);
+            let replaced = replaced.and_then(|binding| binding.filter.as_ref());
             let parsed = Filter::of(source, definition, conditions, bound, replaced).await;
             filter = Some(parsed.map_err(about_where)?);
         }
+
         let mut binding = Self {
             id: match same_list.and(same_filter) {
                 Some(stored) => stored.id,
@@ -159,7 +168,7 @@ impl Binding {
             arguments,
             filter,
             numbers,
-            names: stored.map_or_else(Vec::new, |it| it.names.clone()),
+            names: stored.map_or_else(Vec::new, |binding| binding.names.clone()),
             is_renamed: false,
         };
         binding.record_names(definition);
@@ -171,11 +180,15 @@ impl Binding {
             self.names.insert(0, definition.full_name());
             self.names.truncate(NAMES_MAX);
         }
-        let listed = self.arguments.columns.iter().map(|it| identifier(it));
+
+        let listed = self.arguments.columns.iter().map(|name| identifier(name));
         let listed = self.numbers.iter().flatten().copied().zip(listed);
         let mut bound = listed.chain(self.inputs().iter().cloned());
-        self.is_renamed =
-            bound.any(|(number, name)| definition.column(number).is_none_or(|it| it.name != name));
+        self.is_renamed = bound.any(|(number, name)| {
+            definition
+                .column(number)
+                .is_none_or(|column| column.name != name)
+        });
     }
 
     /// Returns whether `new` selects the same in a table that replaces this binding's table,
@@ -198,9 +211,10 @@ impl Binding {
         definition: &Definition,
         new: Option<&Self>,
     ) -> Result<Vec<String>, Halt> {
-        let listed = new.and_then(|it| it.numbers.as_deref());
+        let listed = new.and_then(|new| new.numbers.as_deref());
         let mut additions = added_columns(definition, self.numbers.as_deref(), listed);
-        if new.is_some_and(|it| self.is_reinterpreted_by(it)) {
+
+        if new.is_some_and(|new| self.is_reinterpreted_by(new)) {
             additions.push(format!(
                 "{} (its constants have other values than before, for example because the time \
                  zone has changed)",
@@ -209,7 +223,7 @@ impl Binding {
         } else if !self.covers_rows(source, definition, new).await? {
             additions.push(format!(
                 "{} (it was shared with --where before, which selected {})",
-                new.map(|it| it.arguments.clone())
+                new.map(|new| new.arguments.clone())
                     .unwrap_or_default()
                     .rows(),
                 self.arguments.rows()
@@ -225,21 +239,23 @@ impl Binding {
         definition: &Definition,
         new: Option<&Self>,
     ) -> Result<bool, Halt> {
-        let (
-            Some(old),
-            Some(Self {
-                filter: Some(new),
-                arguments,
-                ..
-            }),
-        ) = (&self.filter, new)
-        else {
-            return Ok(self.filter.is_none());
+        let Some(old) = &self.filter else {
+            return Ok(true);
         };
+        let Some(Self {
+            filter: Some(new),
+            arguments,
+            ..
+        }) = new
+        else {
+            return Ok(false);
+        };
+
         let conditions = &self.arguments.conditions;
         if arguments.conditions == *conditions {
             return Ok(self.flaw(definition).is_none());
         }
+
         match Filter::of(source, definition, conditions, Some(old), None).await {
             Ok(parsed) if old.is_reinterpreted_by(&parsed) => Ok(false),
             Ok(old) => new.implies(&old, &source.client, definition.oid).await,
@@ -260,8 +276,13 @@ impl Binding {
 
     /// Returns a flaw if the filter uses a column that the table no longer has.
     pub(super) fn flaw(&self, definition: &Definition) -> Option<Flaw> {
-        let is_gone = |number: i16| definition.columns.iter().all(|it| it.number != number);
-        let (_, name) = self.inputs().iter().find(|it| is_gone(it.0))?;
+        let is_gone = |number: i16| {
+            definition
+                .columns
+                .iter()
+                .all(|column| column.number != number)
+        };
+        let (_, name) = self.inputs().iter().find(|(number, _)| is_gone(*number))?;
         Some(flaw(format!(
             "the column {} of --where was dropped. Change --where, or restart share to use the \
              column that has this name now",
@@ -271,25 +292,34 @@ impl Binding {
 
     /// Returns a text that changes whenever other rows or columns may be selected.
     pub(super) fn mark(&self, definition: &Definition) -> String {
-        let is_input = |number: i16| self.inputs().iter().any(|it| it.0 == number);
-        let inputs = definition.columns.iter().filter(|it| is_input(it.number));
-        let versions: Vec<_> = inputs.map(|it| &it.version).collect();
+        let is_input = |number: i16| self.inputs().iter().any(|(input, _)| *input == number);
+        let inputs = definition
+            .columns
+            .iter()
+            .filter(|column| is_input(column.number));
+        let versions: Vec<_> = inputs.map(|column| &column.version).collect();
         format!(" {} {versions:?}", self.id)
     }
 }
 
 /// Returns the name that `text` stands for in SQL.
 fn identifier(text: &str) -> String {
-    let unquoted = text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
-    unquoted.map_or(text.to_ascii_lowercase(), |it| it.replace("\"\"", "\""))
+    let unquoted = text
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    unquoted.map_or(text.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
 }
 
 /// Returns the numbers of the columns in `--columns`, or `None` if it lists none.
 fn numbers(definition: &Definition, names: &[String]) -> Result<Option<Vec<i16>>, Halt> {
+    if names.is_empty() {
+        return Ok(None);
+    }
+
     let number = |name: &String| {
         let wanted = identifier(name);
-        let column = published(definition, None).find(|it| it.name == wanted);
-        column.map(|it| it.number).ok_or_else(|| {
+        let column = published(definition, None).find(|column| column.name == wanted);
+        column.map(|column| column.number).ok_or_else(|| {
             Halt::stop(
                 format!("correct --columns, because the table has no column {name:?} to share"),
                 "Write names as you would in psql, and TABLE: in front of a list that applies to \
@@ -297,9 +327,7 @@ fn numbers(definition: &Definition, names: &[String]) -> Result<Option<Vec<i16>>
             )
         })
     };
-    (!names.is_empty())
-        .then(|| names.iter().map(number).collect())
-        .transpose()
+    names.iter().map(number).collect::<Result<_, _>>().map(Some)
 }
 
 fn about_where(halt: Halt) -> Halt {
@@ -318,9 +346,10 @@ fn added_columns(definition: &Definition, old: Option<&[i16]>, new: Option<&[i16
     let Some(old) = old else {
         return Vec::new();
     };
-    let added = published(definition, new).filter(|it| !old.contains(&it.number));
+
+    let added = published(definition, new).filter(|column| !old.contains(&column.number));
     let later = "all future columns (it was shared with --columns before)";
-    let added = added.map(|it| format!("the column {}", quoted(&it.name)));
+    let added = added.map(|column| format!("the column {}", quoted(&column.name)));
     added.chain(new.is_none().then(|| later.into())).collect()
 }
 

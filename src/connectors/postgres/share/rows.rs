@@ -41,7 +41,7 @@ impl Shape {
             name: name.into(),
             schema: schema.clone(),
             key_places: schema.key_places(),
-            money_scales: columns.iter().map(|it| it.money_scale).collect(),
+            money_scales: columns.iter().map(|column| column.money_scale).collect(),
         }
     }
 
@@ -84,9 +84,10 @@ impl Limits {
             }
             Some(_) | None => {}
         }
+
         let bytes_max = ROW_BYTES_MAX.min(self.piece_bytes * PIECES_MAX as usize);
         let is_small = |row: &Row<'_>| {
-            let text_bytes: usize = row.values.iter().flatten().map(|it| it.len()).sum();
+            let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
             text_bytes + row.values.len() * COLUMN_OVERHEAD_BYTES <= bytes_max
         };
         while !is_small(row) && LargeRow::split(row, 0, self.piece_bytes).is_none() {
@@ -105,6 +106,7 @@ pub(super) fn digest(row: &Row<'_>) -> Digest {
         hasher.update(&length.to_le_bytes());
         hasher.update(value.as_deref().unwrap_or_default().as_bytes());
     }
+
     let mut digest = Digest::default();
     hasher.finalize_xof().fill(&mut digest);
     digest
@@ -116,6 +118,7 @@ fn money_as_numeric(text: &str, scale: usize) -> String {
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
     let digits = format!("{:0>1$}", digits.trim_start_matches('0'), scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
+
     let sign = if text.starts_with('-') { "-" } else { "" };
     let point = if scale > 0 { "." } else { "" };
     format!("{sign}{whole}{point}{fraction}")

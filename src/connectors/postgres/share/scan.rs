@@ -155,7 +155,10 @@ impl ScannedRow {
 
     /// Returns the ID of the transaction that wrote the row.
     pub(super) fn xmin(&self) -> u32 {
-        self.0.get(1).and_then(|it| it.parse().ok()).unwrap_or(0)
+        self.0
+            .get(1)
+            .and_then(|xmin| xmin.parse().ok())
+            .unwrap_or(0)
     }
 
     /// Returns the row's physical location.
@@ -179,6 +182,7 @@ impl Scanners {
         // Without these settings, the planner may read a whole table or index to find a few pages.
         let settings = "SET enable_seqscan = off; SET max_parallel_workers_per_gather = 0";
         source.client.batch_execute(settings).await?;
+
         let (findings, receiver) = mpsc::channel(1);
         let scanners = Self {
             source,
@@ -219,16 +223,24 @@ impl Scanner {
                 return Ok(());
             }
         }
+
         let _turn = self.common.turns.acquire().await;
         if let Job::Compare(height) | Job::Check(height) | Job::Clear(height) = job {
             self.list(height).await?;
         }
         if !matches!(job, Job::Clear(_)) {
             let filter = self.filter().await?;
-            for part in self.table.definition.parts.iter().filter(|it| it.has_rows) {
+            for part in self
+                .table
+                .definition
+                .parts
+                .iter()
+                .filter(|part| part.has_rows)
+            {
                 self.scan(part, &filter).await?;
             }
         }
+
         // A row that the scan missed because it was updated must be streamed before the scan ends.
         self.report(source.watermark().await?, Found::End).await;
         Ok(())
@@ -263,6 +275,7 @@ impl Scanner {
                     WHERE relation = ANY ($1) AND mode = 'RowExclusiveLock' AND database = \
                         (SELECT oid FROM pg_database WHERE datname = current_database())) \
                 ELSE transactionid::text = ANY ($2) END";
+
         let parts = &self.table.definition.parts;
         let oids: Vec<u32> = parts.iter().map(|part| part.oid).collect();
         let mut writers: Option<Vec<String>> = None;
@@ -276,6 +289,7 @@ impl Scanner {
             let Some(first) = rows.first() else {
                 break;
             };
+
             if attempt == REPORTED_ATTEMPTS {
                 let what = first.get::<_, Option<i32>>(1).map_or_else(
                     || "a prepared transaction".into(),
@@ -283,6 +297,7 @@ impl Scanner {
                 );
                 self.report(0, Found::Waiting(what)).await;
             }
+
             writers = Some(rows.iter().map(|row| row.get(0)).collect());
             sleep(RETRY).await;
         }
@@ -293,6 +308,7 @@ impl Scanner {
         let Scanners { ledger, owner, .. } = &*self.common;
         let prefix = Place::Row(&self.shape.name, "").key(owner);
         let mut listing = ledger.list(prefix, State::Since(height));
+
         let mut is_over = false;
         while !is_over {
             let start = Instant::now();
@@ -306,6 +322,7 @@ impl Scanner {
                 let row = Row::read(&self.shape.schema, &json);
                 rows.push((key, row.as_ref().map(digest)));
             }
+
             let worked = start.elapsed();
             self.report(0, Found::Listed(rows)).await;
             self.rest(worked).await;
@@ -319,9 +336,11 @@ impl Scanner {
             let sql = filter.for_table(&self.table.definition);
             return sql.ok_or(Interrupted::Outdated);
         }
+
         let Some(entry) = self.table.filter else {
             return Ok("true".into());
         };
+
         let lock = format!("LOCK TABLE ONLY {}", self.table.target());
         let ask = format!(
             "{lock} IN ACCESS SHARE MODE NOWAIT; \
@@ -339,6 +358,7 @@ impl Scanner {
             rows_max: CHUNK_ROWS_FIRST,
             timeout: CHUNK_TIMEOUT,
         };
+
         loop {
             let start = Instant::now();
             let Some(rows) = self.query(&self.chunk(part, filter, &cursor)).await? else {
@@ -350,6 +370,7 @@ impl Scanner {
             };
             let worked = start.elapsed();
             self.check_definition().await?;
+
             let mut rows = rows.into_iter();
             let header = |row: SimpleQueryRow| {
                 let pages = row.get(0)?.parse::<u64>().ok()?;
@@ -358,6 +379,7 @@ impl Scanner {
             let (pages, read_at) = rows.next().and_then(header).ok_or(Interrupted::Outdated)?;
             let rows: Vec<ScannedRow> = rows.map(ScannedRow).collect();
             cursor.advance(&rows, worked);
+
             if !rows.is_empty() {
                 let source = &self.common.source;
                 let (next_xid, watermark) =
@@ -369,6 +391,7 @@ impl Scanner {
                 };
                 self.report(watermark, Found::Rows(chunk)).await;
             }
+
             if cursor.page >= pages {
                 return Ok(());
             }
@@ -386,10 +409,12 @@ impl Scanner {
         } else {
             ("", root)
         };
-        let (name, oid) = (&from.name, part.oid);
+        let name = &from.name;
+        let oid = part.oid;
         let literal = postgres_protocol::escape::escape_literal(name);
-        let columns = self.table.columns.iter().map(|it| quoted(&it.name));
+        let columns = self.table.columns.iter().map(|column| quoted(&column.name));
         let columns = columns.collect::<Vec<_>>().join(", ");
+
         let Cursor { page, item, .. } = cursor;
         let end = page + CHUNK_PAGES;
         let range = if self.common.source.version >= 14 {
@@ -403,6 +428,7 @@ impl Scanner {
                  generate_series(1, current_setting('block_size')::int / 28) item))"
             )
         };
+
         let mut select = format!(
             "SELECT ctid, xmin, {columns} FROM {only} {name} \
              WHERE tableoid = {oid}::oid AND ctid > '({page},{item})' AND {range} AND ({filter}) \
@@ -412,6 +438,7 @@ impl Scanner {
         if let Some(condition) = self.table.condition() {
             select = condition.running(&select);
         }
+
         format!(
             "SET LOCAL statement_timeout = {}; \
              LOCK TABLE {only} {name} IN ACCESS SHARE MODE NOWAIT; \
@@ -434,15 +461,18 @@ impl Scanner {
                 Ok(messages) => return Ok(Some(messages.into_iter().filter_map(row).collect())),
                 Err(error) => error,
             };
+
             self.check_definition().await?;
             if error.code() == Some(&SqlState::QUERY_CANCELED) {
                 return Ok(None);
             }
+
             if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) {
                 attempts += 1;
             } else {
                 errors += 1;
             }
+
             if errors == ERRORS_MAX {
                 return Err(match Halt::from(error) {
                     Halt::Stop(mut error, _) => {
@@ -454,6 +484,7 @@ impl Scanner {
                     passing @ Halt::Passing(_) => passing.into(),
                 });
             }
+
             if attempts == REPORTED_ATTEMPTS {
                 let what = "a lock that another session holds or has requested".into();
                 self.report(0, Found::Waiting(what)).await;
@@ -469,6 +500,7 @@ impl Scanner {
         {
             return Err(Interrupted::Outdated);
         }
+
         let definition = &self.table.definition;
         let now = self.common.source.definition(definition.oid).await?;
         if now.is_some_and(|now| definition.is_stored_like(&now)) {
@@ -490,11 +522,17 @@ fn row(message: SimpleQueryMessage) -> Option<SimpleQueryRow> {
 impl Cursor {
     /// Moves past a chunk that took `worked` to read, and chooses the size of the next one.
     fn advance(&mut self, rows: &[ScannedRow], worked: Duration) {
-        let last = rows.last().filter(|_| rows.len() == self.rows_max);
+        // A chunk with fewer rows than its limit has reached the end of its range of pages.
+        let last = if rows.len() == self.rows_max {
+            rows.last()
+        } else {
+            None
+        };
         let next_range = (self.page + CHUNK_PAGES, 0);
         (self.page, self.item) = last
             .and_then(ScannedRow::page_and_item)
             .unwrap_or(next_range);
+
         let values = rows.iter().flat_map(ScannedRow::values).flatten();
         let bytes: usize = values.map(str::len).sum();
         let fitting = CHUNK_BYTES * rows.len().max(1) / bytes.max(1);

@@ -78,16 +78,21 @@ impl Screen {
             query: String::new(),
             results: RefCell::default(),
         };
+
         let Some(filter) = &binding.filter else {
             return Ok(Some(screen));
         };
+
         let types = column_types(client, oid).await?;
         if !filter.is_parsed_for(&types) {
             return Ok(None);
         }
-        let (mut arrays, mut names, mut values) = (String::new(), String::new(), Vec::new());
+
+        let mut arrays = String::new();
+        let mut names = String::new();
+        let mut values = Vec::new();
         for (parameter, (number, _)) in (2..).zip(&filter.inputs) {
-            let place = numbers.iter().position(|it| it == number);
+            let place = numbers.iter().position(|other| other == number);
             let Some((place, kind)) = place.zip(types.get(number)) else {
                 return Ok(None);
             };
@@ -95,11 +100,13 @@ impl Screen {
             if (streamed.type_oid, streamed.modifier) != (kind.id.type_oid, kind.id.modifier) {
                 return Ok(None);
             }
+
             screen.inputs.push(place);
             arrays += &format!(", pg_catalog.unnest(${parameter})");
             names += &format!(", v{parameter}");
             values.push(kind.reading(&format!("u.v{parameter}")));
         }
+
         screen.query = format!(
             "SELECT pg_catalog.array_agg({} ORDER BY u.n) \
              FROM ROWS FROM (pg_catalog.generate_series(1, $1){arrays}) u(n{names})",
@@ -132,16 +139,19 @@ impl Screen {
         let Some(inputs) = self.inputs_of(row) else {
             return Ok(Ruling::LacksValue);
         };
+
         // A row that has arrived since the last evaluation may follow a migration of a function.
         if filter.has_dependencies() && self.results.borrow().reads_count != stream.reads_count() {
             self.forget();
         }
+
         let known = || self.results.borrow().by_inputs.get(&inputs).copied();
         let mut result = known();
         if result.is_none() {
             if self.results.borrow().bytes > RESULTS_BYTES_MAX {
                 self.forget();
             }
+
             let mut batch = self.upcoming(stream);
             batch.insert(inputs.clone());
             // An error for a later row must not affect this one.
@@ -151,6 +161,7 @@ impl Screen {
             self.results.borrow_mut().reads_count = stream.reads_count();
             result = known();
         }
+
         Ok(match result {
             Some(true) => Ruling::Included,
             Some(false) => Ruling::Excluded,
@@ -170,7 +181,10 @@ impl Screen {
     /// Returns the inputs without a result among the table's rows that `stream` has buffered.
     fn upcoming(&self, stream: &Replication) -> HashSet<Inputs> {
         let mut all = HashSet::new();
-        for message in stream.buffered().map_while(|it| Message::read(it).ok()) {
+        for message in stream
+            .buffered()
+            .map_while(|bytes| Message::read(bytes).ok())
+        {
             if matches!(message, Message::Relation(oid, _) if oid == self.oid) {
                 break;
             }
@@ -180,6 +194,7 @@ impl Screen {
                 all.extend(self.inputs_of(&row));
             }
         }
+
         let results = self.results.borrow();
         all.retain(|inputs| !results.by_inputs.contains_key(inputs));
         all
@@ -197,10 +212,13 @@ impl Screen {
         let count = batch.len() as i64;
         let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&count, Type::INT8)];
         parameters.extend(arrays.iter().map(|array| (array as _, Type::TEXT_ARRAY)));
-        let (client, begin) = (&source.client, format!("BEGIN; {}", filter.settings()));
+
+        let client = &source.client;
+        let begin = format!("BEGIN; {}", filter.settings());
         client.batch_execute(&begin).await?;
         let row = client.query_typed_one(&self.query, &parameters).await;
         client.batch_execute("ROLLBACK").await?;
+
         if filter.has_dependencies() && !filter.is_current(source).await? {
             return Ok(false);
         }
@@ -209,6 +227,7 @@ impl Screen {
             Err(Halt::Stop(..)) => return Ok(false),
             Err(passing @ Halt::Passing(_)) => return Err(passing),
         };
+
         let mut results = self.results.borrow_mut();
         for (inputs, is_included) in batch.into_iter().zip(found) {
             results.bytes += RESULT_BYTES + inputs.iter().flatten().map(String::len).sum::<usize>();

@@ -112,6 +112,7 @@ impl Selection {
             main: Publication::read(source, source.publication_of(choice)).await?,
             ..Self::default()
         };
+
         let (names, mut schemas, mut has_all, mut is_via_root) = match choice {
             Choice::Own {
                 tables,
@@ -124,34 +125,41 @@ impl Selection {
         let named = selection.resolve(source, names, &schemas).await?;
         let mut oids: Vec<u32> = named.iter().flatten().copied().collect();
         if let Choice::Publication(name) = choice {
-            let main = selection.main.as_ref().filter(|it| it.is_complete);
+            let main = selection.main.as_ref().filter(|main| main.is_complete);
             let main = main.ok_or_else(|| unusable(name))?;
             oids.extend(main.entries.keys());
             schemas.extend(main.schemas.values().cloned());
-            (has_all, is_via_root) = (main.has_all_tables, main.is_via_root);
+            has_all = main.has_all_tables;
+            is_via_root = main.is_via_root;
         } else {
             selection.inserts = Publication::read(source, &source.inserts_publication()).await?;
         }
+
         let parameters = [
             (&oids as _, Type::OID_ARRAY),
             (&schemas as _, Type::TEXT_ARRAY),
             (&has_all as _, Type::BOOL),
             (&is_via_root as _, Type::BOOL),
         ];
-        let (client, catalog) = (&source.client, &source.catalog);
+        let client = &source.client;
+        let catalog = &source.catalog;
         let select = include_str!("selection.sql");
         let rows = client.query_typed(select, &parameters).await?;
         let oids: Vec<u32> = rows.iter().map(|row| row.get(0)).collect();
         let definitions = catalog.definitions(client, &oids).await?;
-        let kinds = definitions.iter().flat_map(|it| &it.columns);
-        let types = catalog.types(client, kinds.map(|it| it.kind).collect());
+
+        let kinds = definitions
+            .iter()
+            .flat_map(|definition| &definition.columns);
+        let types = catalog.types(client, kinds.map(|column| column.kind).collect());
         let types = types.await?;
+
         let restriction = match choice {
             Choice::Own { restriction, .. } => restriction.as_ref(),
             Choice::Publication(_) => None,
         };
         let known = match earlier {
-            Earlier::Stored => selection.main.as_ref().map(|it| &it.bindings),
+            Earlier::Stored => selection.main.as_ref().map(|main| &main.bindings),
             Earlier::Proposed(bindings) => Some(bindings),
             Earlier::Selection(last) => Some(&last.bindings),
         };
@@ -160,6 +168,7 @@ impl Selection {
         if selection.bindings.len() > TABLES_EVER_MAX {
             selection.bindings.retain(|oid, _| oids.contains(oid));
         }
+
         for definition in definitions {
             if let Some(restriction) = restriction {
                 let selectors = names.iter().zip(&named);
@@ -173,16 +182,19 @@ impl Selection {
                     .bind(source, &definition, arguments, earlier)
                     .await?;
             }
+
             let columns = published(&definition, selection.column_list(definition.oid));
-            let columns = columns.map(|it| SourceColumn::new(it, &types, selection.money_scale));
+            let columns =
+                columns.map(|column| SourceColumn::new(column, &types, selection.money_scale));
             let columns = columns.collect();
             let unbound = selection.unbound.get(&definition.oid);
             let binding = restriction.and(selection.bindings.get(&definition.oid));
             let mut table = Table::new(definition, columns, binding.cloned(), source.version);
-            table.flaw = unbound.map(|it| it.flaw.clone()).or(table.flaw);
+            table.flaw = unbound.map(|unbound| unbound.flaw.clone()).or(table.flaw);
             selection.complete(&mut table, choice);
             selection.tables.push(table);
         }
+
         for (name, oid) in names.iter().zip(named) {
             let mut tables = selection.tables.iter_mut();
             match tables.find(|table| Some(table.definition.oid) == oid) {
@@ -202,12 +214,14 @@ impl Selection {
         earlier: Earlier<'_>,
     ) -> Result<(), Halt> {
         let oid = definition.oid;
+
         // Each failure adds a line to the server's log, so try again only after a migration.
         let mut tried_with = None;
         if let Some(last) = earlier.selection()
             && let Some(unbound) = last.unbound.get(&oid)
         {
-            let (conditions, columns) = (arguments.conditions.join(" "), &definition.columns);
+            let conditions = arguments.conditions.join(" ");
+            let columns = &definition.columns;
             let dependencies = source
                 .catalog
                 .dependencies(&source.client, &conditions, columns);
@@ -217,6 +231,7 @@ impl Selection {
                 return Ok(());
             }
         }
+
         let may_widen = matches!(earlier, Earlier::Proposed(_));
         let why = match self
             .try_bind(source, definition, &arguments, may_widen)
@@ -225,13 +240,18 @@ impl Selection {
             Err(Halt::Stop(what, next)) => flaw(format!("{what}. {next}")),
             outcome => return outcome,
         };
-        (self.bindings.entry(oid)).and_modify(|it| it.record_names(definition));
+
+        if let Some(binding) = self.bindings.get_mut(&oid) {
+            binding.record_names(definition);
+        }
         let same = self
             .bindings
             .get(&oid)
-            .filter(|it| it.arguments == arguments);
+            .filter(|binding| binding.arguments == arguments);
         let unbound = Unbound {
-            flaw: same.and_then(|it| it.flaw(definition)).unwrap_or(why),
+            flaw: same
+                .and_then(|binding| binding.flaw(definition))
+                .unwrap_or(why),
             was_valid: same.is_some(),
             tried_with,
         };
@@ -246,75 +266,89 @@ impl Selection {
         arguments: &Arguments,
         may_widen: bool,
     ) -> Result<(), Halt> {
-        let (oid, name) = (definition.oid, definition.full_name());
+        let oid = definition.oid;
+        let name = definition.full_name();
         let stored = self.bindings.get(&oid);
         let others = self.bindings.iter().filter(|(other, _)| **other != oid);
         let mut replaced = others
-            .map(|(_, it)| it)
-            .filter(|it| it.names.contains(&name));
+            .map(|(_, binding)| binding)
+            .filter(|binding| binding.names.contains(&name));
         let predecessor = replaced.clone().next();
         let new = Binding::of(source, definition, arguments.clone(), stored, predecessor).await?;
+
         let mut additions = Vec::new();
         if let Some(stored) = stored {
             additions = stored.additions(source, definition, new.as_ref()).await?;
         }
-        if replaced.any(|it| !new.as_ref().is_some_and(|new| it.carries_over(new))) {
+        if replaced.any(|old| !new.as_ref().is_some_and(|new| old.carries_over(new))) {
             let columns = published(
                 definition,
-                new.as_ref().and_then(|it| it.numbers.as_deref()),
+                new.as_ref().and_then(|new| new.numbers.as_deref()),
             );
             additions.push(format!(
                 "{}, with the columns {} (it replaces a table that had other options, or in which \
                  their names referred to other columns)",
                 arguments.rows(),
-                Vec::from_iter(columns.map(|it| &it.name[..])).join(", ")
+                Vec::from_iter(columns.map(|column| &column.name[..])).join(", ")
             ));
         }
+
         if !additions.is_empty() && !may_widen {
             return Err(Halt::stop(
                 format!("its readers would also get {}", additions.join(", and ")),
                 "Restart share, and correct --where and --columns or confirm this",
             ));
         }
+
         let target = &definition.root().name;
-        (self.additions).extend(additions.iter().map(|it| format!("{target}: {it}")));
+        self.additions.extend(
+            additions
+                .iter()
+                .map(|addition| format!("{target}: {addition}")),
+        );
         self.bindings.remove(&oid);
         for other in self.bindings.values_mut() {
-            other.names.retain(|it| *it != name);
+            other.names.retain(|former| *former != name);
         }
-        self.bindings.extend(new.map(|it| (oid, it)));
+        self.bindings.extend(new.map(|binding| (oid, binding)));
         Ok(())
     }
 
     /// Returns whether the arguments have been checked against an earlier binding of this table.
     pub(super) fn was_bound(&self, origin: &Origin) -> bool {
         let name = (origin.schema.clone(), origin.name.clone());
-        let is_same =
-            |it: &Table| it.definition.full_name() == name || it.definition.oid == origin.oid;
+        let is_same = |table: &Table| {
+            table.definition.full_name() == name || table.definition.oid == origin.oid
+        };
         // The bindings of earlier releases have no names.
-        let table = self.tables.iter().find(|it| is_same(it));
+        let table = self.tables.iter().find(|table| is_same(table));
         self.earlier
-            .contains_key(&table.map_or(origin.oid, |it| it.definition.oid))
-            || self.earlier.values().any(|it| it.names.contains(&name))
+            .contains_key(&table.map_or(origin.oid, |table| table.definition.oid))
+            || self
+                .earlier
+                .values()
+                .any(|binding| binding.names.contains(&name))
     }
 
     /// Stores the bindings in our publication, if that exists and has other ones.
     pub(super) async fn store_bindings(&self, source: &Source) -> Result<(), Halt> {
         let statement = source.storing(&self.bindings);
-        if (self.main.as_ref()).is_some_and(|it| source.storing(&it.bindings) != statement) {
+        if let Some(main) = &self.main
+            && source.storing(&main.bindings) != statement
+        {
             source.client.batch_execute(&statement).await?;
         }
         Ok(())
     }
 
     pub(super) fn table(&self, oid: u32) -> Option<&Table> {
-        self.tables.iter().find(|it| it.definition.oid == oid)
+        self.tables.iter().find(|table| table.definition.oid == oid)
     }
 
     /// Returns whether the flaw of `table` is that a new `--where` or `--columns` does not fit it.
     pub(super) fn is_unbound(&self, table: &Table) -> bool {
         let unbound = self.unbound.get(&table.definition.oid);
-        unbound.is_some_and(|it| !it.was_valid)
+        unbound.is_some_and(|unbound| !unbound.was_valid)
     }
 
     /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
@@ -334,9 +368,11 @@ impl Selection {
             (&names as _, Type::TEXT_ARRAY),
             (&schemas as _, Type::TEXT_ARRAY),
         ];
+
         source.client.batch_execute(begin).await?;
         let row = source.client.query_typed_one(ask, &parameters).await;
         source.client.batch_execute("COMMIT").await?;
+
         let row = row?;
         self.money_scale = row.get::<_, i32>(0).try_into().unwrap_or(MONEY_SCALE);
         self.missing_schemas = row.get(2);
@@ -346,16 +382,26 @@ impl Selection {
     /// Adds to `table` what depends on the publication.
     fn complete(&self, table: &mut Table, choice: &Choice) {
         let definition = &table.definition;
-        if let (Choice::Publication(_), Some(main)) = (choice, &self.main) {
+        if let Choice::Publication(_) = choice
+            && let Some(main) = &self.main
+        {
             table.membership = Some(main.membership(definition));
             let entry = main.entries.get(&definition.oid);
             // PostgreSQL ignores the row filter of a table whose whole schema is published.
-            let applies = !main.schemas.values().any(|it| *it == definition.schema);
-            table.filter = entry.filter(|it| it.has_filter && applies).map(|it| it.oid);
+            let applies = !main
+                .schemas
+                .values()
+                .any(|schema| *schema == definition.schema);
+            table.filter = entry
+                .filter(|entry| entry.has_filter && applies)
+                .map(|entry| entry.oid);
         } else if let Some(own) = self.publication_for(table)
             && let Some(entry) = own.entries.get(&definition.oid)
         {
-            let binding = table.binding.as_ref().map(|it| it.mark(definition));
+            let binding = table
+                .binding
+                .as_ref()
+                .map(|binding| binding.mark(definition));
             let binding = binding.unwrap_or_default();
             table.membership = Some(format!("{} {}{binding}", own.version, entry.oid));
         } else if !definition.is_owned {
@@ -364,7 +410,10 @@ impl Selection {
                 next: "make the role a member of the table's owner, or use --publication".into(),
             });
         }
-        if self.money_scale != MONEY_SCALE && table.columns.iter().any(|it| it.kind == "money[]") {
+
+        if self.money_scale != MONEY_SCALE
+            && table.columns.iter().any(|column| column.kind == "money[]")
+        {
             table.flaw.get_or_insert(Flaw {
                 what: "it has an array of money in a currency without two decimal places".into(),
                 next: "use --publication with a column list that omits that column".into(),
@@ -394,6 +443,7 @@ impl Selection {
         if is_started {
             self.store_bindings(source).await?;
         }
+
         for (name, publication, streams_updates) in [
             (source.slot.clone(), &self.main, true),
             (source.inserts_publication(), &self.inserts, false),
@@ -410,25 +460,37 @@ impl Selection {
                 }
                 continue;
             };
+
             if streams_updates && !is_complete {
                 let all = "publish = 'insert, update, delete, truncate'";
                 statements.push(format!("ALTER PUBLICATION {name} SET ({all})"));
             }
-            let belongs = |it: &Table| it.flaw.is_none() && it.streams_updates == streams_updates;
+
+            let belongs =
+                |table: &Table| table.flaw.is_none() && table.streams_updates == streams_updates;
             for (oid, Entry { target, .. }) in entries {
-                let table = self.tables.iter().find(|it| it.definition.oid == *oid);
-                let is_harmed = streams_updates && table.is_some_and(|it| !it.streams_updates);
+                let table = self
+                    .tables
+                    .iter()
+                    .find(|table| table.definition.oid == *oid);
+                let is_harmed =
+                    streams_updates && table.is_some_and(|table| !table.streams_updates);
                 if is_harmed || is_started && !table.is_some_and(belongs) {
                     statements.push(format!("ALTER PUBLICATION {name} DROP TABLE ONLY {target}"));
                 }
             }
-            for table in self.tables.iter().filter(|it| is_started && belongs(it)) {
+            for table in self
+                .tables
+                .iter()
+                .filter(|table| is_started && belongs(table))
+            {
                 if !entries.contains_key(&table.definition.oid) {
                     let target = table.target();
                     statements.push(format!("ALTER PUBLICATION {name} ADD TABLE ONLY {target}"));
                 }
             }
         }
+
         let mut is_changed = false;
         for statement in statements {
             match source.client.batch_execute(&statement).await {
@@ -470,6 +532,7 @@ impl Publication {
         let Some(row) = client.query_typed_opt(ask, &[(&name, Type::TEXT)]).await? else {
             return Ok(None);
         };
+
         let oid: u32 = row.get(0);
         let mut publication = Self {
             version: row.get(1),
@@ -480,6 +543,7 @@ impl Publication {
             entries: BTreeMap::new(),
             bindings: serde_json::from_str(row.get(5)).unwrap_or_default(),
         };
+
         // PostgreSQL 15 introduced row filters, column lists and the publication of schemas.
         let mut details = "false, NULL::int2[]";
         if source.version >= 15 {
@@ -490,6 +554,7 @@ impl Publication {
                 publication.schemas.insert(row.get(0), row.get(1));
             }
         }
+
         let ask = format!(
             "SELECT prrelid, e.oid, format('%I.%I', nspname, relname), {details} \
              FROM pg_publication_rel e JOIN pg_class c ON c.oid = prrelid \
@@ -509,9 +574,13 @@ impl Publication {
 
     /// Returns a text that changes if the table leaves this publication, even if it returns.
     fn membership(&self, table: &Definition) -> String {
-        let entries = table.ancestors.iter().filter_map(|it| self.entries.get(it));
+        let entries = table
+            .ancestors
+            .iter()
+            .filter_map(|oid| self.entries.get(oid));
         let entries: Vec<u32> = entries.map(|entry| entry.oid).collect();
         let mut text = format!("{} {entries:?}", self.version);
+
         if !self.entries.contains_key(&table.oid) {
             // Such a table also leaves when it moves elsewhere, or when it is set to UNLOGGED,
             // which replaces its file.

@@ -33,12 +33,12 @@ impl Sizes {
     pub(super) fn of(plan: &Plan<'_>) -> Self {
         let room = plan.operation_bytes_max.saturating_sub(POSITIONS_BYTES);
         if !plan.is_for_audience() {
-            let sealing_bytes = None;
             return Self {
                 room,
-                sealing_bytes,
+                sealing_bytes: None,
             };
         }
+
         let sealing_bytes = space_of(&plan.owner).len() + HIDDEN_NAME_BYTES + ENVELOPE_BYTES;
         Self {
             // Both positions and the list of deleted names are envelopes too.

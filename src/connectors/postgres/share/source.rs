@@ -70,6 +70,7 @@ impl Source {
                     AND pg_has_role('pg_read_all_stats', 'USAGE') \
             FROM pg_control_system(), pg_database WHERE datname = current_database()";
         let row = client.query_typed_one(who, &[]).await?;
+
         let version: i32 = row.get(3);
         if version < VERSION_LEAST {
             return Err(Halt::stop(
@@ -77,6 +78,7 @@ impl Source {
                 "use PostgreSQL 13 or later",
             ));
         }
+
         let catalog = Catalog::prepare(&client).await?;
         client.batch_execute(SETTINGS).await?;
         let mut source = Self {
@@ -92,6 +94,7 @@ impl Source {
             chain: *chain,
             owner: owner.into(),
         };
+
         source.identity = source.identity_on(source.timeline);
         source.slot = source.slot_of(owner);
         Ok(source)
@@ -114,7 +117,7 @@ impl Source {
 
     /// Returns whether `identity` is that of this database, on this timeline or an earlier one.
     pub(super) fn has_had_identity(&self, identity: &str) -> bool {
-        (1..=self.timeline).any(|it| self.identity_on(it) == identity)
+        (1..=self.timeline).any(|timeline| self.identity_on(timeline) == identity)
     }
 
     /// Returns the name of the slot that `owner` has in this database.
@@ -132,22 +135,26 @@ impl Source {
             let end_lsn = end.await?.get::<_, PgLsn>(0).into();
             return Ok(Descent::Same { end_lsn });
         }
+
         // A server need not have a history file, so it is read only if it can contain the answer.
-        let Some(earlier) = (1..self.timeline).find(|it| self.identity_on(*it) == identity) else {
+        let Some(earlier) =
+            (1..self.timeline).find(|timeline| self.identity_on(*timeline) == identity)
+        else {
             return Ok(Descent::Unrelated);
         };
+
         let address = &self.client.address;
         let mut connection = Replication::open(address).await?;
         let history = match in_time(address, connection.history(self.timeline)).await {
             Err(Halt::Stop(..)) => String::new(),
             history => history?,
         };
+
         let branch = branches(&history).find(|(timeline, _)| *timeline == earlier);
-        Ok(
-            branch.map_or(Descent::Unrelated, |(_, at_lsn)| Descent::Branched {
-                at_lsn,
-            }),
-        )
+        Ok(match branch {
+            Some((_, at_lsn)) => Descent::Branched { at_lsn },
+            None => Descent::Unrelated,
+        })
     }
 
     /// Fails if a connection pooler prevents replication.
@@ -155,6 +162,7 @@ impl Source {
         if !self.client.is_proxied {
             return Ok(());
         }
+
         let address = &self.client.address;
         let identified = async { Replication::open(address).await?.identify().await };
         in_time(address, identified).await.map_err(|halt| {
@@ -178,6 +186,7 @@ impl Source {
             current_setting('synchronous_standby_names') <> '' \
                 AND NOT pg_has_role('pg_read_all_stats', 'USAGE')";
         let row = self.client.query_typed_one(ask, &[]).await?;
+
         let is_unbounded: bool = row.get(1);
         if !row.get::<_, bool>(0) {
             let bound = if is_unbounded { BOUND } else { "" };
@@ -191,27 +200,30 @@ impl Source {
                 .trim_end(),
             ));
         }
-        let unbounded = is_unbounded.then(|| {
-            format!(
+
+        let mut warnings = Vec::new();
+        if is_unbounded {
+            warnings.push(format!(
                 "while share is not running, its slot retains WAL without a limit and can fill the \
-                 disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
-            )
-        });
-        let uncounted = (!row.get::<_, bool>(2)).then(|| {
-            "track_counts is off, so if only the insertions into a table are streamed, only the \
-             background comparison finds its updates and deletions"
-                .into()
-        });
-        let blind = row.get::<_, bool>(3).then(|| {
-            "share cannot see how far the synchronous standbys are, so it may share a commit whose \
-             wait for them was cancelled. To prevent that, grant pg_read_all_stats to its role"
-                .into()
-        });
-        Ok(unbounded
-            .into_iter()
-            .chain(uncounted)
-            .chain(blind)
-            .collect())
+             disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
+            ));
+        }
+        if !row.get::<_, bool>(2) {
+            warnings.push(
+                "track_counts is off, so if only the insertions into a table are streamed, only \
+             the background comparison finds its updates and deletions"
+                    .into(),
+            );
+        }
+        if row.get::<_, bool>(3) {
+            warnings.push(
+                "share cannot see how far the synchronous standbys are, so it may share a commit \
+             whose wait for them was cancelled. To prevent that, grant pg_read_all_stats to \
+             its role"
+                    .into(),
+            );
+        }
+        Ok(warnings)
     }
 
     /// Returns the state of the slot, whose stream reads `publications`.
@@ -342,16 +354,19 @@ impl Source {
     /// Returns the statement that stores `bindings` in our main publication.
     pub(super) fn storing(&self, bindings: &Bindings) -> String {
         let json = serde_json::to_string(bindings).expect("bindings must serialise");
-        let (name, json) = (&self.slot, escape_literal(&json));
+        let name = &self.slot;
+        let json = escape_literal(&json);
         format!("COMMENT ON PUBLICATION {name} IS {json}")
     }
 
     /// Stops publishing all tables. If restrictions are stored, an empty publication keeps them.
     pub(super) async fn unpublish(&self) -> Result<(), Halt> {
-        let (mut statements, bindings) = (vec![self.dropping()], self.bindings().await?);
+        let mut statements = vec![self.dropping()];
+        let bindings = self.bindings().await?;
         if !bindings.is_empty() {
             statements.extend([creating(&self.slot, ALL_CHANGES), self.storing(&bindings)]);
         }
+
         // The statements of one request form one transaction.
         Ok(self.client.batch_execute(&statements.join("; ")).await?)
     }
@@ -406,8 +421,10 @@ fn creating(publication: &str, changes: &str) -> String {
 
 /// Returns whether a value of `synchronous_standby_names` matches the connection name `name`.
 fn lists(setting: &str, name: &str) -> bool {
-    let (setting, name) = (setting.to_lowercase(), name.to_lowercase());
-    let mut words = setting.split(|it: char| it.is_whitespace() || "(),\"".contains(it));
+    let setting = setting.to_lowercase();
+    let name = name.to_lowercase();
+    let mut words =
+        setting.split(|letter: char| letter.is_whitespace() || "(),\"".contains(letter));
     let quoted = format!("\"{}\"", name.replace('"', "\"\""));
     words.any(|word| word == "*" || word == name) || setting.contains(&quoted)
 }

@@ -28,18 +28,20 @@ pub(super) async fn share(
     source: Source,
     exchange: &Exchange,
 ) -> Result<Infallible, Halt> {
-    let (mut inventory, stored);
-    if plan.is_for_audience() {
-        inventory = Some(Inventory::read(plan).await?);
-        stored = inventory.as_mut().and_then(|it| it.position.take());
+    let mut inventory = if plan.is_for_audience() {
+        Some(Inventory::read(plan).await?)
     } else {
-        (inventory, stored) = (None, Outbox::position_of(plan).await?);
-    }
+        None
+    };
+    let stored = match &mut inventory {
+        Some(inventory) => inventory.position.take(),
+        None => Outbox::position_of(plan).await?,
+    };
     let (position, written) = stored.unzip();
-    let schemas = Place::Schema("").key(&plan.owner);
     let mut position = position.unwrap_or_default();
     let is_own = plan.choice.publication().is_none();
     position.inserts &= is_own;
+
     let descent = source.descent(&position.source).await?;
     let recovery = if plan.is_again.get() {
         Recovery::Compare
@@ -47,18 +49,21 @@ pub(super) async fn share(
         recovery(plan, &source, &position, descent).await?
     };
     let is_failover = matches!(descent, Descent::Branched { .. }) && !plan.is_again.get();
+
     // A standby has the same OIDs and column numbers as its primary had.
     let identity = if is_failover {
         position.source.clone()
     } else {
         source.identity.clone()
     };
+    let schemas = Place::Schema("").key(&plan.owner);
     let listed = match &inventory {
         Some(inventory) => inventory.list(&schemas),
         None => plan.ledger.list(schemas.clone(), State::Since(0)),
     };
     let shared = entries(listed, &identity).await?;
     let selection = select(plan, &source, exchange, &shared, &position, descent).await?;
+
     let is_new = recovery == Recovery::Compare;
     if is_failover {
         plan.report.note(if is_new {
@@ -68,7 +73,10 @@ pub(super) async fn share(
             "the database has failed over, and the stream continues from its copy of the slot"
         });
     }
-    position.witness.take_if(|_| is_failover || is_new);
+
+    if is_failover || is_new {
+        position.witness = None;
+    }
     position.source.clone_from(&source.identity);
     position.postgres = Some(source.version.unsigned_abs());
     position.idle_since = Some(if plan.is_again.get() {
@@ -85,14 +93,17 @@ pub(super) async fn share(
             position.inserts = is_own;
         }
     }
+
     let is_copying = position.copying;
     let mut outbox = Outbox::claim(plan, position, written, inventory, &exchange.backlog).await?;
     exchange.is_slot_disposable.set(is_copying);
+
     if is_own {
         source.create_publications(&selection.bindings).await?;
     } else if source.publication_of(&plan.choice) != source.slot {
         source.drop_publications().await?;
     }
+
     if is_new {
         source.drop_slot().await?;
         plan.report
@@ -104,9 +115,11 @@ pub(super) async fn share(
         outbox.drain().await?;
     }
     plan.is_again.set(false);
+
     if outbox.position.is_open() {
         outbox.delete_unfinished_row().await?;
     }
+
     let mut entries = entries(outbox.list(schemas).await?, &identity).await?;
     for (name, entry) in &mut entries {
         if is_failover && entry.origin.source == identity {
@@ -114,22 +127,25 @@ pub(super) async fn share(
             outbox.set_schema(name, &entry.stored()).await?;
         }
     }
+
     // Bind the tables of earlier releases now, so that the changes that are waiting in the slot are
     // shared as the transactions that they were.
     let names = assign_names(&selection.tables, &entries);
     for (table, name) in selection.tables.iter().zip(names) {
         if let Some(entry) = entries
             .get_mut(&name)
-            .filter(|it| it.origin.name.is_empty())
+            .filter(|entry| entry.origin.name.is_empty())
         {
             entry.bind(table, &source.identity);
         }
     }
+
     let selection = exchange
         .arrivals
         .screen(plan, &source, Rc::new(selection), &entries);
     let selection = selection.await?;
     let mut follower = Follower::new(plan, &source, exchange, outbox, entries, selection).await?;
+
     let Err(halt) = follower.follow().await;
     if let Halt::Stop(..) = halt {
         // The operations that were already sent are valid, so let them finish before we exit.
@@ -146,6 +162,7 @@ async fn recovery(
 ) -> Result<Recovery, Halt> {
     let publications = publications(plan, source, position);
     let recovery = decide(position, descent, source.slot_state(&publications).await?)?;
+
     if let (Descent::Same { .. }, Recovery::Stream { .. }) = (descent, recovery) {
         let is_intact = witness::is_intact(source, position, &publications).await;
         if !is_intact.map_err(|halt| halt.or_next(COMPARE_AGAIN))? {
@@ -190,6 +207,7 @@ async fn select(
     } else {
         source.bindings().await?
     };
+
     let is_first = !exchange.is_choice_accepted.get();
     let earlier = if is_first || is_foreign {
         Earlier::Proposed(&bindings)
@@ -197,6 +215,7 @@ async fn select(
         Earlier::Stored
     };
     let selection = Selection::read(source, &plan.choice, earlier).await?;
+
     let mut unchanged = Vec::new();
     if is_foreign {
         unchanged = widening::unchanged_tables(plan, &selection, shared).await?;
@@ -212,6 +231,7 @@ async fn select(
             plan.report.note(&note);
         }
     }
+
     if !exchange.is_widening.get() {
         let readers = Vec::from_iter(plan.readers.iter().map(ToString::to_string)).join(", ");
         let readers = if readers.is_empty() {
@@ -227,6 +247,7 @@ async fn select(
         )?;
         exchange.is_widening.set(!additions.is_empty());
     }
+
     if plan.choice.publication().is_none() {
         selection.store_bindings(source).await?;
     }
@@ -252,28 +273,32 @@ fn check_choice(selection: &Selection, entries: &Entries) -> Result<(), Halt> {
              partitions of a table that is also shared cannot be shared",
         ));
     }
+
     for table in &selection.tables {
         let is_unbound = selection.is_unbound(table);
         let selector = table
             .selector
             .as_ref()
-            .filter(|it| is_unbound || is_new(it));
+            .filter(|selector| is_unbound || is_new(selector));
         if let (Some(flaw), Some(_)) = (&table.flaw, selector) {
             let what = format!("cannot share {}: {}", table.target(), flaw.what);
             return Err(Halt::stop(plain(&what), &flaw.next));
         }
     }
+
     if !entries.is_empty() {
         return Ok(());
     }
+
     if let Some(name) = selection.missing_schemas.first() {
         let what = format!("this database has no schema {}", plain(name));
         return Err(Halt::stop(what, "write the name as \\dn in psql prints it"));
     }
+
     let count = selection
         .tables
         .iter()
-        .filter(|it| it.flaw.is_none())
+        .filter(|table| table.flaw.is_none())
         .count();
     if count > TABLES_MAX {
         let what = format!("{count} tables are selected, but a member can share {TABLES_MAX}");

@@ -75,6 +75,7 @@ impl SourceColumn {
             // Other members may lack the type, for example if it is an enum.
             _ => "text",
         };
+
         Self {
             number: attribute.number,
             name: attribute.name.clone(),
@@ -91,8 +92,12 @@ pub(super) fn published<'a>(
     definition: &'a Definition,
     listed: Option<&'a [i16]>,
 ) -> impl Iterator<Item = &'a Attribute> {
-    let is_listed = move |it: &Attribute| listed.is_none_or(|list| list.contains(&it.number));
-    (definition.columns.iter()).filter(move |it| !it.is_generated && is_listed(it))
+    let is_listed =
+        move |column: &Attribute| listed.is_none_or(|list| list.contains(&column.number));
+    definition
+        .columns
+        .iter()
+        .filter(move |column| !column.is_generated && is_listed(column))
 }
 
 impl Table {
@@ -108,8 +113,11 @@ impl Table {
             columns,
             ..Self::default()
         };
+
         table.choose_key(
-            binding.as_ref().and_then(|it| it.numbers.as_deref()),
+            binding
+                .as_ref()
+                .and_then(|binding| binding.numbers.as_deref()),
             version,
         );
         table.flaw = table.find_flaw();
@@ -123,14 +131,18 @@ impl Table {
         let is_usable = |number: &i16| {
             let mut all = self.definition.columns.iter();
             is_listed(number)
-                && self.columns.iter().any(|it| it.number == *number)
-                && all.any(|it| it.number == *number && it.is_not_null)
+                && self.columns.iter().any(|column| column.number == *number)
+                && all.any(|column| column.number == *number && column.is_not_null)
         };
+
         let mut indexes = self.definition.indexes.iter();
-        self.key = indexes.find(|it| it.columns.iter().all(is_usable)).cloned();
+        self.key = indexes
+            .find(|index| index.columns.iter().all(is_usable))
+            .cloned();
         self.streams_updates = self.key.as_ref().is_some_and(|key| key.is_immediate)
             && self.without_identity(version).next().is_none();
-        self.columns.retain(|it| is_listed(&it.number));
+
+        self.columns.retain(|column| is_listed(&column.number));
         if self.streams_updates {
             // The count is not needed, and would make every poll differ from the previous one.
             self.definition.modified_rows = 0;
@@ -159,7 +171,7 @@ impl Table {
     /// is a partition.
     pub(super) fn overlaps(&self, oid: u32) -> bool {
         let definition = &self.definition;
-        definition.ancestors.contains(&oid) || definition.parts.iter().any(|it| it.oid == oid)
+        definition.ancestors.contains(&oid) || definition.parts.iter().any(|part| part.oid == oid)
     }
 
     /// Describes all that is shared of the table.
@@ -169,7 +181,8 @@ impl Table {
             None if self.is_filtered() => "the publication's rows".into(),
             None => "all rows".into(),
         };
-        let names: Vec<&str> = self.columns.iter().map(|it| &it.name[..]).collect();
+
+        let names: Vec<&str> = self.columns.iter().map(|column| &column.name[..]).collect();
         format!(
             "{}: {rows}, with the columns {}",
             self.target(),
@@ -189,16 +202,18 @@ impl Table {
     /// Returns the table and the partitions whose replica identity lacks a key column, or has a
     /// column that is not published.
     fn without_identity(&self, version: i32) -> impl Iterator<Item = &Part> {
-        let is_published = |name: &String| self.columns.iter().any(|it| it.name == *name);
+        let is_published = |name: &String| self.columns.iter().any(|column| column.name == *name);
         let is_identified = move |part: &Part| {
             if part.is_identity_full {
                 // Since PostgreSQL 18, a generated column counts as unpublished.
                 return self.is_whole() || version < 18;
             }
-            let is_key = |it: &&SourceColumn| self.key_numbers().contains(&it.number);
+            let is_key = |column: &&SourceColumn| self.key_numbers().contains(&column.number);
             let mut key = self.columns.iter().filter(is_key);
-            key.all(|it| part.identity.contains(&it.name)) && part.identity.iter().all(is_published)
+            key.all(|column| part.identity.contains(&column.name))
+                && part.identity.iter().all(is_published)
         };
+
         let matters = |part: &&Part| part.has_rows || part.oid == self.definition.oid;
         let parts = self.definition.parts.iter().filter(matters);
         parts.filter(move |part| !is_identified(part))
@@ -206,12 +221,12 @@ impl Table {
 
     fn find_flaw(&self) -> Option<Flaw> {
         let parts = || self.definition.parts.iter();
-        let (what, next) = if let Some(Part { name, .. }) = parts().find(|it| it.is_foreign) {
+        let (what, next) = if let Some(Part { name, .. }) = parts().find(|part| part.is_foreign) {
             (
                 format!("its partition {name} is a foreign table"),
                 "share its other partitions as separate tables".into(),
             )
-        } else if let Some(Part { name, .. }) = parts().find(|it| !it.is_logged) {
+        } else if let Some(Part { name, .. }) = parts().find(|part| !part.is_logged) {
             (
                 format!("changes to {name} are not written to the WAL"),
                 format!("to share it, run:\n    ALTER TABLE {name} SET LOGGED;"),
@@ -247,14 +262,22 @@ impl Table {
                 ));
             }
         }
+
         if self.streams_updates {
             return advice;
         }
+
         let (why, remedy) = match &self.key {
-            None if self.binding.as_ref().is_some_and(|it| it.numbers.is_some()) => (
-                "--columns contains no key",
-                "add the columns of a primary key to --columns".into(),
-            ),
+            None if self
+                .binding
+                .as_ref()
+                .is_some_and(|binding| binding.numbers.is_some()) =>
+            {
+                (
+                    "--columns contains no key",
+                    "add the columns of a primary key to --columns".into(),
+                )
+            }
             None => ("it has no key", "add a primary key".into()),
             Some(key) if !key.is_immediate => (
                 "its key is deferrable",
@@ -278,6 +301,7 @@ impl Table {
                 )
             }
         };
+
         advice.push(format!(
             "only insertions into {target} are streamed, because {why}. Updates and deletions \
              arrive later, by comparing the whole table. If they are frequent, {remedy}"

@@ -113,9 +113,11 @@ impl Tally {
             }
             Some(State::Listed(_)) | None => {}
         }
+
         if old_key != Some(key) {
             moved_at = lsn;
         }
+
         let state = if holes.is_empty() {
             State::Correct
         } else {
@@ -146,6 +148,7 @@ impl Tally {
             }
             return Verdict::Missing;
         };
+
         let verdict = match state {
             State::Incomplete { moved_at, .. } if *moved_at >= read_at => {
                 return Verdict::Correct;
@@ -182,6 +185,7 @@ impl Tally {
                 keys.push(key.clone());
             }
         }
+
         keys.sort_unstable();
         keys
     }
@@ -215,19 +219,25 @@ impl Tally {
         next_xid: u32,
     ) -> Verdict {
         // A frozen row keeps its ID, which seems to lie in the future once the IDs have wrapped.
-        let offset = Some(self.offset(xmin)).filter(|it| *it < self.offset(next_xid));
-        let offset = offset.unwrap_or(i32::MIN);
+        let offset = match self.offset(xmin) {
+            offset if offset < self.offset(next_xid) => offset,
+            _ => i32::MIN,
+        };
+
         // The stream names only top-level transactions, whose subtransactions have later IDs.
         let mut candidates = self.inserted.range((digest, i32::MIN)..=(digest, offset));
         let writer = candidates.next_back().map(|((_, writer), _)| *writer);
         let is_streamed = writer.is_some_and(|writer| writer == offset || offset >= 0);
         let listed = self.unmatched.get_mut(&Some(digest));
         let is_listed = !is_streamed && listed.and_then(Vec::pop).is_some();
-        if let Some(writer) = writer.filter(|_| !is_listed) {
+
+        if !is_listed && let Some(writer) = writer {
             let count = self.inserted.remove(&(digest, writer)).unwrap_or_default();
-            self.inserted
-                .extend((count > 1).then(|| ((digest, writer), count - 1)));
+            if count > 1 {
+                self.inserted.insert((digest, writer), count - 1);
+            }
         }
+
         let is_found = is_listed || writer.is_some();
         if is_found {
             Verdict::Correct

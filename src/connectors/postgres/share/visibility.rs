@@ -37,6 +37,7 @@ impl Snapshot {
             ARRAY(SELECT pg_snapshot_xip(s)::text::int8), \
             current_setting('synchronous_standby_names') FROM pg_current_snapshot() s";
         let row = source.client.query_typed_one(ask, &[]).await?;
+
         let running = row.get::<_, Vec<i64>>(1).into_iter();
         Ok(Self {
             next_xid: row.get::<_, i64>(0) as u32,
@@ -53,7 +54,7 @@ impl Snapshot {
 /// Returns the number of standbys that a value of `synchronous_standby_names` waits for.
 fn standbys_needed(setting: &str) -> usize {
     let count = setting.split_once('(').and_then(|(head, _)| {
-        head.trim_matches(|it: char| it.is_alphabetic() || it.is_whitespace())
+        head.trim_matches(|letter: char| letter.is_alphabetic() || letter.is_whitespace())
             .parse()
             .ok()
     });
@@ -65,6 +66,7 @@ async fn replicated_lsn(source: &Source, setting: &str) -> Result<u64, Halt> {
     if needed == 0 || !source.watches_standbys {
         return Ok(u64::MAX);
     }
+
     let ask = "SELECT flush_lsn FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') \
         AND application_name <> $1 AND flush_lsn IS NOT NULL ORDER BY 1 DESC";
     let ours = application(&source.client.address);

@@ -50,22 +50,27 @@ pub(super) async fn watch(
     let mut previous: Option<Rc<Poll>> = None;
     let mut last: Option<Rc<Selection>> = None;
     let inserts = source.inserts_publication();
+
     loop {
         let names = [(&source.slot as _, Type::TEXT), (&inserts as _, Type::TEXT)];
         let slot = source.client.query_typed_opt(SLOT, &names).await?;
         let kept = slot.as_ref().map_or(0, |slot| slot.get::<_, i64>(2));
         let kept: u64 = kept.try_into().unwrap_or(0);
-        let spare = slot.as_ref().and_then(|it| it.get::<_, Option<i64>>(4));
+        let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(4));
         let limit = spare.map_or(u64::MAX, |spare| kept.saturating_add_signed(spare));
         plan.report.slot(kept, limit.min(plan.kept_bytes_max));
         report_lag(plan, exchange, slot.as_ref());
         if kept > plan.kept_bytes_max && !plan.is_again.get() {
             return Ok(kept);
         }
+
         let started_at = Instant::now();
         let is_started = exchange.is_started.get();
+
         // The start has stored the bindings that the operator confirmed.
-        last.take_if(|_| is_started && previous.is_none());
+        if is_started && previous.is_none() {
+            last = None;
+        }
         let earlier = last.as_deref().map_or(Earlier::Stored, Earlier::Selection);
         let newest_oid = arrivals::newest_oid(source).await?;
         let mut selection = Selection::read(source, &plan.choice, earlier).await?;
@@ -76,6 +81,7 @@ pub(super) async fn watch(
         exchange.arrivals.on_poll(&selection, newest_oid);
         let selection = Rc::new(selection);
         last = Some(selection.clone());
+
         if is_started {
             let (selection, watermark) = match previous {
                 Some(poll) if poll.selection == selection => {
@@ -92,6 +98,7 @@ pub(super) async fn watch(
             }));
             exchange.polls.send_replace(previous.clone());
         }
+
         let _is_due = timeout(LOOK_EVERY, exchange.poll_now.notified()).await;
     }
 }
@@ -102,12 +109,19 @@ fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres
         lsn.map(u64::from)
     };
     // Without a slot, the lag is unknown.
-    let Some((end, confirmed)) = lsn(0).zip(lsn(1)) else {
+    let Some(end) = lsn(0) else {
         return;
     };
+    let Some(confirmed) = lsn(1) else {
+        return;
+    };
+
     let shared = confirmed.max(exchange.shared_lsn.get());
     let Backlog { rows, since, .. } = exchange.backlog.get();
-    let unread = (exchange.milestones.borrow_mut()).lag(shared, end, Instant::now().into_std());
+    let unread = exchange
+        .milestones
+        .borrow_mut()
+        .lag(shared, end, Instant::now().into_std());
     let seconds = since.map_or(0.0, age).max(unread.as_secs_f64());
     plan.report.lag(Lag {
         rows,

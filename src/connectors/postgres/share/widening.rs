@@ -42,7 +42,8 @@ pub(super) fn of_own_tables(
         let left_publication = origin
             .publication
             .as_deref()
-            .filter(|it| Some(*it) != publication);
+            .filter(|earlier| Some(*earlier) != publication);
+
         let count = additions.len();
         for (table, its_name) in selection.tables.iter().zip(&names) {
             // The same rows can return under the name of a partition, or of a partitioned table.
@@ -52,6 +53,7 @@ pub(super) fn of_own_tables(
             if !has_its_rows {
                 continue;
             }
+
             let new_columns = new_columns(table, entry);
             let why = if entry.is_restricted() && publication.is_some() {
                 "it was shared with --where or --columns before, which --publication does not apply"
@@ -73,9 +75,11 @@ pub(super) fn of_own_tables(
                 continue;
             };
             additions.push(format!("{} ({why})", table.describe()));
-            let describe = |it| format!("{}: the column {it}, which was hidden", table.target());
+            let describe =
+                |column| format!("{}: the column {column}, which was hidden", table.target());
             additions.extend(new_columns.iter().map(describe));
         }
+
         if is_lost && entry.is_live() && additions.len() == count {
             additions.push(format!(
                 "{name}, if it is selected later (its stored --where and --columns are lost)"
@@ -91,11 +95,15 @@ fn new_columns(table: &Table, entry: &Entry) -> Vec<String> {
         if table.definition.oid == entry.origin.oid {
             entry.origin.numbers.contains(&column.number)
         } else {
-            entry.schema.columns.iter().any(|it| it.name == column.name)
+            entry
+                .schema
+                .columns
+                .iter()
+                .any(|shared| shared.name == column.name)
         }
     };
-    let new = table.columns.iter().filter(|it| !is_shared(it));
-    new.map(|it| quoted(&it.name)).collect()
+    let new = table.columns.iter().filter(|column| !is_shared(column));
+    new.map(|column| quoted(&column.name)).collect()
 }
 
 /// Returns the tables that an earlier release has restricted, and of which `selection` has exactly
@@ -110,23 +118,24 @@ pub(super) async fn unchanged_tables(
     let names = assign_names(&selection.tables, entries);
     for (table, name) in selection.tables.iter().zip(names) {
         // The entry does not say whether there was a condition, so assume that there was.
-        let is_candidate = |it: &Entry| {
-            it.is_restricted()
-                && it.origin.selection.is_none()
+        let is_candidate = |entry: &Entry| {
+            entry.is_restricted()
+                && entry.origin.selection.is_none()
                 && table.is_filtered()
-                && it.hides_columns() == table.hides_columns()
+                && entry.hides_columns() == table.hides_columns()
         };
         if entries.get(&name).is_some_and(is_candidate) {
             found.push(name);
         }
     }
+
     if !found.is_empty() {
         let mut equal = compare_all(plan, false).await?;
-        equal.retain(|it| it.rows > 0 && it.differences_count == 0);
+        equal.retain(|checked| checked.rows > 0 && checked.differences_count == 0);
         found.retain(|name| {
             equal
                 .iter()
-                .any(|it| it.table == format!("{}.{name}", plan.owner))
+                .any(|checked| checked.table == format!("{}.{name}", plan.owner))
         });
     }
     Ok(found)
@@ -143,6 +152,7 @@ pub(super) async fn of_new_tables(
 ) -> Result<BTreeMap<u32, String>, Halt> {
     // `--end` leaves the entries live, although their readers have received nothing since.
     let is_continued = source.has_slot_or_publication().await?;
+
     let mut tables = Vec::new();
     let names = assign_names(&selection.tables, entries);
     for (table, name) in selection.tables.iter().zip(names) {
@@ -153,15 +163,17 @@ pub(super) async fn of_new_tables(
             tables.push(table);
         }
     }
+
     let ledger = Ledger {
         keyring: Some(Keyring::new(&plan.client, None)),
         ..plan.ledger.clone()
     };
     let mut additions = BTreeMap::new();
-    for audience in audiences.iter().filter(|it| **it != plan.owner) {
+    for audience in audiences.iter().filter(|audience| **audience != plan.owner) {
         if tables.is_empty() {
             break;
         }
+
         let theirs = entries_of(&ledger, source, audience).await?;
         let bindings = source.bindings_of(audience).await?;
         tables.retain(|table| {
@@ -206,8 +218,10 @@ impl Protection {
     /// Returns how the audience with these `entries` and `bindings` protects the rows of `table`,
     /// under any name.
     fn in_audience(entries: &Entries, bindings: &Bindings, table: &Table) -> Self {
-        let (mut found, definition) = (Self::default(), &table.definition);
+        let mut found = Self::default();
+        let definition = &table.definition;
         let names = Vec::from_iter(possible_names(definition));
+
         for (name, entry) in entries {
             let origin = &entry.origin;
             let has_its_name = origin.schema == definition.schema
@@ -220,12 +234,14 @@ impl Protection {
                 found.hides_columns |= entry.hides_columns();
             }
         }
+
         // Only its binding remembers a table after another one has taken over its entry.
         for (_, binding) in bindings.iter().filter(|(oid, _)| table.overlaps(**oid)) {
             let listed = binding.numbers.as_ref();
             found.is_encrypted = true;
             found.is_filtered |= binding.filter.is_some();
-            found.hides_columns |= listed.is_some_and(|it| it.len() < table.columns.len());
+            found.hides_columns |=
+                listed.is_some_and(|numbers| numbers.len() < table.columns.len());
         }
         found
     }
@@ -249,16 +265,20 @@ async fn entries_of(
     source: &Source,
     audience: &str,
 ) -> Result<Option<Entries>, Halt> {
-    let (keyring, prefix) = (ledger.keyring()?, space_of(audience));
+    let keyring = ledger.keyring()?;
+    let prefix = space_of(audience);
     let mut entries = Entries::new();
     let space = keyring.space(prefix.as_bytes()).await?;
+
     // `share` uses no other kind of space.
-    let Some(space) = space.filter(|it| !it.is_removed && it.names == Names::Hidden) else {
+    let Some(space) = space.filter(|space| !space.is_removed && space.names == Names::Hidden)
+    else {
         return Ok(Some(entries));
     };
     if !space.readers.contains_key(&keyring.client().public()) {
         return Ok(None);
     }
+
     let schemas = Place::Schema("").key(audience);
     let mut stored = ledger.stored(&prefix, State::Since(0));
     while let Some((stored_key, version)) = stored.next().await? {
@@ -270,8 +290,8 @@ async fn entries_of(
         {
             // The OID is still valid if the audience was last shared before a failover.
             let origin = schema.origin.as_ref();
-            let identity = origin.and_then(|it| it["source"].as_str());
-            let identity = identity.filter(|it| source.has_had_identity(it));
+            let identity = origin.and_then(|origin| origin["source"].as_str());
+            let identity = identity.filter(|identity| source.has_had_identity(identity));
             let identity = identity.unwrap_or(&source.identity).to_owned();
             entries.insert(name.into(), Entry::new(schema, &identity));
         }
@@ -292,7 +312,8 @@ pub(super) fn confirm(
     if additions.is_empty() || given == Some(code) {
         return Ok(());
     }
-    let list: Vec<String> = additions.iter().map(|it| plain(it)).collect();
+
+    let list: Vec<String> = additions.iter().map(|addition| plain(addition)).collect();
     Err(Halt::stop(
         format!(
             "{readers} could get data that was hidden before:\n  {}",

@@ -65,6 +65,7 @@ pub(super) async fn is_intact(
     let Some([_, lsn, commit]) = witness else {
         return Ok(true);
     };
+
     source.free_slot().await?;
     // We have confirmed this position ourselves, so the WAL below it is the one that we know.
     let from = source.confirmed_lsn().await?.max(lsn);
@@ -72,12 +73,15 @@ pub(super) async fn is_intact(
     let until = position
         .lsn
         .max(lsn.saturating_add(expected.is_some().into()));
+
     if from >= until {
         return Ok(true);
     }
+
     let address = &source.client.address;
     let mut stream = Replication::open(address).await?;
     in_time(address, stream.start(&source.slot, publications, from)).await?;
+
     loop {
         let Ok(bytes) = timeout(LOOK_EVERY, stream.next()).await else {
             if !source.is_slot_active().await? {
@@ -86,6 +90,7 @@ pub(super) async fn is_intact(
             stream.acknowledge(from, true).await?;
             continue;
         };
+
         let reached = match Message::read(&bytes?).map_err(Halt::passing)? {
             Message::Begin { lsn, time, xid } if lsn < until => {
                 if expected.take() != Some((lsn, of_commit(xid, time))) {
@@ -105,6 +110,7 @@ pub(super) async fn is_intact(
             | Message::Keepalive { lsn, .. } => lsn,
             Message::Change(_) | Message::Relation(..) | Message::Other => continue,
         };
+
         if reached >= until {
             return Ok(expected.is_none());
         }

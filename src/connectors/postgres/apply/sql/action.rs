@@ -28,8 +28,11 @@ pub(super) enum Action {
 /// Writes `actions` in order, with one statement for each run of writes or erasures.
 pub(super) async fn write_actions(table: Table<'_>, actions: &[Action]) -> Result<(), Halt> {
     for run in actions.chunk_by(|a, b| mem::discriminant(a) == mem::discriminant(b)) {
-        let (mut rows, mut current, mut versions) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut forgotten, mut forgotten_in_table) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut current = Vec::new();
+        let mut versions = Vec::new();
+        let mut forgotten = Vec::new();
+        let mut forgotten_in_table = Vec::new();
         for action in run {
             match action {
                 Action::Write {
@@ -60,11 +63,13 @@ pub(super) async fn write_actions(table: Table<'_>, actions: &[Action]) -> Resul
                 }
             }
         }
+
         table.write(&current, false).await?;
         table.record(&versions, false).await?;
         table.want(&rows).await?;
         if !forgotten.is_empty() {
-            let (in_table, all) = (Erased::Keys(&forgotten_in_table), Erased::Keys(&forgotten));
+            let in_table = Erased::Keys(&forgotten_in_table);
+            let all = Erased::Keys(&forgotten);
             table.erase(in_table, FORGOTTEN).await?;
             table.erase_history(all, FORGOTTEN).await?;
         }

@@ -55,19 +55,25 @@ impl Step {
         event: &DetailedEvent,
         change: &Change,
     ) -> Result<Option<Self>, Halt> {
-        let Some((member, found)) = member.zip(AgreementEvent::of(&event.event)) else {
+        let Some(member) = member else {
             return Ok(None);
         };
-        let (id, waiting_for) = (found.id, change.waiting_for.clone());
+        let Some(found) = AgreementEvent::of(&event.event) else {
+            return Ok(None);
+        };
+
+        let id = found.id;
+        let waiting_for = change.waiting_for.clone();
         let state = match found.step {
             AgreementStep::Proposed(proposal) => {
                 let proposer = event.signer.clone().unwrap_or_default();
                 let mut members = proposal.parties.iter().map(Who::member);
                 if proposer.split('/').next() != Some(member)
-                    && !members.any(|it| it == Some(member))
+                    && !members.any(|party| party == Some(member))
                 {
                     return Ok(None);
                 }
+
                 let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
                 return Ok(Some(Self::Proposed(Box::new(Proposed {
                     id,
@@ -84,6 +90,7 @@ impl Step {
             AgreementStep::Rejected => "rejected",
             AgreementStep::Accepted { .. } | _ => "open",
         };
+
         Ok(Some(Self::Answered {
             id,
             state,
@@ -125,11 +132,12 @@ impl Step {
 impl Proposed {
     async fn of(keyring: Option<&Keyring>, agreement: Agreement) -> Result<Self, Halt> {
         let waiting_for = agreement.missing().map(Who::to_string).collect();
-        let (proposer, parties) = (agreement.proposer, agreement.parties.iter());
+        let proposer = agreement.proposer;
+        let parties = agreement.parties.iter();
         Ok(Self {
             id: agreement.id,
             proposer: proposer.signer.unwrap_or_default(),
-            parties: parties.map(|it| it.who.to_string()).collect(),
+            parties: parties.map(|party| party.who.to_string()).collect(),
             waiting_for,
             deadline_us: agreement.deadline_us,
             terms: open(keyring, agreement.transaction, &proposer.client).await?,
@@ -144,16 +152,23 @@ impl Proposed {
                 $10, $11, timestamptz 'epoch' + interval '1 microsecond' * $12)
             ON CONFLICT (id) DO UPDATE SET (waiting_for, transaction, key, value, raw, problem)
                 = ($4, $6::jsonb, $7, $8::jsonb, $9, $10) WHERE a.state = 'open'";
+
         let terms = self.terms.as_ref();
-        let single = terms.ok().and_then(|it| match &it.changes[..] {
-            [(key, Some(value))] if it.conditions.is_empty() => Some((as_text(key)?, &value[..])),
+        let single = terms.ok().and_then(|terms| match &terms.changes[..] {
+            [(key, Some(value))] if terms.conditions.is_empty() => {
+                Some((as_text(key)?, &value[..]))
+            }
             _ => None,
         });
-        let (id, (key, raw)) = (self.id.to_string(), single.unzip());
-        let (transaction, problem) = (terms.ok().map(to_json), terms.err());
-        let value = raw.and_then(|it| json::check(it).ok());
-        let [deadline_us, height, time_us] =
-            [self.deadline_us, self.height, self.time_us].map(u64::cast_signed);
+        let id = self.id.to_string();
+        let (key, raw) = single.unzip();
+        let transaction = terms.ok().map(to_json);
+        let problem = terms.err();
+        let value = raw.and_then(|raw| json::check(raw).ok());
+        let deadline_us = self.deadline_us.cast_signed();
+        let height = self.height.cast_signed();
+        let time_us = self.time_us.cast_signed();
+
         let values = [
             (&id as _, Type::TEXT),
             (&self.proposer as _, Type::TEXT),
@@ -181,12 +196,15 @@ async fn open(
     let mut private = sealed.changes.iter().filter(|(key, _)| is_private(key));
     let is_stand_in = |value: &Bytes| digest_in(without_epoch(value)).is_some();
     let reads_private = sealed.conditions.iter().any(|(key, _)| is_private(key));
+
     if !reads_private && private.clone().next().is_none() {
         return Ok(Ok(sealed));
     }
+
     if private.any(|(_, value)| value.as_ref().is_some_and(is_stand_in)) {
         return Ok(Err(FORGETTABLE.into()));
     }
+
     let Some(keyring) = keyring else {
         return Ok(Err(NO_READER.into()));
     };
@@ -211,18 +229,22 @@ fn to_json(all: &Transaction) -> String {
         let kind = if value.is_some() { "put" } else { "del" };
         (kind, key, value.as_ref(), None)
     });
+
     let steps = conditions.chain(changes);
-    let mut parts = steps.clone().flat_map(|it| it.2.into_iter().chain([it.1]));
-    let is_text = parts.all(|it| as_text(it).is_some());
-    let string = |bytes: &[u8]| match as_text(bytes).filter(|_| is_text) {
-        Some(text) => Value::from(text).to_string(),
-        None => format!("\"{}\"", hex(bytes)),
+    let mut parts = steps
+        .clone()
+        .flat_map(|(_, key, value, _)| value.into_iter().chain([key]));
+    let is_text = parts.all(|part| as_text(part).is_some());
+    let string = |bytes: &[u8]| match as_text(bytes) {
+        Some(text) if is_text => Value::from(text).to_string(),
+        _ => format!("\"{}\"", hex(bytes)),
     };
+
     let steps = Vec::from_iter(steps.map(|(kind, key, value, version)| {
         let mut fields = format!("\"key\":{}", string(key));
         if let Some(value) = value {
             let nested = json::check(value).ok();
-            let nested = nested.filter(|it| is_text && it.starts_with(['{', '[']));
+            let nested = nested.filter(|text| is_text && text.starts_with(['{', '[']));
             fields += ",\"value\":";
             fields += &nested.map_or_else(|| string(value), str::to_owned);
         }
@@ -231,16 +253,16 @@ fn to_json(all: &Transaction) -> String {
         }
         format!("{{\"{kind}\":{{{fields}}}}}")
     }));
+
     let (conditions, changes) = steps.split_at(all.conditions.len());
     let mut json = format!("{{\"do\":[{}]", changes.join(","));
     if !conditions.is_empty() {
         json += &format!(",\"if\":[{}]", conditions.join(","));
     }
-    json + if is_text {
-        "}"
-    } else {
-        ",\"encoding\":\"hex\"}"
+    if !is_text {
+        json += ",\"encoding\":\"hex\"";
     }
+    json + "}"
 }
 
 /// Closes the agreements whose deadline the events have passed, so that a reload need not look each
@@ -278,6 +300,7 @@ pub(super) async fn reload(
             proposed.write(client).await?;
         }
     }
+
     let ask = "SELECT id FROM consortium.agreements
         WHERE state = 'open' AND id NOT IN (SELECT unnest($1))";
     let values = [(&listed as _, Type::TEXT_ARRAY)];
@@ -285,17 +308,21 @@ pub(super) async fn reload(
         let Ok(id) = row.get::<_, &str>(0).parse() else {
             continue;
         };
+
         let page = ledger
             .page(&Query::Agreement(id), State::Since(floor))
             .await?;
         let found = page.answer.agreements.first();
-        let missing = found.into_iter().flat_map(Agreement::missing);
-        let state = found.map_or("removed", |it| it.state.name());
-        let waiting_for = missing.filter(|_| state == "open").map(Who::to_string);
+        let state = found.map_or("removed", |agreement| agreement.state.name());
+        let waiting_for = match found {
+            Some(agreement) if state == "open" => agreement.missing().map(Who::to_string).collect(),
+            _ => Vec::new(),
+        };
+
         let step = Step::Answered {
             id,
             state,
-            waiting_for: waiting_for.collect(),
+            waiting_for,
         };
         step.write(client).await?;
     }

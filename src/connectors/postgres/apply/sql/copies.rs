@@ -76,17 +76,23 @@ impl<'a> Copies<'a> {
         if is_new {
             state::set_up(client).await?;
         }
+
         let rules = &plan.ledger.rules;
-        let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
+        let is_successor = rules
+            .genesis()
+            .is_some_and(|genesis| genesis.successor_of.is_some());
         // A new history begins with the oldest event, unless the ledger has inherited entries.
         let replays = is_new && plan.has_history && !is_successor;
         let chain = rules.chain().to_string();
         if mem::replace(&mut copies.saved.chain, chain.clone()) != chain && !replays {
             copies.skip_to(now);
             for space in copies.saved.tables.values_mut() {
-                (space.from, space.height, space.first) = (0, 0, None);
+                space.from = 0;
+                space.height = 0;
+                space.first = None;
             }
         }
+
         copies.review_options(member);
         copies.review_tables(client).await?;
         copies.record_gap(client).await?;
@@ -96,14 +102,18 @@ impl<'a> Copies<'a> {
     }
 
     fn review_options(&mut self, member: Option<String>) {
-        let (plan, saved) = (self.plan, &mut self.saved);
+        let plan = self.plan;
+        let saved = &mut self.saved;
         let keyring = plan.ledger.keyring.as_ref();
-        let reader = keyring.map(|it| it.client().public().to_string());
+        let reader = keyring.map(|keyring| keyring.client().public().to_string());
         let has_changed = saved.member != member
             || saved.reader != reader
             || saved.has_history != plan.has_history
             || saved.has_forgettable != plan.sql.has_forgettable;
-        (saved.member, saved.reader, saved.has_history) = (member, reader, plan.has_history);
+
+        saved.member = member;
+        saved.reader = reader;
+        saved.has_history = plan.has_history;
         if has_changed || plan.is_again.get() {
             self.mark_all_stale();
         }
@@ -111,11 +121,13 @@ impl<'a> Copies<'a> {
 
     /// Creates the tables that are missing, and stops following those that are no longer named.
     async fn review_tables(&mut self, client: &Client) -> Result<(), Halt> {
-        let (options, is_again) = (&self.plan.sql, self.plan.is_again.get());
+        let options = &self.plan.sql;
+        let is_again = self.plan.is_again.get();
         let mut earlier = mem::take(&mut self.saved.tables);
         let names = BTreeSet::from_iter(earlier.keys().chain(options.spaces.keys()).cloned());
         for name in &names {
-            let (known, prefix) = (earlier.remove(name), options.spaces.get(name));
+            let known = earlier.remove(name);
+            let prefix = options.spaces.get(name);
             let mut space = known.clone().unwrap_or_default();
             let table = Table {
                 client,
@@ -124,6 +136,7 @@ impl<'a> Copies<'a> {
                 space: &space,
             };
             let exists = known.is_some() && table.exists().await?;
+
             // Values that we stop following would be out of the reach of `forget`.
             let drops_values = space.condition != Condition::Excluded && prefix.is_none()
                 || self.saved.has_forgettable && !options.has_forgettable
@@ -134,10 +147,12 @@ impl<'a> Copies<'a> {
             if space.is_forgettable && exists && (drops_values || is_again) {
                 table.erase(Erased::All, LEFT_OUT).await?;
             }
+
             match prefix {
                 None if !exists => continue,
                 None => {
-                    (space.condition, space.is_stale) = (Condition::Excluded, false);
+                    space.condition = Condition::Excluded;
+                    space.is_stale = false;
                     self.plan.report.warning(&plain(&format!(
                         "ledger.{name} is no longer updated, because --spaces does not name it. \
                          Add {name}={} to that option, or drop the table if you do not need it",
@@ -147,7 +162,8 @@ impl<'a> Copies<'a> {
                 Some(prefix) if !exists => {
                     table.create().await?;
                     space = Space::default();
-                    (space.prefix, space.is_stale) = (prefix.clone(), true);
+                    space.prefix = prefix.clone();
+                    space.is_stale = true;
                 }
                 Some(prefix) if *prefix != space.prefix => {
                     let what = format!("the table ledger.{name} has the space {}", space.prefix);
@@ -155,10 +171,12 @@ impl<'a> Copies<'a> {
                     return Err(Halt::stop(plain(&what), next));
                 }
                 Some(_) if space.condition == Condition::Removed && is_again => {
-                    (space.condition, space.first) = (Condition::Loading, None);
+                    space.condition = Condition::Loading;
+                    space.first = None;
                 }
                 Some(_) if space.condition == Condition::Excluded => {
-                    (space.condition, space.is_stale) = (Condition::Loading, true);
+                    space.condition = Condition::Loading;
+                    space.is_stale = true;
                 }
                 Some(_) => {}
             }
@@ -177,7 +195,10 @@ impl<'a> Copies<'a> {
         let saved = &mut self.saved;
         self.gap.get_or_insert((saved.height, saved.time_us));
         saved.skipped_after_us.get_or_insert(saved.time_us);
-        (saved.next, saved.height, saved.time_us) = (now.sequence, now.height.0, now.time_us);
+
+        saved.next = now.sequence;
+        saved.height = now.height.0;
+        saved.time_us = now.time_us;
         self.mark_all_stale();
     }
 
@@ -186,10 +207,12 @@ impl<'a> Copies<'a> {
         if event.event.sequence < self.saved.next {
             return Ok(false);
         }
+
         let keyring = self.plan.ledger.keyring.as_ref();
-        let changes = Change::all_of(event, keyring.map(|it| it.client().public()))?;
+        let changes = Change::all_of(event, keyring.map(|keyring| keyring.client().public()))?;
+
         let mut has_changed = false;
-        if changes.iter().all(|it| it.kind == Kind::Reload) {
+        if changes.iter().all(|change| change.kind == Kind::Reload) {
             has_changed = self.on_space_operation(event);
         }
         for change in &changes {
@@ -200,27 +223,34 @@ impl<'a> Copies<'a> {
                     let member = self.saved.member.as_deref();
                     let step = Box::pin(Step::of(keyring, member, event, change)).await?;
                     self.queued_bytes += step.as_ref().map_or(0, Step::bytes);
-                    step.map(|step| self.steps.push(step)).is_some()
+                    let has_step = step.is_some();
+                    self.steps.extend(step);
+                    has_step
                 }
                 Kind::Unreadable | _ => false,
             };
         }
+
         let saved = &mut self.saved;
         if event.event.height.0 != saved.height {
-            (saved.height, saved.time_us) = (event.event.height.0, Stamp::of(event).time_us);
+            saved.height = event.event.height.0;
+            saved.time_us = Stamp::of(event).time_us;
         }
         saved.next = event.event.sequence + 1;
+
         // The commit shows that a table is no longer ahead.
-        Ok(has_changed || saved.tables.values().any(|it| it.from == saved.next))
+        Ok(has_changed || saved.tables.values().any(|space| space.from == saved.next))
     }
 
     async fn on_write(&mut self, change: &Change) -> Result<bool, Halt> {
-        let (plan, mut has_changed) = (self.plan, false);
+        let plan = self.plan;
+        let mut has_changed = false;
         for (name, space) in &self.saved.tables {
             let is_inside = change.stored_key.starts_with(space.prefix.as_bytes());
             if !is_inside || space.condition == Condition::Excluded {
                 continue;
             }
+
             let is_new = change.sequence >= space.from;
             let in_table = is_new && !space.is_stale;
             let in_history = plan.has_history && space.is_followed();
@@ -232,13 +262,16 @@ impl<'a> Copies<'a> {
                 }
             } else if in_table || in_history {
                 let mut stored = Stored::of_change(change);
-                stored.value.take_if(|_| !space.is_followed());
+                if !space.is_followed() {
+                    stored.value = None;
+                }
                 let maker = RowMaker {
                     keyring: plan.ledger.keyring.as_ref(),
                     space,
                     has_forgettable: plan.sql.has_forgettable,
                 };
                 let mut row = maker.row(stored).await?;
+
                 // A slice would keep its whole transaction in memory.
                 row.stored_key = Bytes::copy_from_slice(&row.stored_key);
                 row.raw = row.raw.as_deref().map(Bytes::copy_from_slice);
@@ -251,6 +284,7 @@ impl<'a> Copies<'a> {
             } else {
                 continue;
             };
+
             self.actions.entry(name.clone()).or_default().push(action);
             has_changed = true;
         }
@@ -274,18 +308,23 @@ impl<'a> Copies<'a> {
     fn on_space_operation(&mut self, event: &DetailedEvent) -> bool {
         let (prefix, is_creation) = match Part::operation_of(event) {
             Some(Operation::CreateSpaceWith(new)) => (new.prefix, true),
-            Some(Operation::CreateSpace(it, _) | Operation::ClaimSpace(it, _)) => (it, true),
+            Some(Operation::CreateSpace(prefix, _) | Operation::ClaimSpace(prefix, _)) => {
+                (prefix, true)
+            }
             Some(Operation::RemoveSpace(prefix)) => (prefix, false),
             _ => return false,
         };
-        let (sequence, mut has_changed) = (event.event.sequence, false);
+
+        let sequence = event.event.sequence;
+        let mut has_changed = false;
         let tables = self.saved.tables.iter_mut();
-        for (name, space) in tables.filter(|(_, it)| it.prefix.as_bytes() == prefix) {
+        for (name, space) in tables.filter(|(_, space)| space.prefix.as_bytes() == prefix) {
             has_changed = true;
             let was_loaded = space.first.is_some_and(|first| first <= sequence);
             if is_creation && was_loaded && space.condition != Condition::Excluded {
                 // Our space must have been removed, even if no reload has found its prefix free.
-                (space.condition, space.is_stale) = (Condition::Removed, true);
+                space.condition = Condition::Removed;
+                space.is_stale = true;
                 let actions = self.actions.entry(name.clone()).or_default();
                 actions.push(Action::DeleteSince(event.event.height.0));
             } else if sequence >= space.from {
@@ -306,9 +345,15 @@ impl<'a> Copies<'a> {
     /// Returns the time until [`Copies::write`] reloads a table or asks about a removal.
     pub(super) fn until_reload(&self) -> Option<Duration> {
         let saved = &self.saved;
-        let is_stale = saved.are_agreements_stale || saved.tables.values().any(|it| it.is_stale);
-        let poll_at = saved.is_removing.then_some(self.removal_poll_at);
-        let due_at = is_stale.then_some(self.reload_at).or(poll_at)?;
+        let is_stale =
+            saved.are_agreements_stale || saved.tables.values().any(|space| space.is_stale);
+        let due_at = if is_stale {
+            self.reload_at
+        } else if saved.is_removing {
+            self.removal_poll_at
+        } else {
+            return None;
+        };
         Some(due_at.saturating_duration_since(Instant::now()))
     }
 
@@ -325,12 +370,14 @@ impl<'a> Copies<'a> {
             write_actions(table, &actions).await?;
             changed.insert(name);
         }
+
         for step in mem::take(&mut self.steps) {
             if step.write(client).await? {
                 changed.insert("agreements".into());
             }
         }
         self.queued_bytes = 0;
+
         self.record_gap(client).await?;
         if mem::take(&mut self.is_reload_urgent) || self.until_reload() == Some(Duration::ZERO) {
             let start = Instant::now();
@@ -338,6 +385,7 @@ impl<'a> Copies<'a> {
             self.reload_at = Instant::now() + start.elapsed();
             self.removal_poll_at = self.reload_at + REMOVAL_POLL;
         }
+
         self.saved.save(client).await?;
         Ok(changed)
     }
@@ -347,17 +395,20 @@ impl<'a> Copies<'a> {
         client: &Client,
         changed: &mut BTreeSet<String>,
     ) -> Result<(), Halt> {
-        let (plan, ledger) = (self.plan, &self.plan.ledger);
+        let plan = self.plan;
+        let ledger = &self.plan.ledger;
         let floor = Height(self.saved.height);
         let (is_removing, height) = ledger.members.is_removing(floor, &ledger.rules).await?;
         if mem::replace(&mut self.saved.is_removing, is_removing) && !is_removing {
             self.mark_all_stale();
         }
+
         let floor = floor.max(height);
         if let Some(keyring) = &ledger.keyring {
             keyring.include(floor);
             keyring.expire();
         }
+
         let saved = &mut self.saved;
         let reload = Reload {
             plan,
@@ -366,10 +417,11 @@ impl<'a> Copies<'a> {
             next: saved.next,
             time_us: saved.time_us,
         };
-        for (name, space) in saved.tables.iter_mut().filter(|(_, it)| it.is_stale) {
+        for (name, space) in saved.tables.iter_mut().filter(|(_, space)| space.is_stale) {
             reload.run(name, space).await?;
             changed.insert(name.clone());
         }
+
         if mem::take(&mut saved.are_agreements_stale)
             && let Some(member) = &saved.member
         {
@@ -382,16 +434,20 @@ impl<'a> Copies<'a> {
     }
 
     async fn record_gap(&mut self, client: &Client) -> Result<(), Halt> {
-        let Some((height, time_us)) = self.gap.take().filter(|_| self.plan.has_history) else {
+        let Some((height, time_us)) = self.gap.take() else {
             return Ok(());
         };
+        if !self.plan.has_history {
+            return Ok(());
+        }
+
         let insert = "INSERT INTO consortium.gaps VALUES ('ledger.history',
             int8range(least($1, $2), $2),
             tstzrange(to_timestamp(least($3, $4) / 1e6), to_timestamp($4 / 1e6)))
             ON CONFLICT DO NOTHING";
         let numbers = [height, self.saved.height, time_us, self.saved.time_us];
         let numbers = numbers.map(u64::cast_signed);
-        let values = numbers.each_ref().map(|it| (it as _, Type::INT8));
+        let values = numbers.each_ref().map(|number| (number as _, Type::INT8));
         client.execute_typed(insert, &values).await?;
         Ok(())
     }

@@ -42,19 +42,23 @@ pub(super) async fn run(
     let due = "SELECT number, space, stored_key, reference, attempts FROM consortium.wanted
         WHERE due_at <= now() ORDER BY due_at LIMIT 256";
     let wait = "SELECT extract(epoch FROM min(due_at) - now())::float8 FROM consortium.wanted";
+
     loop {
         let wanted = client.query_typed(due, &[]).await?;
         if wanted.is_empty() {
             let seconds: Option<f64> = client.query_typed_one(wait, &[]).await?.get(0);
-            let wait = seconds.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
+            let wait =
+                seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
             let _woken = timeout(wait.unwrap_or(IDLE).min(IDLE), signals.fetcher.notified()).await;
             continue;
         }
+
         let tables = &state::load(client).await?.unwrap_or_default().tables;
-        let fetch = |wanted| async move {
-            let (number, name) = read_head(&wanted);
+        let fetch = |wanted: tokio_postgres::Row| async move {
+            let number: i64 = wanted.get(0);
+            let name: &str = wanted.get(1);
             let space = tables.get(name);
-            let is_done = match space.filter(|it| it.condition != Condition::Excluded) {
+            let is_done = match space.filter(|space| space.condition != Condition::Excluded) {
                 Some(space) => {
                     let table = Table {
                         client,
@@ -66,6 +70,7 @@ pub(super) async fn run(
                 }
                 None => true,
             };
+
             let statement = if is_done {
                 "DELETE FROM consortium.wanted WHERE number = $1"
             } else {
@@ -76,15 +81,12 @@ pub(super) async fn run(
             client.execute_typed(statement, &values).await?;
             Ok::<(), Halt>(())
         };
+
         let all = stream::iter(wanted).map(fetch);
         all.buffer_unordered(DOWNLOADS_MAX)
             .try_collect::<()>()
             .await?;
     }
-}
-
-fn read_head(wanted: &tokio_postgres::Row) -> (i64, &str) {
-    (wanted.get(0), wanted.get(1))
 }
 
 /// Stores or erases one value. Returns `false` if it should be tried again later.
@@ -99,6 +101,7 @@ async fn fetch(
     let Ok(signer) = signer.parse::<PublicKey>() else {
         return Ok(true);
     };
+
     let is_late = attempts >= ATTEMPTS_UNTIL_GONE;
     let why = match Fetched::ask(&plan.ledger.members, stored_key, stand_in.as_bytes()).await {
         Ok(Fetched::Envelope(value)) => {
@@ -116,11 +119,13 @@ async fn fetch(
         Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE && is_late => Some(GONE),
         Ok(_) | Err(_) => return Ok(false),
     };
+
     if let Some(why) = why {
         let erased = Erased::Value(stored_key, reference);
         table.erase(erased, why).await?;
         table.erase_history(erased, why).await?;
     }
+
     let notify = format!("SELECT pg_notify('ledger', {})", table.literal());
     table.client.batch_execute(&notify).await?;
     Ok(true)
@@ -142,6 +147,7 @@ async fn store(
                 value = CASE WHEN $3 IS NULL THEN convert_from($2, 'UTF8')::jsonb END
             WHERE {scope} AND stored_key = $4 AND reference = $5 AND raw IS NULL"
         );
+
         let mut problem = content.problem.as_deref().map(str::to_owned);
         // The second attempt leaves out a value that the operator's index or constraint rejects.
         for _ in 0..2 {

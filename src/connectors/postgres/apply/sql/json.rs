@@ -21,7 +21,11 @@ pub(super) fn check(bytes: &[u8]) -> Checked<&str> {
     let mut reader = Reader { rest: text };
     reader.value(0)?;
     reader.skip_space();
-    reader.rest.is_empty().then_some(text).ok_or(MALFORMED)
+
+    if !reader.rest.is_empty() {
+        return Err(MALFORMED);
+    }
+    Ok(text)
 }
 
 struct Reader<'a> {
@@ -45,7 +49,11 @@ impl<'a> Reader<'a> {
     }
 
     fn expect_token(&mut self, token: &str) -> Checked {
-        self.eat_token(token).then_some(()).ok_or(MALFORMED)
+        if self.eat_token(token) {
+            Ok(())
+        } else {
+            Err(MALFORMED)
+        }
     }
 
     fn value(&mut self, depth: usize) -> Checked {
@@ -67,6 +75,7 @@ impl<'a> Reader<'a> {
         if self.eat_token(end) {
             return Ok(());
         }
+
         item(self)?;
         while self.eat_token(",") {
             item(self)?;
@@ -82,6 +91,7 @@ impl<'a> Reader<'a> {
             reader.expect_token(":")?;
             reader.value(depth)
         })?;
+
         names.sort_unstable();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return Err("the value has the same field twice");
@@ -94,20 +104,27 @@ impl<'a> Reader<'a> {
         if bytes.first() != Some(&b'"') {
             return Err(MALFORMED);
         }
-        let (mut end, mut has_escapes) = (1, false);
+
+        let mut end = 1;
+        let mut has_escapes = false;
         loop {
             match bytes.get(end) {
                 Some(b'"') => break,
-                Some(b'\\') => (end, has_escapes) = (end + 2, true),
+                Some(b'\\') => {
+                    end += 2;
+                    has_escapes = true;
+                }
                 Some(0x20..) => end += 1,
                 Some(_) | None => return Err(MALFORMED),
             }
         }
+
         let (quoted, rest) = self.rest.split_at(end + 1);
         self.rest = rest;
         if !has_escapes {
             return Ok(quoted[1..end].into());
         }
+
         let text: String = serde_json::from_str(quoted).map_err(|_| MALFORMED)?;
         if text.contains('\0') {
             return Err("the value has the character U+0000, which PostgreSQL cannot store");
@@ -116,7 +133,7 @@ impl<'a> Reader<'a> {
     }
 
     fn number(&mut self) -> Checked {
-        let (before, mut exponent) = (self.rest.len(), Ok(0));
+        let before = self.rest.len();
         self.eat("-");
         if !self.eat("0") {
             self.digits()?;
@@ -124,11 +141,15 @@ impl<'a> Reader<'a> {
         if self.eat(".") {
             self.digits()?;
         }
+        let mut exponent = Ok(0);
         if self.eat("e") || self.eat("E") {
             let _has_sign = self.eat("+") || self.eat("-");
             exponent = self.digits()?.parse::<usize>();
         }
-        if before - self.rest.len() > NUMBER_MAX || !exponent.is_ok_and(|it| it <= NUMBER_MAX) {
+
+        if before - self.rest.len() > NUMBER_MAX
+            || !exponent.is_ok_and(|exponent| exponent <= NUMBER_MAX)
+        {
             return Err("the value has a number with too many digits");
         }
         Ok(())
@@ -136,9 +157,13 @@ impl<'a> Reader<'a> {
 
     fn digits(&mut self) -> Checked<&'a str> {
         let count = self.rest.bytes().take_while(u8::is_ascii_digit).count();
+        if count == 0 {
+            return Err(MALFORMED);
+        }
+
         let (digits, rest) = self.rest.split_at(count);
         self.rest = rest;
-        (count > 0).then_some(digits).ok_or(MALFORMED)
+        Ok(digits)
     }
 }
 

@@ -57,8 +57,11 @@ impl<'a> Listing<'a> {
             time_us: recent.time_us,
             closed: Vec::new(),
         };
-        let (mut range, start) = (Range::of(prefix.to_owned()), Instant::now());
+
+        let mut range = Range::of(prefix.to_owned());
         range.limit = LIMIT_MAX;
+        let start = Instant::now();
+
         loop {
             let query = Query::List(range.clone(), at.map(Moment::Height));
             let page = match ledger.members.query(query.clone(), &ledger.rules).await {
@@ -71,8 +74,10 @@ impl<'a> Listing<'a> {
                     Some(_) | None => return Ok(listing),
                 },
             };
+
             if page.height >= recent.height {
-                (listing.sequence, listing.height) = (page.sequence, page.height.0);
+                listing.sequence = page.sequence;
+                listing.height = page.height.0;
                 listing.time_us = page.time_us;
             } else if !listing.is_frozen(&query, &range.prefix).await? {
                 if start.elapsed() > RECENT_WITHIN {
@@ -82,6 +87,7 @@ impl<'a> Listing<'a> {
                 sleep(AGAIN).await;
                 continue;
             }
+
             listing.page = Some(page);
             return Ok(listing);
         }
@@ -114,13 +120,14 @@ impl<'a> Listing<'a> {
 
     /// Notes the closing because of which `query` has failed with `error`, or else fails.
     async fn skip(&mut self, query: &Query, error: AskError) -> Result<Closing, Halt> {
-        let is_closed = matches!(&error, AskError::Problem(it) if it.code == CLOSED_CODE);
+        let is_closed = matches!(&error, AskError::Problem(problem) if problem.code == CLOSED_CODE);
         let closing = if is_closed {
             self.dropped(query).await?
         } else {
             None
         };
         let closing = closing.ok_or(error)?;
+
         self.closed.push(closing.prefix.clone());
         Ok(closing)
     }
@@ -128,16 +135,19 @@ impl<'a> Listing<'a> {
     /// Returns whether all of `prefix` is closed, so that any state has its current entries.
     async fn is_frozen(&self, query: &Query, prefix: &[u8]) -> Result<bool, Halt> {
         let closing = self.dropped(query).await?;
-        Ok(closing.is_some_and(|it| prefix.starts_with(&it.prefix)))
+        Ok(closing.is_some_and(|closing| prefix.starts_with(&closing.prefix)))
     }
 
     async fn dropped(&self, query: &Query) -> Result<Option<Closing>, Halt> {
         let Some(asked) = closing_query(query) else {
             return Ok(None);
         };
+
         let closings = self.ledger.page(&asked, State::Since(0)).await;
         // Members of earlier releases do not know this query, and have no closings.
-        Ok(closings.ok().and_then(|it| dropped_at(query, &it).cloned()))
+        Ok(closings
+            .ok()
+            .and_then(|page| dropped_at(query, &page).cloned()))
     }
 }
 
@@ -161,7 +171,7 @@ impl Sweep {
     /// Moves the range to the page with `entries`.
     pub(super) fn advance(&mut self, entries: &[Entry]) {
         self.start = self.end.clone();
-        if let Some(key) = entries.iter().rev().find_map(|it| as_text(&it.key)) {
+        if let Some(key) = entries.iter().rev().find_map(|entry| as_text(&entry.key)) {
             self.end.key = Some(key.into());
         }
         if let Some(entry) = entries.last() {
@@ -171,7 +181,8 @@ impl Sweep {
 
     /// Moves the range to everything after the last page.
     pub(super) fn finish(&mut self) {
-        (self.start, self.is_last) = (mem::take(&mut self.end), true);
+        self.start = mem::take(&mut self.end);
+        self.is_last = true;
     }
 
     /// Runs the statement that `statement` makes from a condition. That condition selects the rows
@@ -192,11 +203,12 @@ impl Sweep {
             AND NOT EXISTS (SELECT FROM unnest($7) prefix
                 WHERE position(prefix IN coalesce(stored_key, convert_to(key, 'UTF8'))) = 1)"
         );
+
         let (indirect, direct): (Vec<&Row>, Vec<&Row>) =
-            listed.iter().partition(|it| it.has_stored_key);
-        let keys = Vec::from_iter(direct.iter().map(|it| &it.key));
-        let stored_keys = Vec::from_iter(indirect.iter().map(|it| &it.stored_key[..]));
-        let closed = Vec::from_iter(closed.iter().map(|it| &it[..]));
+            listed.iter().partition(|row| row.has_stored_key);
+        let keys = Vec::from_iter(direct.iter().map(|row| &row.key));
+        let stored_keys = Vec::from_iter(indirect.iter().map(|row| &row.stored_key[..]));
+        let closed = Vec::from_iter(closed.iter().map(|prefix| &prefix[..]));
         let values = [
             (&self.start.key as _, Type::TEXT),
             (&self.end.key as _, Type::TEXT),
@@ -206,6 +218,7 @@ impl Sweep {
             (&stored_keys as _, Type::BYTEA_ARRAY),
             (&closed as _, Type::BYTEA_ARRAY),
         ];
+
         let statement = statement(&condition);
         let found = table.client.query_typed(&statement, &values).await;
         found.map_err(retry)

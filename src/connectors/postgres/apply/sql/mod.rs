@@ -89,9 +89,12 @@ impl<'a> Sql<'a> {
         if saved.is_none() && plan.sql.spaces.is_empty() && !plan.sql.has_outbox {
             return Ok(None);
         }
-        let (now, signer) = (present(plan, 0).await?, own_signer(plan).await);
-        let member = signer.map(|it| it.member);
+
+        let now = present(plan, 0).await?;
+        let signer = own_signer(plan).await;
+        let member = signer.map(|signer| signer.member);
         let member = member.or_else(|| plan.sql.member.clone());
+
         let copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
         let outbox = Outbox::open(plan, client, &now, member).await?;
         if outbox.is_some() && !plan.sql.has_outbox {
@@ -100,6 +103,7 @@ impl<'a> Sql<'a> {
                  Restart it with that option to send them",
             );
         }
+
         Ok(Some(Self {
             plan,
             signals,
@@ -117,7 +121,10 @@ impl<'a> Sql<'a> {
 
     /// Takes the next event, and returns whether it should be committed soon.
     pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
-        let settles = self.outbox.as_mut().is_some_and(|it| it.take(event));
+        let settles = self
+            .outbox
+            .as_mut()
+            .is_some_and(|outbox| outbox.take(event));
         if let Some(keyring) = &self.plan.ledger.keyring {
             keyring.include(event.event.height);
         }
@@ -140,7 +147,11 @@ impl<'a> Sql<'a> {
         if self.copies.saved.next <= sequence {
             self.copies.skip_to(&now);
         }
-        if let Some(outbox) = self.outbox.as_mut().filter(|it| it.next() <= sequence) {
+        if let Some(outbox) = self
+            .outbox
+            .as_mut()
+            .filter(|outbox| outbox.next() <= sequence)
+        {
             outbox.skip_to(&now);
         }
         Ok(())
@@ -154,6 +165,7 @@ impl<'a> Sql<'a> {
         {
             self.changed.insert("outbox".into());
         }
+
         if !self.changed.is_empty() {
             let notify = "SELECT pg_notify('ledger', name) FROM unnest($1) name";
             let names = Vec::from_iter(&self.changed);
@@ -195,9 +207,23 @@ async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
     let members = &plan.ledger.members;
     let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
     let lists = lists.await;
-    let entries = Vec::from_iter(lists.iter().flatten().filter_map(|it| it.entry_of(&key)));
-    let votes = |entry: &&&SignerEntry| entries.iter().filter(|it| it.name == entry.name).count();
-    entries.iter().max_by_key(votes).map(|it| (*it).clone())
+
+    let entries = Vec::from_iter(
+        lists
+            .iter()
+            .flatten()
+            .filter_map(|list| list.entry_of(&key)),
+    );
+    let votes = |entry: &&&SignerEntry| {
+        entries
+            .iter()
+            .filter(|other| other.name == entry.name)
+            .count()
+    };
+    entries
+        .iter()
+        .max_by_key(votes)
+        .map(|entry| (*entry).clone())
 }
 
 /// Returns why one value or request cannot be handled, or fails if `error` is not about it.
@@ -205,6 +231,7 @@ fn problem_of(error: ConfidentialError) -> Result<String, Halt> {
     let ConfidentialError::Client(error) = error else {
         return Ok(plain(&error.to_string()));
     };
+
     if let ClientError::Refused { problem } = &error
         && !problem.passes()
         && !error.is_access_denied()

@@ -53,10 +53,10 @@ impl Reload<'_> {
     pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Halt> {
         let before = space.clone();
         let recent = self.describe(space).await?;
-        let (plan, client) = (self.plan, self.client);
+
         let table = Table {
-            client,
-            report: plan.report,
+            client: self.client,
+            report: self.plan.report,
             name,
             space,
         };
@@ -67,12 +67,16 @@ impl Reload<'_> {
             table.erase(Erased::All, FORGOTTEN).await?;
             table.erase_history(Erased::All, FORGOTTEN).await?;
         }
+
         let was_empty = table.is_empty().await?;
         if was_empty && !space.is_followed() {
-            (space.from, space.height, space.is_stale) = (recent.sequence, recent.height.0, false);
+            space.from = recent.sequence;
+            space.height = recent.height.0;
+            space.is_stale = false;
             return Ok(());
         }
-        let mut listing = Listing::start(&plan.ledger, &space.prefix, &recent, None).await?;
+
+        let mut listing = Listing::start(&self.plan.ledger, &space.prefix, &recent, None).await?;
         let is_ahead = listing.sequence > self.next;
         let merge = Merge {
             reload: self,
@@ -84,9 +88,12 @@ impl Reload<'_> {
             recorded_until_us: if is_ahead { self.time_us } else { u64::MAX },
         };
         merge.run(&mut listing).await?;
+
         let closed = listing.closed.iter().take(CLOSED_NAMES_MAX);
-        space.closed = closed.map(|it| key_text(it)).collect();
-        (space.from, space.height, space.is_stale) = (listing.sequence, listing.height, false);
+        space.closed = closed.map(|prefix| key_text(prefix)).collect();
+        space.from = listing.sequence;
+        space.height = listing.height;
+        space.is_stale = false;
         if space.is_followed() {
             space.first.get_or_insert(listing.sequence);
         }
@@ -95,19 +102,27 @@ impl Reload<'_> {
 
     /// Reads what kind of space has the prefix, if any. Returns the page that shows it.
     async fn describe(self, space: &mut Space) -> Result<Page, Halt> {
-        let (ledger, prefix) = (&self.plan.ledger, Bytes::from(space.prefix.clone()));
+        let ledger = &self.plan.ledger;
+        let prefix = Bytes::from(space.prefix.clone());
         let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
         let page = ledger.page(&query, State::Since(self.floor)).await?;
-        let found = page.answer.spaces.iter().find(|it| it.prefix == prefix);
+        let found = page
+            .answer
+            .spaces
+            .iter()
+            .find(|other| other.prefix == prefix);
+
         space.condition = match found {
             _ if space.condition == Condition::Removed => Condition::Removed,
             Some(_) => Condition::Loading,
             None if space.first.is_some() => Condition::Removed,
             None => Condition::Missing,
         };
-        let Some(found) = found.filter(|_| space.is_followed()) else {
-            return Ok(page);
+        let found = match found {
+            Some(found) if space.is_followed() => found,
+            _ => return Ok(page),
         };
+
         let mut names = None;
         if is_private(&prefix) {
             let query = Query::Confidential {
@@ -117,8 +132,9 @@ impl Reload<'_> {
                 limit: 1,
             };
             let answer = ledger.page(&query, State::Since(page.height.0)).await?;
-            names = answer.answer.confidential.map(|it| it.names);
+            names = answer.answer.confidential.map(|found| found.names);
         }
+
         let is_hidden = names == Some(Names::Hidden);
         let kind = (found.rules.is_forgettable, names.is_some(), is_hidden);
         if space.first.is_none() {
@@ -133,53 +149,63 @@ impl Reload<'_> {
 
 impl Merge<'_> {
     async fn run(mut self, listing: &mut Listing<'_>) -> Result<(), Halt> {
-        let (report, mut done) = (self.reload.plan.report, 0);
+        let report = self.reload.plan.report;
+        let mut done = 0;
         while let Some(page) = listing.take() {
             done += page.entries.len() as u64;
             let closed = listing.closed.clone();
             try_join(self.page(page.entries, &closed), listing.advance(page.rest)).await?;
             report.advance(done);
         }
+
         self.sweep.finish();
         self.delete_strays(&[], &listing.closed).await?;
         self.want_all(&listing.closed).await
     }
 
     async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Halt> {
-        let (plan, table) = (self.reload.plan, self.table);
+        let plan = self.reload.plan;
+        let table = self.table;
         let maker = RowMaker {
             keyring: plan.ledger.keyring.as_ref(),
             space: table.space,
             has_forgettable: plan.sql.has_forgettable,
         };
+
         self.sweep.advance(&entries);
-        let (mut rows, mut forgotten) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut rows = Vec::with_capacity(entries.len());
+        let mut forgotten = Vec::new();
         for stored in entries.into_iter().filter_map(Stored::of_entry) {
             if stored.value.is_some() {
-                forgotten.extend(stored.is_forgotten.then(|| stored.key.clone()));
+                if stored.is_forgotten {
+                    forgotten.push(stored.key.clone());
+                }
                 rows.push(maker.row(stored).await?);
             }
         }
+
         if !forgotten.is_empty() {
-            let keys = Vec::from_iter(forgotten.iter().map(|it| &it[..]));
+            let keys = Vec::from_iter(forgotten.iter().map(|key| &key[..]));
             table.erase_history(Erased::Keys(&keys), FORGOTTEN).await?;
         }
+
         let mut rows = Vec::from_iter(&rows);
         if self.was_empty {
             table.write(&rows, true).await?;
         } else if table.space.is_followed() {
             let differing = table.compare(&rows, true).await?;
-            let differing = Vec::from_iter(differing.iter().map(|it| rows[it.index]));
+            let differing = Vec::from_iter(differing.iter().map(|row| rows[row.index]));
             table.write(&differing, false).await?;
         } else {
             let differing = table.compare(&rows, false).await?;
-            let differing = BTreeSet::from_iter(differing.iter().map(|it| it.index));
+            let differing = BTreeSet::from_iter(differing.iter().map(|row| row.index));
             let same = (0..rows.len()).filter(|index| !differing.contains(index));
             rows = same.map(|index| rows[index]).collect();
         }
+
         self.delete_strays(&rows, closed).await?;
         if plan.has_history && table.space.is_followed() {
-            rows.retain(|it| it.time_us <= self.recorded_until_us);
+            rows.retain(|row| row.time_us <= self.recorded_until_us);
             table.record(&rows, true).await?;
         }
         Ok(())
@@ -190,9 +216,12 @@ impl Merge<'_> {
         if self.was_empty {
             return Ok(());
         }
-        let (table, space) = (self.table.qualified(), self.table.literal());
-        let (height, time_us, has_history) =
-            (self.height, self.time_us, self.reload.plan.has_history);
+
+        let table = self.table.qualified();
+        let space = self.table.literal();
+        let height = self.height;
+        let time_us = self.time_us;
+        let has_history = self.reload.plan.has_history;
         let identity = self.table.identity();
         // A row that somebody has added to the table by hand was never on the ledger.
         let statement = |strays: &str| {
@@ -205,6 +234,7 @@ impl Merge<'_> {
                     WHERE h.space = {space} AND h.{identity} = gone.{identity})"
             )
         };
+
         let deleted = self.sweep.strays(self.table, listed, closed, statement);
         deleted.await.map(drop)
     }
@@ -215,7 +245,9 @@ impl Merge<'_> {
         if !self.table.space.is_forgettable {
             return Ok(());
         }
-        let (table, space) = (self.table.qualified(), self.table.literal());
+
+        let table = self.table.qualified();
+        let space = self.table.literal();
         let statement = format!(
             "WITH old AS (DELETE FROM consortium.wanted WHERE space = {space})
             INSERT INTO consortium.wanted (space, stored_key, reference)
@@ -227,7 +259,8 @@ impl Merge<'_> {
                 SELECT FROM {table} t
                 WHERE t.stored_key = h.stored_key AND t.reference = h.reference))"
         );
-        let closed = Vec::from_iter(closed.iter().map(|it| &it[..]));
+
+        let closed = Vec::from_iter(closed.iter().map(|prefix| &prefix[..]));
         let values = [(&closed as _, Type::BYTEA_ARRAY)];
         self.table.client.execute_typed(&statement, &values).await?;
         Ok(())

@@ -90,7 +90,11 @@ impl RowMaker<'_> {
     /// Returns the row for `stored`. It fails only if a request to the members does.
     pub(super) async fn row(self, stored: Stored) -> Result<Row, Halt> {
         let space = self.space;
-        let text = as_text(&stored.key).filter(|_| !space.is_hidden);
+        let text = if space.is_hidden {
+            None
+        } else {
+            as_text(&stored.key)
+        };
         let mut row = Row {
             key: text.map_or_else(|| escaped(&stored.key), str::to_owned),
             has_stored_key: text.is_none() || space.is_forgettable,
@@ -106,6 +110,7 @@ impl RowMaker<'_> {
         let Some(value) = stored.value else {
             return Ok(row);
         };
+
         let stand_in = without_epoch(&value);
         if stored.is_forgotten {
             row.problem = Some(FORGOTTEN.into());
@@ -117,7 +122,8 @@ impl RowMaker<'_> {
         } else {
             let content = self.content(&row.stored_key, &stored.client, value).await?;
             row.key = content.key.unwrap_or(row.key);
-            (row.raw, row.problem) = (content.raw, content.problem);
+            row.raw = content.raw;
+            row.problem = content.problem;
         }
         Ok(row)
     }
@@ -140,8 +146,10 @@ impl RowMaker<'_> {
                 Ok(opened) => opened,
                 Err(error) => return Ok(Content::unreadable(problem_of(error)?.into())),
             };
-            (content.key, value) = (Some(key_text(&opened.key)), opened.value.into());
+            content.key = Some(key_text(&opened.key));
+            value = opened.value.into();
         }
+
         content.problem = json::check(&value).err().map(Cow::from);
         content.raw = Some(value);
         Ok(content)
@@ -175,7 +183,9 @@ impl Row {
 
 /// Returns `bytes` if PostgreSQL can store them as `text`.
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|it| !it.contains('\0'))
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'))
 }
 
 pub(super) fn key_text(key: &[u8]) -> String {

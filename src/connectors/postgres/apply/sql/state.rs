@@ -93,6 +93,7 @@ pub fn table_for(item: &str) -> Result<(String, String), String> {
     let named = item.split_once('=').filter(|(name, _)| !name.contains('/'));
     let last_part = || item.trim_end_matches('/').rsplit('/').next();
     let (name, prefix) = named.unwrap_or((last_part().unwrap_or_default(), item));
+
     // A key that is not text is written as `\x` and hex digits, which no real key may equal.
     if prefix.is_empty() || prefix.starts_with('\\') {
         return Err("expected the prefix of a space, such as orders/".into());
@@ -102,6 +103,7 @@ pub fn table_for(item: &str) -> Result<(String, String), String> {
             "a table cannot have the name '{name}', so choose one with NAME={prefix}"
         ));
     }
+
     Ok((name.into(), prefix.into()))
 }
 
@@ -110,6 +112,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Saved>, Halt> {
     if !has_table(client, "spaces").await? {
         return Ok(None);
     }
+
     let ask = "SELECT state::text FROM consortium.spaces";
     let row = client.query_typed_one(ask, &[]).await?;
     serde_json::from_str(row.get(0)).map(Some).map_err(|why| {
@@ -127,18 +130,20 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
              ledger=NAME",
         ));
     }
+
     Ok(client.batch_execute(include_str!("setup.sql")).await?)
 }
 
 impl Saved {
     pub(super) async fn save(&mut self, client: &Client) -> Result<(), Halt> {
-        for space in self.tables.values_mut().filter(|it| it.is_followed()) {
+        for space in self.tables.values_mut().filter(|space| space.is_followed()) {
             space.condition = if space.is_stale || space.from > self.next {
                 Condition::Loading
             } else {
                 Condition::Current
             };
         }
+
         let json = serde_json::to_string(self).expect("the state must serialise to JSON");
         let save = "INSERT INTO consortium.spaces VALUES (true, $1::jsonb)
             ON CONFLICT (is_one) DO UPDATE SET state = excluded.state";

@@ -94,8 +94,10 @@ impl Table<'_> {
         let table = self.qualified();
         // The name of a space's table has no slash, so it cannot be that of an index.
         let digest = &blake3::hash(self.name.as_bytes()).to_hex()[..8];
-        let [key, stored] = ["key", "stored_key"]
-            .map(|it| quoted(&with_suffix(self.name, &format!("/{it}/{digest}"))));
+        let index_name = |column| quoted(&with_suffix(self.name, &format!("/{column}/{digest}")));
+        let key = index_name("key");
+        let stored = index_name("stored_key");
+
         let create = format!(
             "CREATE TABLE {table} (key text COLLATE \"C\" CONSTRAINT {key} PRIMARY KEY, value jsonb,
                 raw bytea, signers text[], height bigint, time timestamptz, problem text,
@@ -113,17 +115,21 @@ impl Table<'_> {
         let is_last = |row: &&&Row| are_new || seen.insert(row.stored_key.clone());
         let mut rows = Vec::from_iter(rows.iter().rev().filter(is_last).copied());
         rows.reverse();
-        let puts = Vec::from_iter(rows.iter().copied().filter(|it| !it.is_deleted));
+        let puts = Vec::from_iter(rows.iter().copied().filter(|row| !row.is_deleted));
+
         let table = self.qualified();
         let mut insert = format!("INSERT INTO {table} ({COLUMNS}) SELECT {COLUMNS} FROM {ROWS}");
         if !are_new {
             // An entry with a hidden name changes its `key` if it becomes readable or unreadable.
-            rows.retain(|it| it.is_deleted || self.space.is_hidden);
+            rows.retain(|row| row.is_deleted || self.space.is_hidden);
             self.delete(&rows, &puts).await?;
-            let new = COLUMNS.replace(", ", ", excluded.");
-            let (old, new) = (&COLUMNS["key, ".len()..], &new["key, ".len()..]);
+
+            let excluded = COLUMNS.replace(", ", ", excluded.");
+            let old = &COLUMNS["key, ".len()..];
+            let new = &excluded["key, ".len()..];
             insert += &format!(" ON CONFLICT (key) DO UPDATE SET ({old}) = ({new})");
         }
+
         let rejected = self.insert(&insert, &puts).await?;
         self.delete(&rejected, &[]).await
     }
@@ -133,28 +139,33 @@ impl Table<'_> {
         if rows.is_empty() {
             return Ok(());
         }
-        let (table, identity) = (self.qualified(), self.identity());
+
+        let table = self.qualified();
+        let identity = self.identity();
         let array = if self.space.is_hidden { "$2" } else { "$1" };
         let delete = format!(
             "DELETE FROM {table}
             WHERE {identity} = ANY ({array}) AND key NOT IN (SELECT unnest($3))"
         );
-        let keys = Vec::from_iter(rows.iter().map(|it| &it.key));
-        let stored_keys = Vec::from_iter(rows.iter().map(|it| &it.stored_key[..]));
-        let kept = kept.iter().filter(|_| self.space.is_hidden);
-        let kept = Vec::from_iter(kept.map(|it| &it.key));
+
+        let keys = Vec::from_iter(rows.iter().map(|row| &row.key));
+        let stored_keys = Vec::from_iter(rows.iter().map(|row| &row.stored_key[..]));
+        let kept = if self.space.is_hidden { kept } else { &[] };
+        let kept = Vec::from_iter(kept.iter().map(|row| &row.key));
         let values = [
             (&keys as _, Type::TEXT_ARRAY),
             (&stored_keys as _, Type::BYTEA_ARRAY),
             (&kept as _, Type::TEXT_ARRAY),
         ];
+
         let deleted = self.client.execute_typed(&delete, &values).await;
         deleted.map(drop).map_err(retry)
     }
 
     /// Adds `rows` to the history. If they `may_repeat`, versions that it already has are skipped.
     pub(super) async fn record(self, rows: &[&Row], may_repeat: bool) -> Result<(), Halt> {
-        let (space, identity) = (self.literal(), self.identity());
+        let space = self.literal();
+        let identity = self.identity();
         let same = format!("h.space = {space} AND h.{identity} = u.{identity}");
         let condition = if may_repeat {
             format!(
@@ -169,7 +180,8 @@ impl Table<'_> {
             SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} {condition} ORDER BY place"
         );
         self.insert(&insert, rows).await?;
-        let deletions = Vec::from_iter(rows.iter().copied().filter(|it| it.is_deleted));
+
+        let deletions = Vec::from_iter(rows.iter().copied().filter(|row| row.is_deleted));
         if self.space.is_hidden && !deletions.is_empty() {
             // A deletion does not carry its hidden name.
             let name = format!(
@@ -185,7 +197,7 @@ impl Table<'_> {
 
     /// Asks for the forgettable values among `rows` to be fetched.
     pub(super) async fn want(self, rows: &[&Row]) -> Result<(), Halt> {
-        let rows = Vec::from_iter(rows.iter().copied().filter(|it| it.reference.is_some()));
+        let rows = Vec::from_iter(rows.iter().copied().filter(|row| row.reference.is_some()));
         if !rows.is_empty() {
             let insert = format!(
                 "INSERT INTO consortium.wanted (space, stored_key, reference)
@@ -199,23 +211,27 @@ impl Table<'_> {
 
     /// Runs `insert` for all `rows`, and returns those that it rejects even without a value.
     async fn insert<'r>(self, insert: &str, rows: &[&'r Row]) -> Result<Vec<&'r Row>, Halt> {
-        let (mut parts, mut rejected) = (vec![rows], Vec::new());
+        let mut parts = vec![rows];
+        let mut rejected = Vec::new();
         while let Some(part) = parts.pop() {
             let Some(why) = self.attempt(insert, part).await? else {
                 continue;
             };
+
             let &[row] = part else {
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([second, first]);
                 continue;
             };
+
             let without_value = Row {
                 problem: Some(why.into()),
                 ..row.clone()
             };
             if let Some(why) = self.attempt(insert, &[&without_value]).await? {
                 // The stored key is no hidden name, which must stay out of the log.
-                let (key, name) = (key_text(&row.stored_key), self.name);
+                let key = key_text(&row.stored_key);
+                let name = self.name;
                 let note = format!("{key} is left out of ledger.{name} or its history: {why}");
                 self.report.note(&plain(&note));
                 rejected.push(row);
@@ -229,6 +245,7 @@ impl Table<'_> {
         if rows.is_empty() {
             return Ok(None);
         }
+
         let client = self.client;
         let (begun, done, released) = join3(
             client.batch_execute("SAVEPOINT batch"),
@@ -237,9 +254,11 @@ impl Table<'_> {
         )
         .await;
         begun?;
+
         let Err(error) = done else {
             return Ok(released.map(|()| None)?);
         };
+
         let why = rejection(error)?;
         let undo = "ROLLBACK TO batch; RELEASE batch";
         Ok(client.batch_execute(undo).await.map(|()| Some(why))?)
@@ -252,7 +271,8 @@ impl Table<'_> {
         rows: &[&Row],
         is_exact: bool,
     ) -> Result<Vec<Differing>, Halt> {
-        let (table, identity) = (self.qualified(), self.identity());
+        let table = self.qualified();
+        let identity = self.identity();
         let compare = format!(
             "SELECT place, t.key IS NULL FROM {ROWS} LEFT JOIN LATERAL (
                 SELECT * FROM {table} t WHERE t.{identity} = u.{identity} LIMIT 1) t ON true
@@ -262,10 +282,11 @@ impl Table<'_> {
                     ELSE (t.key, t.value, t.raw) IS DISTINCT FROM (u.key, u.value, u.raw)
                         OR {is_exact} AND t.problem IS DISTINCT FROM u.problem END"
         );
+
         let found = query(self.client, &compare, rows).await.map_err(retry)?;
-        let differing = found.iter().map(|it| Differing {
-            index: it.get::<_, i64>(0) as usize - 1,
-            is_missing: it.get(1),
+        let differing = found.iter().map(|row| Differing {
+            index: row.get::<_, i64>(0) as usize - 1,
+            is_missing: row.get(1),
         });
         Ok(differing.collect())
     }
@@ -297,6 +318,7 @@ impl Table<'_> {
             Erased::Keys(keys) => (Some(keys.to_vec()), None),
             Erased::Value(key, reference) => (Some(vec![key]), Some(reference)),
         };
+
         let is_hidden = self.space.is_hidden;
         let update = format!(
             "{update}, value = NULL, raw = NULL, reference = NULL,
@@ -305,6 +327,7 @@ impl Table<'_> {
                     AND (reference IS NOT NULL OR {is_deletion}))
                 AND ($3 IS NULL OR reference = $3 OR {is_deletion})"
         );
+
         let values = [
             (&why as _, Type::TEXT),
             (&keys as _, Type::BYTEA_ARRAY),
@@ -324,15 +347,17 @@ async fn query(
     fn column<'r, T>(rows: &[&'r Row], get: impl Fn(&'r Row) -> T) -> Vec<T> {
         rows.iter().map(|row| get(row)).collect()
     }
-    let keys = column(rows, |it| &it.key);
-    let stored_keys = column(rows, |it| it.has_stored_key.then(|| &it.stored_key[..]));
-    let raws = column(rows, |it| it.raw.as_ref().map(Bytes::as_ref));
-    let problems = column(rows, |it| it.problem.as_deref());
-    let references = column(rows, |it| it.reference.as_deref());
-    let signers = column(rows, |it| &it.signers);
-    let heights = column(rows, |it| it.height.cast_signed());
-    let times = column(rows, |it| it.time_us.cast_signed());
-    let deletions = column(rows, |it| it.is_deleted);
+
+    let keys = column(rows, |row| &row.key);
+    let stored_keys = column(rows, |row| row.has_stored_key.then(|| &row.stored_key[..]));
+    let raws = column(rows, |row| row.raw.as_ref().map(Bytes::as_ref));
+    let problems = column(rows, |row| row.problem.as_deref());
+    let references = column(rows, |row| row.reference.as_deref());
+    let signers = column(rows, |row| &row.signers);
+    let heights = column(rows, |row| row.height.cast_signed());
+    let times = column(rows, |row| row.time_us.cast_signed());
+    let deletions = column(rows, |row| row.is_deleted);
+
     let values = [
         (&keys as _, Type::TEXT_ARRAY),
         (&stored_keys as _, Type::BYTEA_ARRAY),
@@ -350,9 +375,14 @@ async fn query(
 /// Returns the `problem` for a row that `error` rejects, or fails if the row is not the cause.
 pub(super) fn rejection(error: Error) -> Result<String, Halt> {
     // Errors of class 42 concern the statement, for example because its table is gone.
-    let said = error.as_db_error();
-    let said = said.filter(|it| !it.code().code().starts_with("42"));
-    let why = said.map(|it| format!("this database rejects the value: {}", plain(it.message())));
+    let why = match error.as_db_error() {
+        Some(db_error) if !db_error.code().code().starts_with("42") => Some(format!(
+            "this database rejects the value: {}",
+            plain(db_error.message())
+        )),
+        _ => None,
+    };
+
     match (why, Halt::from(error)) {
         (Some(why), Halt::Stop(..)) => Ok(why),
         (_, Halt::Passing(what) | Halt::Stop(what, _)) => Err(Halt::Passing(what)),

@@ -33,6 +33,7 @@ pub(super) async fn repeat(
         let start = Instant::now();
         let Err(halt) = round().await;
         on_error(halt.into_text());
+
         if start.elapsed() > Duration::from_secs(60) {
             backoff.reset();
         }
@@ -46,6 +47,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
         let settings = "SET consortium.applies = on; SET synchronous_commit = off";
         client.batch_execute(settings).await?;
         let has_outbox = has_table(&client, "outbox").await?;
+
         tokio::select! {
             result = watch(plan, signals, &client, has_outbox) => result,
             result = clean(plan, &client, has_outbox) => result,
@@ -69,11 +71,13 @@ async fn watch(
                 AND settled_at IS NULL AND id IS NOT NULL ORDER BY number LIMIT 1)"
         )
     };
-    let (pending, unknown) = (first("pending"), first("unknown"));
+    let pending = first("pending");
+    let unknown = first("unknown");
     let ask = format!(
         "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL,
             EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered')"
     );
+
     loop {
         let mut problems = Vec::new();
         for (name, space) in state::load(client).await?.unwrap_or_default().tables {
@@ -92,11 +96,15 @@ async fn watch(
                 "ledger.{name} does not follow {prefix}, because {why}"
             )));
         }
+
         if has_outbox {
             let found = client.query_typed_one(&ask, &[]).await?;
             if found.get::<_, Option<bool>>(0) == Some(true) {
-                let off = (!plan.sql.has_outbox).then(|| "apply runs without --outbox".into());
-                let why = off.or_else(|| signals.trouble.borrow().clone());
+                let why = if plan.sql.has_outbox {
+                    signals.trouble.borrow().clone()
+                } else {
+                    Some("apply runs without --outbox".into())
+                };
                 let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
                 problems.push(format!(
                     "a request in ledger.outbox has been pending for over five minutes{why}"
@@ -117,6 +125,7 @@ async fn watch(
                 );
             }
         }
+
         plan.report.problems(problems);
         sleep(LOOK_EVERY).await;
     }
@@ -135,6 +144,7 @@ async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Inf
             AND expiry <= (SELECT height FROM consortium.outbox) LIMIT 10000))";
     let kept_for = plan.sql.requests_kept_for;
     let seconds = kept_for.as_secs_f64();
+
     loop {
         client.batch_execute(agreements).await?;
         let values = [(&seconds as _, Type::FLOAT8)];

@@ -144,16 +144,18 @@ impl Entry {
     /// Makes `table` the source of this entry. If that is another table than before, the columns
     /// are matched by name.
     pub(super) fn bind(&mut self, table: &Table, source: &str) {
-        let (origin, definition) = (&mut self.origin, &table.definition);
+        let origin = &mut self.origin;
+        let definition = &table.definition;
         origin.schema.clone_from(&definition.schema);
         origin.name.clone_from(&definition.name);
         origin.selector.clone_from(&table.selector);
         if origin.oid == definition.oid {
             return;
         }
+
         let number = |column: &Column| {
-            let same = table.columns.iter().find(|it| it.name == column.name);
-            same.map_or(0, |it| it.number)
+            let same = table.columns.iter().find(|other| other.name == column.name);
+            same.map_or(0, |other| other.number)
         };
         origin.numbers = self.schema.columns.iter().map(number).collect();
         origin.source = source.into();
@@ -172,7 +174,7 @@ impl Entry {
     pub(super) fn keeps_keys(&self, columns: &[SourceColumn]) -> bool {
         self.schema.key_places().into_iter().all(|place| {
             let number = self.origin.numbers[place];
-            let new = columns.iter().find(|it| it.number == number);
+            let new = columns.iter().find(|column| column.number == number);
             new.is_some_and(|new| keeps_text(&self.schema.columns[place].kind, &new.kind))
         })
     }
@@ -180,11 +182,16 @@ impl Entry {
     /// Gives the table these columns and this key. `serial` is a number that the member has not
     /// used before. Returns whether the rows must be compared because of the change.
     pub(super) fn alter(&mut self, columns: &[SourceColumn], key: &[i16], serial: u64) -> bool {
-        let (old, origin) = (&self.schema, &mut self.origin);
+        let old = &self.schema;
+        let origin = &mut self.origin;
         let mut new = Schema::new(Vec::new(), Vec::new());
         let mut must_compare = false;
+
         for source in columns {
-            let place = origin.numbers.iter().position(|it| *it == source.number);
+            let place = origin
+                .numbers
+                .iter()
+                .position(|number| *number == source.number);
             let field = if let Some(before) = place.map(|place| &old.columns[place]) {
                 let field = old.field(before).to_owned();
                 let was_converting = old.converting.contains(&field);
@@ -199,13 +206,17 @@ impl Entry {
                 must_compare |= source.is_filled || source.number <= origin.last_number;
                 let is_taken = origin.retired.len() >= RETIRED_MAX
                     || origin.retired.contains(&source.name)
-                    || old.columns.iter().any(|it| old.field(it) == source.name);
+                    || old
+                        .columns
+                        .iter()
+                        .any(|column| old.field(column) == source.name);
                 if is_taken {
                     format!("{}#{serial}", source.name)
                 } else {
                     source.name.clone()
                 }
             };
+
             if field != source.name {
                 new.fields.insert(source.name.clone(), field);
             }
@@ -214,7 +225,8 @@ impl Entry {
                 kind: source.kind.clone(),
             });
         }
-        let numbers: Vec<i16> = columns.iter().map(|it| it.number).collect();
+
+        let numbers: Vec<i16> = columns.iter().map(|column| column.number).collect();
         let dropped = old.columns.iter().zip(&origin.numbers);
         let dropped = dropped.filter(|(_, number)| !numbers.contains(number));
         let dropped = dropped.map(|(column, _)| old.field(column).to_owned());
@@ -222,13 +234,17 @@ impl Entry {
         origin.retired.truncate(RETIRED_MAX);
         origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
         origin.numbers = numbers;
-        let name = |number: &i16| columns.iter().find(|it| it.number == *number);
+
+        let name = |number: &i16| columns.iter().find(|column| column.number == *number);
         new.key = key
             .iter()
             .filter_map(name)
-            .map(|it| it.name.clone())
+            .map(|column| column.name.clone())
             .collect();
-        new.copied = old.copied.clone().filter(|_| !must_compare);
+
+        if !must_compare {
+            new.copied = old.copied.clone();
+        }
         self.schema = new;
         must_compare
     }
@@ -240,27 +256,41 @@ impl Entry {
     /// been used and renamed in the meantime.
     pub(super) fn mark(&mut self, table: &Table, was_watched: bool) -> bool {
         self.mark_selection(table);
+
         let definition = &table.definition;
-        let versions: Vec<_> = definition.columns.iter().map(|it| &it.version).collect();
+        let versions: Vec<_> = definition
+            .columns
+            .iter()
+            .map(|column| &column.version)
+            .collect();
         let user_defined = table.columns.iter();
-        let user_defined = user_defined.filter(|it| !it.source_type.structure.is_empty());
+        let user_defined = user_defined.filter(|column| !column.source_type.structure.is_empty());
         let mut new = Marks {
             stream: stream_mark(table),
             file: definition.root().file,
             columns: fingerprint(&versions),
             unsent_rows: 0,
             types: user_defined
-                .map(|it| (it.number, type_mark(&it.source_type, usize::MAX)))
+                .map(|column| (column.number, type_mark(&column.source_type, usize::MAX)))
                 .collect(),
-            listed: table.binding.as_ref().and_then(|it| it.numbers.clone()),
+            listed: table
+                .binding
+                .as_ref()
+                .and_then(|binding| binding.numbers.clone()),
         };
+
         self.origin.last_number = definition.last_number;
-        let streamed = published(definition, None).filter(|_| table.binding.is_some());
-        self.origin.streamed = streamed.map(|it| it.number).collect();
+        self.origin.streamed = match table.binding {
+            Some(_) => published(definition, None)
+                .map(|column| column.number)
+                .collect(),
+            None => Vec::new(),
+        };
         let Some(old) = self.origin.marks.take() else {
             self.origin.marks = Some(new);
             return true;
         };
+
         let is_type_altered = |column: &SourceColumn| {
             let before = old.types.get(&column.number);
             before.is_some_and(|before| *before != type_mark(&column.source_type, before.0))
@@ -272,7 +302,8 @@ impl Entry {
                 && new
                     .types
                     .iter()
-                    .any(|(at, it)| old.types.get(at) != Some(it));
+                    .any(|(at, mark)| old.types.get(at) != Some(mark));
+
         // Rows keep the values of a column that is no longer shared, which a proof would disclose.
         self.origin.is_rewrite_due |= new.listed.is_some() && new.listed != old.listed;
         new.unsent_rows = old.unsent_rows;
@@ -296,13 +327,15 @@ impl Entry {
     /// Records how many rows have been updated or deleted outside the stream, and returns whether
     /// that number has changed.
     pub(super) fn mark_unsent_rows(&mut self, table: &Table) -> bool {
-        let marks = self
-            .origin
-            .marks
-            .as_mut()
-            .filter(|_| !table.streams_updates);
+        if table.streams_updates {
+            return false;
+        }
+        let Some(marks) = &mut self.origin.marks else {
+            return false;
+        };
+
         let count = table.definition.modified_rows;
-        marks.is_some_and(|marks| std::mem::replace(&mut marks.unsent_rows, count) != count)
+        std::mem::replace(&mut marks.unsent_rows, count) != count
     }
 
     /// Records that all rows have been compared.
@@ -324,8 +357,8 @@ impl Entry {
     /// Like [`Self::align`], for a table that has a restriction. A guess could share the values of
     /// a hidden column, so this returns the numbers only if they are certain.
     pub(super) fn align_restricted(&self, names: &[&str], now: &Definition) -> Option<Vec<i16>> {
-        let known = Some(&self.origin.streamed).filter(|it| !it.is_empty())?;
-        let published: Vec<i16> = published(now, None).map(|it| it.number).collect();
+        let known = Some(&self.origin.streamed).filter(|numbers| !numbers.is_empty())?;
+        let published: Vec<i16> = published(now, None).map(|column| column.number).collect();
         match self.align_from(known, names, now, &published) {
             Alignment::Certain(numbers) => Some(numbers),
             Alignment::Likely(_) | Alignment::Unknown => None,
@@ -347,10 +380,11 @@ impl Entry {
         now: &Definition,
         published: &[i16],
     ) -> Alignment {
-        let is_dropped = |number: &i16| now.columns.iter().all(|it| it.number != *number);
+        let is_dropped = |number: &i16| now.columns.iter().all(|column| column.number != *number);
         let added = self.origin.last_number + 1..=now.last_number;
         let added = added.filter(|number| published.contains(number) || is_dropped(number));
         let candidates: Vec<i16> = known.iter().copied().chain(added).collect();
+
         let mut is_ambiguous = self.origin.marks.is_none()
             || published.iter().any(|number| !candidates.contains(number));
         let mut matches = Vec::new();
@@ -369,15 +403,23 @@ impl Entry {
             }
         }
         matches.dedup();
+
         let current = now
             .columns
             .iter()
-            .filter(|it| published.contains(&it.number));
-        if let ([numbers], false) = (&matches[..], is_ambiguous) {
+            .filter(|column| published.contains(&column.number));
+        if !is_ambiguous && let [numbers] = &matches[..] {
             Alignment::Certain(numbers.clone())
-        } else if self.schema.columns.iter().map(|it| &it.name).eq(names) && !known.contains(&0) {
+        } else if self
+            .schema
+            .columns
+            .iter()
+            .map(|column| &column.name)
+            .eq(names)
+            && !known.contains(&0)
+        {
             Alignment::Likely(known.to_vec())
-        } else if current.map(|it| &it.name).eq(names) {
+        } else if current.map(|column| &column.name).eq(names) {
             Alignment::Likely(published.to_vec())
         } else {
             Alignment::Unknown
@@ -389,13 +431,17 @@ fn stream_mark(table: &Table) -> String {
     let definition = &table.definition;
     let partitions = definition.parts[1..].iter();
     let partitions: Vec<_> = partitions
-        .map(|it| (it.oid, it.file, &it.attached))
+        .map(|part| (part.oid, part.file, &part.attached))
         .collect();
-    let scales: Option<usize> = table.columns.iter().find_map(|it| it.money_scale);
+
+    let scales: Option<usize> = table.columns.iter().find_map(|column| column.money_scale);
+
     // While a table has no key, it can get duplicates. Removing them needs a replica identity, so
     // the stream shows that the key was different, unless the identity is the whole row.
-    let key = table.key.as_ref().map(|key| key.oid);
-    let key = key.filter(|_| definition.root().is_identity_full);
+    let key = match &table.key {
+        Some(key) if definition.root().is_identity_full => Some(key.oid),
+        _ => None,
+    };
     fingerprint(&(&table.membership, key, partitions, scales))
 }
 
@@ -426,8 +472,8 @@ pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for Table { definition, .. } in tables {
         let namesakes = || {
-            let others = tables.iter().map(|it| &it.definition);
-            others.filter(|it| it.name == definition.name && it.oid != definition.oid)
+            let others = tables.iter().map(|table| &table.definition);
+            others.filter(|other| other.name == definition.name && other.oid != definition.oid)
         };
         let may_be_bare = definition.schema == "public" || namesakes().next().is_none();
         let is_inherited = |name: &str, origin: &Origin| {
@@ -436,18 +482,23 @@ pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
             let has_moved = origin.oid == definition.oid && origin.name == definition.name;
             is_old || has_moved && !namesakes().any(|other| is_at(origin, other))
         };
-        let known = entries.iter().find(|(_, it)| is_at(&it.origin, definition));
+
+        let known = entries
+            .iter()
+            .find(|(_, entry)| is_at(&entry.origin, definition));
         let known = known.or_else(|| {
             entries
                 .iter()
-                .find(|(name, it)| is_inherited(name, &it.origin))
+                .find(|(name, entry)| is_inherited(name, &entry.origin))
         });
+
         let [bare, qualified, hashed] = possible_names(definition);
         let is_free = |name: &String| {
             is_table_name(name) && !entries.contains_key(name) && !names.contains(name)
         };
         let bare = may_be_bare.then_some(bare);
         let fresh = bare.into_iter().chain([qualified]).find(is_free);
+
         let name = known.map(|(name, _)| name.clone()).or(fresh);
         names.push(name.unwrap_or(hashed));
     }
@@ -460,7 +511,7 @@ pub(super) fn possible_names(definition: &Definition) -> [String; 3] {
     let hash = short_hash(&format!("{}\0{}", definition.schema, definition.name));
     let mut shortened = definition
         .name
-        .replace(|it: char| it == '/' || it.is_control(), "_");
+        .replace(|letter: char| letter == '/' || letter.is_control(), "_");
     shortened.truncate(shortened.floor_char_boundary(NAME_BYTES_MAX - hash.len() - 1));
     [
         definition.name.clone(),

@@ -118,17 +118,23 @@ impl Outbox {
         now: &Page,
         member: Option<String>,
     ) -> Result<Option<Self>, Halt> {
-        let keyring = plan.ledger.keyring.as_ref().filter(|_| plan.sql.has_outbox);
-        let (rules, exists) = (&plan.ledger.rules, has_table(client, "outbox").await?);
+        let keyring = match &plan.ledger.keyring {
+            Some(keyring) if plan.sql.has_outbox => Some(keyring),
+            _ => None,
+        };
+        let exists = has_table(client, "outbox").await?;
         let genesis = genesis(plan)?;
         let window = Window::of(genesis.parameters.expiry_blocks_max);
-        let chain = rules.chain().to_string();
-        match keyring {
-            _ if exists => {}
-            Some(keyring) => create(client, keyring, &chain, now, window).await?,
-            None => return Ok(None),
+        let chain = plan.ledger.rules.chain().to_string();
+
+        if !exists {
+            let Some(keyring) = keyring else {
+                return Ok(None);
+            };
+            create(client, keyring, &chain, now, window).await?;
         }
         let mut outbox = Self::load(client, now, member).await?;
+
         // A request that was signed for another ledger cannot execute here, but may have executed
         // there.
         let adopt = "WITH changed AS (
@@ -141,15 +147,18 @@ impl Outbox {
         let blocks = window.0.cast_signed();
         let values = [(&chain as _, Type::TEXT), (&blocks as _, Type::INT8)];
         if client.execute_typed(adopt, &values).await? > 0 {
-            (outbox.window, outbox.former_until) = (window, 0);
+            outbox.window = window;
+            outbox.former_until = 0;
             outbox.skip_to(now);
             outbox.write(client).await?;
         }
-        if let Some(keyring) =
-            keyring.filter(|it| it.client().public().as_bytes()[..] != outbox.key)
+
+        if let Some(keyring) = keyring
+            && keyring.client().public().as_bytes()[..] != outbox.key
         {
             outbox.change_key(client, keyring).await?;
         }
+
         Ok(Some(outbox))
     }
 
@@ -160,6 +169,7 @@ impl Outbox {
         let opened_at = now.sequence.cast_signed();
         let values = [(&opened_at as _, Type::INT8)];
         let row = client.query_typed_one(open, &values).await?;
+
         let number = |index: usize| row.get::<_, i64>(index).cast_unsigned();
         Ok(Self {
             next: number(0),
@@ -185,9 +195,11 @@ impl Outbox {
         if self.height >= self.former_until {
             self.former_keys.clear();
         }
+
         let key = keyring.client().public().as_bytes().to_vec();
         self.former_keys.push(mem::replace(&mut self.key, key));
         self.former_until = end;
+
         let update = "UPDATE consortium.outbox SET key = $1, former_keys = $2, former_until = $3,
             fence = $3";
         let end = end.cast_signed();
@@ -215,7 +227,9 @@ impl Outbox {
 
     /// Continues with the first event after the state of `now`.
     pub(super) fn skip_to(&mut self, now: &Page) {
-        (self.next, self.height, self.has_gap) = (now.sequence, now.height.0, true);
+        self.next = now.sequence;
+        self.height = now.height.0;
+        self.has_gap = true;
     }
 
     /// Takes an event, and returns whether the sender or an application waits for its commit.
@@ -224,21 +238,26 @@ impl Outbox {
         if event.sequence < self.next {
             return false;
         }
+
         let height = event.height.0;
-        (self.next, self.height) = (
-            event.sequence + 1,
-            self.height.max(height.saturating_sub(1)),
-        );
+        self.next = event.sequence + 1;
+        self.height = self.height.max(height.saturating_sub(1));
+
         let is_awaited =
             height >= self.window.end_after(self.saved_height) || self.next == self.opened_at;
         if (event.client_sequence >> 2) & 0xff != self.tag {
             return is_awaited;
         }
+
         let sequence = (event.client_sequence & !ATTEMPT_MASK).cast_signed();
         let signer = &event.client.as_bytes()[..];
         let is_former =
-            height <= self.former_until && self.former_keys.iter().any(|it| it == signer);
-        let member = (detailed.signer.as_deref()).and_then(|it| it.split('/').next());
+            height <= self.former_until && self.former_keys.iter().any(|key| key == signer);
+        let member = detailed
+            .signer
+            .as_deref()
+            .and_then(|name| name.split('/').next());
+
         if signer == self.key || is_former {
             let outcome = Outcome::of(event);
             self.has_uploads |= outcome.executed.is_some();
@@ -259,6 +278,7 @@ impl Outbox {
         if has_changed {
             settle(client, &mem::take(&mut self.outcomes), self.window).await?;
         }
+
         let doubtful = mem::take(&mut self.doubtful);
         let doubts = [
             (!doubtful.is_empty()).then_some((OTHER_KEY, Some(doubtful))),
@@ -273,10 +293,13 @@ impl Outbox {
             ];
             has_changed |= client.execute_typed(DOUBT, &values).await? > 0;
         }
+
         let save = "UPDATE consortium.outbox SET next = $1, height = $2";
-        let (next, height) = (self.next.cast_signed(), self.height.cast_signed());
+        let next = self.next.cast_signed();
+        let height = self.height.cast_signed();
         let values = [(&next as _, Type::INT8), (&height as _, Type::INT8)];
         client.execute_typed(save, &values).await?;
+
         self.saved_height = self.height;
         Ok(has_changed)
     }
@@ -289,13 +312,15 @@ impl Outcome {
             Some(digits) => Encoding::Hex.read(digits),
             None => Records::new().operation_from_json(json).ok(),
         };
-        let (operation, code) = (operation.unwrap_or_default(), event.result.code);
+        let operation = operation.unwrap_or_default();
+        let code = event.result.code;
         let is_agreement = Operation::has_agreement_tag(&operation);
         // An acceptance repeats what the proposer has encrypted and uploaded.
         let is_acceptance =
             is_agreement && matches!(Operation::from_bytes(&operation), Ok(Operation::Accept(..)));
         let result = event.result.encoding.read(&event.result.value);
         let text = plain(&String::from_utf8_lossy(&result.unwrap_or_default()));
+
         let mut outcome = Self {
             state: "rejected",
             attempt: event.client_sequence & ATTEMPT_MASK,
@@ -304,21 +329,27 @@ impl Outcome {
             height: event.height.0,
             executed: None,
         };
+
         if operation == empty_operation() {
             outcome.code = Some("refused".into());
             outcome.message = Some("apply has refused to send the request".into());
         } else if code == 0 {
             let changes = transaction_of(&operation).changes;
             let mut values = changes.iter().filter_map(|(_, value)| value.as_ref());
-            let has_upload = values.any(|it| digest_in(without_epoch(it)).is_some());
+            let has_upload = values.any(|value| digest_in(without_epoch(value)).is_some());
             outcome.executed = (has_upload && !is_acceptance).then_some(operation);
-            outcome.state = outcome.executed.as_ref().map_or("executed", |_| "pending");
+            outcome.state = if outcome.executed.is_some() {
+                "pending"
+            } else {
+                "executed"
+            };
             outcome.message = (is_agreement && !text.is_empty()).then_some(text);
         } else if code == Code::StaleEpoch as u16
             && outcome.attempt < ATTEMPT_MASK
             && !is_acceptance
         {
-            (outcome.state, outcome.attempt) = ("pending", outcome.attempt + 1);
+            outcome.state = "pending";
+            outcome.attempt += 1;
         } else {
             // Only the JSON of a result names the ledger's own codes as well.
             let named = serde_json::to_value(&event.result).unwrap_or_default();
@@ -331,6 +362,7 @@ impl Outcome {
                 Ok(_) | Err(_) => text,
             });
         }
+
         outcome
     }
 }
@@ -342,14 +374,15 @@ async fn settle(
 ) -> Result<(), Halt> {
     let all = || outcomes.values();
     let sequences = Vec::from_iter(outcomes.keys());
-    let states = Vec::from_iter(all().map(|it| it.state));
-    let attempts = Vec::from_iter(all().map(|it| it.attempt.cast_signed()));
-    let codes = Vec::from_iter(all().map(|it| &it.code));
-    let messages = Vec::from_iter(all().map(|it| &it.message));
-    let heights = Vec::from_iter(all().map(|it| it.height.cast_signed()));
-    let expiries = all().map(|it| window.end_after(it.height.saturating_sub(1)));
+    let states = Vec::from_iter(all().map(|outcome| outcome.state));
+    let attempts = Vec::from_iter(all().map(|outcome| outcome.attempt.cast_signed()));
+    let codes = Vec::from_iter(all().map(|outcome| &outcome.code));
+    let messages = Vec::from_iter(all().map(|outcome| &outcome.message));
+    let heights = Vec::from_iter(all().map(|outcome| outcome.height.cast_signed()));
+    let expiries = all().map(|outcome| window.end_after(outcome.height.saturating_sub(1)));
     let expiries = Vec::from_iter(expiries.map(u64::cast_signed));
-    let executed = Vec::from_iter(all().map(|it| &it.executed));
+    let executed = Vec::from_iter(all().map(|outcome| &outcome.executed));
+
     let values = [
         (&sequences as _, Type::INT8_ARRAY),
         (&states as _, Type::TEXT_ARRAY),
@@ -373,9 +406,12 @@ async fn create(
     window: Window,
 ) -> Result<(), Halt> {
     client.batch_execute(include_str!("setup.sql")).await?;
+
     let insert = "INSERT INTO consortium.outbox (chain, next, height, window_blocks, key)
         VALUES ($1, $2, $3, $4, $5)";
-    let [next, height, blocks] = [now.sequence, now.height.0, window.0].map(u64::cast_signed);
+    let next = now.sequence.cast_signed();
+    let height = now.height.0.cast_signed();
+    let blocks = window.0.cast_signed();
     let key = keyring.client().public().as_bytes().to_vec();
     let values = [
         (&chain as _, Type::TEXT),

@@ -48,14 +48,14 @@ struct Arguments {
 
 /// Why a request is not sent.
 #[derive(Clone, Debug)]
-pub(super) struct Refusal {
+pub(super) struct UnsentReason {
     pub(super) code: String,
     pub(super) message: String,
 }
 
 /// The reason why a request has no operation now.
 pub(super) enum Unsent {
-    Refused(Refusal),
+    Refused(UnsentReason),
     Failed(Halt),
 }
 
@@ -68,14 +68,14 @@ impl From<ConfidentialError> for Unsent {
             ConfidentialError::NotReader { .. } | _ => "confidential".into(),
         };
         match problem_of(error) {
-            Ok(message) => Self::Refused(Refusal { code, message }),
+            Ok(message) => Self::Refused(UnsentReason { code, message }),
             Err(halt) => Self::Failed(halt),
         }
     }
 }
 
 fn refused(code: &str, why: impl ToString) -> Unsent {
-    Unsent::Refused(Refusal {
+    Unsent::Refused(UnsentReason {
         code: code.into(),
         message: plain(&why.to_string()),
     })
@@ -115,19 +115,23 @@ impl Request {
         let arguments: Arguments = arguments.transpose().map_err(invalid)?.unwrap_or_default();
         let key = self.key.as_deref().unwrap_or_default().as_bytes();
         let value = self.value.as_deref().unwrap_or_default();
+
         let simple = |operation: kv::Operation<'_>| operation.to_bytes().map_err(invalid);
         let whole = |operation: Operation| operation.to_bytes().map_err(invalid);
         let bytes = match &self.operation[..] {
             "put" => simple(kv::Operation::Put { key, value }),
             "delete" => simple(kv::Operation::Delete { key }),
             "cas" => {
-                let old = arguments.old.and_then(|it| Encoding::Hex.read(&it));
-                let (old, new) = (old.as_deref(), value);
-                simple(kv::Operation::CompareAndSet { key, old, new })
+                let old = arguments.old.and_then(|digits| Encoding::Hex.read(&digits));
+                simple(kv::Operation::CompareAndSet {
+                    key,
+                    old: old.as_deref(),
+                    new: value,
+                })
             }
             "transact" => whole(Operation::Transact(arguments.transaction(key, value)?)),
             "propose" => {
-                let parties = arguments.parties.iter().map(|it| it.parse());
+                let parties = arguments.parties.iter().map(|party| party.parse());
                 let parties = parties.collect::<Result<_, _>>().map_err(invalid)?;
                 let seconds = u32::try_from(arguments.seconds).unwrap_or_default();
                 let all = arguments.transaction(key, value)?;
@@ -150,14 +154,16 @@ impl Arguments {
         let Some(given) = &self.transaction else {
             return Ok(Transaction::default().put(key.to_vec(), value.to_vec()));
         };
+
         let bytes = Records::new().operation_from_json(&json!({ "transact": given }));
         let all = transaction_of(&bytes.map_err(invalid)?);
-        if (1..=KEYS_MAX).contains(&(all.conditions.len() + all.changes.len())) {
-            return Ok(all);
+        let size = all.conditions.len() + all.changes.len();
+        if !(1..=KEYS_MAX).contains(&size) {
+            return Err(invalid(format!(
+                "a transaction must have 1 to {KEYS_MAX} conditions and changes"
+            )));
         }
-        Err(invalid(format!(
-            "a transaction must have 1 to {KEYS_MAX} conditions and changes"
-        )))
+        Ok(all)
     }
 
     fn agreement(&self) -> Result<Digest, Unsent> {
@@ -178,11 +184,13 @@ async fn accept(
         .await;
     let found = page.map_err(Unsent::Failed)?.answer.agreements.pop();
     let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
+
     let opened = keyring.open_transaction(&agreement.transaction, &agreement.proposer.client);
     keyring.check_spaces(&opened.await?).await?;
     if agreement.closed_by.is_none() {
         keyring.secure_values(&agreement).await?;
     }
+
     Ok(Operation::Accept(id, agreement.transaction))
 }
 
@@ -195,7 +203,8 @@ pub(super) fn empty_operation() -> Bytes {
 
 /// Returns the conditions and changes of any operation.
 pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
-    let (all, copy) = (Transaction::default(), Bytes::copy_from_slice);
+    let all = Transaction::default();
+    let copy = Bytes::copy_from_slice;
     match kv::Operation::from_bytes(operation) {
         Ok(kv::Operation::Put { key, value }) => all.put(copy(key), copy(value)),
         Ok(kv::Operation::Delete { key }) => all.delete(copy(key)),

@@ -24,7 +24,7 @@ use consortium_client::confidential::{Keyring, private_keys};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
-use super::request::{COLUMNS, Refusal, Request, Unsent, empty_operation, transaction_of};
+use super::request::{COLUMNS, UnsentReason, Request, Unsent, empty_operation, transaction_of};
 use super::window::Window;
 use super::{ATTEMPT_MASK, genesis, make_block};
 use crate::Halt;
@@ -71,7 +71,7 @@ struct Sender<'a> {
     executed: BTreeSet<i64>,
     /// The attempts in a group that the members have refused, which are now sent one by one, with
     /// the reason once it is known to concern the attempt itself.
-    suspects: BTreeMap<i64, Option<Refusal>>,
+    suspects: BTreeMap<i64, Option<UnsentReason>>,
     /// Whether the keyring has seen a block that was made after the current requests were read.
     is_fresh: bool,
 }
@@ -102,6 +102,7 @@ pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> I
             }
         }
     };
+
     let on_error = |why: String| {
         plan.report.note(&format!("the outbox waits: {why}"));
         signals.trouble.replace(Some(why));
@@ -113,6 +114,7 @@ impl<'a> Sender<'a> {
     async fn open(plan: &'a Plan<'a>) -> Result<Self, Halt> {
         let client = session(&plan.address, Access::Write).await?;
         client.batch_execute(SETTINGS).await?;
+
         Ok(Self {
             plan,
             keyring: plan.ledger.keyring()?,
@@ -137,6 +139,7 @@ impl<'a> Sender<'a> {
                 Next::Requests
             });
         }
+
         // One statement has one snapshot, on which the choice of the expiry relies.
         let ask = format!(
             "SELECT {COLUMNS}, next, o.height, window_blocks, fence, opened_at, chain,
@@ -150,16 +153,19 @@ impl<'a> Sender<'a> {
         let Some(first) = rows.first() else {
             return Ok(Next::Nothing);
         };
+
         // After a failover, this session can reach a database that the writer has not opened yet.
         if first.get::<_, &[u8]>("signer") != self.keyring.client().public().as_bytes()
             || first.get::<_, &str>("chain") != self.plan.ledger.rules.chain().to_string()
         {
             return Err(Halt::passing("the outbox has another key or ledger"));
         }
+
         let number = |name: &str| first.get::<_, i64>(name).cast_unsigned();
         if number("next") < number("opened_at") {
             return Ok(Next::Events);
         }
+
         let passed = self.tip.filter(|(_, events)| *events <= number("next"));
         let height = number("height").max(passed.map_or(0, |(height, _)| height));
         let expiry = Window(number("window_blocks")).end_after(height);
@@ -168,15 +174,18 @@ impl<'a> Sender<'a> {
             self.executed.clear();
             return Ok(Next::Nothing);
         }
+
         if height < number("fence") {
             let note = "the outbox waits until the signatures of its previous key have expired";
             self.plan.report.note(note);
             while make_block(self.keyring).await? <= number("fence") {}
             return Ok(Next::Events);
         }
+
         if self.tip.is_some_and(|(height, _)| height >= expiry) {
             return Ok(Next::Events);
         }
+
         let requests = Vec::from_iter(rows.iter().map(Request::of));
         self.send(&requests, is_waiting).await
     }
@@ -192,7 +201,10 @@ impl<'a> Sender<'a> {
             .client
             .query_typed(ask, &[(&limit, Type::INT8)])
             .await?;
-        let (before, mut chosen, mut bytes) = (mem::take(&mut self.executed), Vec::new(), 0);
+
+        let before = mem::take(&mut self.executed);
+        let mut chosen = Vec::new();
+        let mut bytes = 0;
         for row in &rows {
             let name = row.get(0);
             if row.get(1) || before.contains(&name) {
@@ -202,6 +214,7 @@ impl<'a> Sender<'a> {
                 chosen.push(name & !ATTEMPT_MASK.cast_signed());
             }
         }
+
         if rows.is_empty() {
             self.suspects.clear();
         }
@@ -210,29 +223,31 @@ impl<'a> Sender<'a> {
 
     async fn send(&mut self, requests: &[Request], mut is_waiting: bool) -> Result<Next, Halt> {
         self.keyring.client().expire_spaces();
-        if requests.iter().any(|it| it.attempt > 0) {
+        if requests.iter().any(|request| request.attempt > 0) {
             self.keyring.expire();
         }
         self.is_fresh = false;
+
         let mut group = Group::default();
         for request in requests {
             let Some(operation) = self.prepare(request, is_waiting).await? else {
                 let next = self.submit(group).await?;
                 return Ok(next.unwrap_or(Next::Events));
             };
+
             let keys = private_keys(&operation);
             let bytes = TRANSACTION_BYTES + operation.len();
             let is_suspect = |name: i64| self.suspects.contains_key(&name);
             let last = group.transactions.last();
-            if (group.transactions.len() == GROUP_TRANSACTIONS_MAX
+            let needs_new_group = group.transactions.len() == GROUP_TRANSACTIONS_MAX
                 || group.bytes + bytes > self.group_bytes_max
-                || keys.iter().any(|it| group.private_keys.contains(it))
+                || keys.iter().any(|key| group.private_keys.contains(key))
                 || is_suspect(request.name())
-                || last.is_some_and(|it| is_suspect(it.sequence.cast_signed())))
-                && let Some(next) = self.submit(mem::take(&mut group)).await?
-            {
+                || last.is_some_and(|last| is_suspect(last.sequence.cast_signed()));
+            if needs_new_group && let Some(next) = self.submit(mem::take(&mut group)).await? {
                 return Ok(next);
             }
+
             group.bytes += bytes;
             group.private_keys.extend(keys);
             group.transactions.push(Transaction {
@@ -242,6 +257,7 @@ impl<'a> Sender<'a> {
             });
             is_waiting = true;
         }
+
         Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
     }
 
@@ -262,7 +278,10 @@ impl<'a> Sender<'a> {
                 Err(Unsent::Refused(_)) => self.refresh().await?,
             }
         }
-        let (code, message) = refusal.map(|it| (it.code, it.message)).unzip();
+
+        let (code, message) = refusal
+            .map(|refusal| (refusal.code, refusal.message))
+            .unzip();
         let note = "UPDATE consortium.requests SET code = $2, message = $3
             WHERE sequence = $1 AND state || '' = 'pending' AND executed IS NULL";
         let values = [
@@ -282,8 +301,10 @@ impl<'a> Sender<'a> {
         let plain = request.operation(&self.plan.ledger, self.keyring, self.floor);
         let plain = plain.await?;
         let prepared = self.keyring.prepare(plain.clone(), &request.seed).await;
+
         // The client itself compares a value that the members cannot see.
-        let compares = |(_, it): &(Bytes, Condition)| matches!(it, Condition::Value(_));
+        let compares =
+            |(_, condition): &(Bytes, Condition)| matches!(condition, Condition::Value(_));
         if is_waiting
             && prepared.as_ref() != Ok(&plain)
             && transaction_of(&plain).conditions.iter().any(compares)
@@ -307,21 +328,27 @@ impl<'a> Sender<'a> {
         let names = group
             .transactions
             .iter()
-            .map(|it| it.sequence.cast_signed());
+            .map(|transaction| transaction.sequence.cast_signed());
         let names = Vec::from_iter(names);
         if names.is_empty() {
             return Ok(None);
         }
+
         let results = tokio::select! {
             results = self.keyring.submit_prepared(&group.transactions) => results,
             settled = self.until_settled(&names) => return settled.map(|()| Some(Next::Nothing)),
         };
-        let (mut next, mut is_refused, mut is_expired) = (None, false, false);
+
+        let mut next = None;
+        let mut is_refused = false;
+        let mut is_expired = false;
         for (name, result) in names.iter().zip(results) {
             let problem = match result {
-                Ok(it)
-                    if (it.result.as_ref())
-                        .is_some_and(|it| it.code != Code::StaleEpoch as u16) =>
+                Ok(outcome)
+                    if outcome
+                        .result
+                        .as_ref()
+                        .is_some_and(|result| result.code != Code::StaleEpoch as u16) =>
                 {
                     self.executed.insert(*name);
                     self.suspects.remove(name);
@@ -332,25 +359,30 @@ impl<'a> Sender<'a> {
                 Err(ClientError::Refused { problem }) => Some(problem),
                 Err(error) => return Err(error.into()),
             };
+
             next = Some(Next::Events);
             match problem {
                 Some(problem) if problem.code == "expired" => is_expired = true,
                 Some(problem) if matches!(problem.status, 400 | 403 | 413 | 422) => {
                     is_refused = true;
                     let is_alone = names.len() == 1 && self.suspects.contains_key(name);
-                    let (code, message) = (plain(&problem.code), plain(&problem.message));
-                    let refusal = is_alone.then_some(Refusal { code, message });
+                    let code = plain(&problem.code);
+                    let message = plain(&problem.message);
+                    let refusal = is_alone.then_some(UnsentReason { code, message });
                     self.suspects.insert(*name, refusal);
                 }
                 Some(problem) => return Err(ClientError::Refused { problem }.into()),
                 None => {}
             }
         }
+
         if is_expired {
             // No event shows that a window has ended if its last block is the newest one.
             let tip = present(self.plan, 0).await?;
             let known = self.tip.replace((tip.height.0, tip.sequence));
-            next = next.filter(|_| known == self.tip).or(Some(Next::Nothing));
+            if known != self.tip {
+                next = Some(Next::Nothing);
+            }
         } else if is_refused {
             // This fails if the members refuse our key as such, which must not reject a request.
             self.refresh().await?;

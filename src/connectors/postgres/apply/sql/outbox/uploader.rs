@@ -28,7 +28,9 @@ pub(in crate::apply::sql) async fn upload(
     signals: &Signals,
     client: &Client,
 ) -> Result<Infallible, Halt> {
-    let (ledger, keyring) = (&plan.ledger, plan.ledger.keyring()?);
+    let ledger = &plan.ledger;
+    let keyring = plan.ledger.keyring()?;
+
     let ask = format!(
         "SELECT {COLUMNS}, executed, height, message FROM consortium.requests r
         WHERE executed IS NOT NULL AND id IS NOT NULL ORDER BY number LIMIT 64"
@@ -37,9 +39,11 @@ pub(in crate::apply::sql) async fn upload(
             message = coalesce($3, message), settled_at = now(), executed = NULL, value = NULL,
             arguments = NULL, seed = NULL, key = consortium.kept_key(key) WHERE sequence = $1)
         SELECT pg_notify('ledger', 'outbox')";
+
     loop {
         let rows = client.query_typed(&ask, &[]).await?;
         let results = join_all(rows.iter().map(|row| upload_one(ledger, keyring, row))).await;
+
         let mut has_settled = false;
         for (row, result) in rows.iter().zip(results) {
             let message = match result {
@@ -55,7 +59,9 @@ pub(in crate::apply::sql) async fn upload(
                     continue;
                 }
             };
-            let (sequence, code) = (row.get::<_, i64>(0), message.map(|_| "undelivered"));
+
+            let sequence = row.get::<_, i64>(0);
+            let code = message.map(|_| "undelivered");
             let values = [
                 (&sequence as _, Type::INT8),
                 (&code as _, Type::TEXT),
@@ -64,6 +70,7 @@ pub(in crate::apply::sql) async fn upload(
             client.execute_typed(settle, &values).await?;
             has_settled = true;
         }
+
         if has_settled {
             signals.sender.notify_one();
         } else {
@@ -73,20 +80,23 @@ pub(in crate::apply::sql) async fn upload(
 }
 
 async fn upload_one(ledger: &Ledger, keyring: &Keyring, row: &Row) -> Result<(), Unsent> {
-    let (request, executed) = (Request::of(row), row.get("executed"));
+    let request = Request::of(row);
+    let executed = row.get("executed");
     let height = Height(row.get::<_, i64>("height").cast_unsigned());
+
     // Members reject the values of a proposal that is no longer open.
     let message: Option<&str> = row.get("message");
-    if let Some(id) = message.and_then(|it| it.parse().ok()) {
+    if let Some(id) = message.and_then(|text| text.parse().ok()) {
         let page = ledger
             .page(&Query::Agreement(id), State::Since(height.0))
             .await;
         let page = page.map_err(Unsent::Failed)?;
         let mut found = page.answer.agreements.iter();
-        if !found.any(|it| it.state_at(page.time_us) == AgreementState::Open) {
+        if !found.any(|agreement| agreement.state_at(page.time_us) == AgreementState::Open) {
             return Ok(());
         }
     }
+
     let operation = request.operation(ledger, keyring, 0).await?;
     let uploaded = keyring.upload_prepared(operation, &request.seed, executed, height);
     Ok(uploaded.await?)
