@@ -356,7 +356,8 @@ impl Writer<'_> {
     /// Replaces the tables of the audience `owner` by those in the newest certified state. Returns
     /// the sequence number of the first event after that state.
     async fn reload(&mut self, owner: &str) -> Result<Result<u64, Fault>, Halt> {
-        let (plan, prefix) = (self.plan, space_of(owner));
+        let plan = self.plan;
+        let prefix = space_of(owner);
         let ledger = &plan.ledger;
         let all = Query::List(Range::of(prefix.clone()), None).limited(LIMIT_MAX);
         let mut page = recent::page(plan, &all, self.next, false).await?;

@@ -22,7 +22,7 @@ use super::super::halt::plain;
 use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
 use super::snapshot::{self, Lock, Snapshot};
-use super::state::{self, Source, Stored};
+use super::state::{self, SourceState, Stored};
 use super::table::Condition;
 use super::watch::{audience_positions, positions};
 use super::{Plan, audience, recent, sql, strays};
@@ -71,15 +71,18 @@ pub struct Checked {
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address, Access::Read).await?;
+
     let mut snapshots_count = 0;
     loop {
         let state = aligned(&mut plan, &client).await?;
         snapshots_count += 1;
+
         let snapshot = Snapshot::new(&client, snapshots_count == SNAPSHOTS_MAX);
         let all = check_snapshot(&plan, &snapshot, state).await?;
         if !snapshot.is_abandoned() {
             return Ok(all);
         }
+
         client.batch_execute("ROLLBACK").await?;
         plan.report
             .note("a copy was altered during the check, so the check starts again");
@@ -96,14 +99,19 @@ async fn check_snapshot(
         height,
         unaligned,
     } = state;
+
     let mut shared = BTreeMap::from_iter(positions(plan, height).await?);
     let (mut audiences, _) = audience::search(plan, height, |_| false).await?;
     audiences.extend(stored.sources.keys().cloned());
     shared.extend(audience_positions(plan, &audiences, height).await);
+
     let is_copied = |owner: &String| {
         let source = stored.sources.get(owner);
-        source.is_some_and(|it| {
-            it.height > 0 || it.pause().is_some() || it.waiting.is_some() || it.is_abandoned()
+        source.is_some_and(|source| {
+            source.height > 0
+                || source.pause().is_some()
+                || source.waiting.is_some()
+                || source.is_abandoned()
         })
     };
     if let Some(owner) = shared.keys().find(|owner| !is_copied(owner)) {
@@ -112,6 +120,7 @@ async fn check_snapshot(
             "run consortium apply until it has caught up, then check again",
         ));
     }
+
     let rows = shared.values().map(|position| position.totals.held);
     plan.report
         .begin("check", rows.fold(0, u64::saturating_add));
@@ -127,6 +136,7 @@ async fn check_snapshot(
             all.extend(checker.member(owner, source, shared.get(owner)).await?);
         }
     }
+
     plan.report.end();
     all.extend(sql::check(plan, snapshot).await?);
     Ok(all)
@@ -145,7 +155,7 @@ impl Checker<'_> {
     async fn member(
         &mut self,
         owner: &str,
-        source: &Source,
+        source: &SourceState,
         now: Option<&Position>,
     ) -> Result<Vec<Checked>, Halt> {
         if source.is_abandoned() {
@@ -156,6 +166,7 @@ impl Checker<'_> {
                 ..Checked::default()
             }]);
         }
+
         // A member can leave a transaction open forever. We must still check the other members.
         let is_incomplete =
             self.unaligned.contains(owner) || source.height == 0 && source.waiting.is_some();
@@ -169,6 +180,7 @@ impl Checker<'_> {
         let paused = source.pause().map(ToString::to_string);
         let paused = paused.or_else(|| is_unreadable.then(unreadable));
         let paused = paused.or_else(|| is_incomplete.then(incomplete));
+
         let shared_rows = now.map_or(0, |now| now.totals.rows);
         let result = |name: &str, condition| Checked {
             table: format!("{owner}.{name}"),
@@ -178,6 +190,7 @@ impl Checker<'_> {
             behind: shared_rows.saturating_sub(source.position.totals.rows),
             ..Checked::default()
         };
+
         // A member can be paused in the middle of a block, and no certificate covers that state.
         if paused.is_some()
             && (source.height == 0
@@ -186,6 +199,7 @@ impl Checker<'_> {
         {
             return Ok(vec![result("*", Condition::Paused)]);
         }
+
         let mut copies = strays::copies(self.snapshot.client, source).await?;
         let mut all = Vec::new();
         // Without a position, our height may lie beyond the end of the ledger (see `recent`).
@@ -200,11 +214,16 @@ impl Checker<'_> {
             if !is_table_name(&name) {
                 continue;
             }
+
             let has_copy = copies.remove(&name);
             let table = source.tables.get(&name);
-            let mut checked = result(&name, table.map(|it| it.condition()).unwrap_or_default());
+            let mut checked = result(
+                &name,
+                table.map(|table| table.condition()).unwrap_or_default(),
+            );
             // A held table has the rows of an earlier block.
-            let is_held = table.is_some_and(|it| it.is_held || it.is_replaced);
+            let is_held = table.is_some_and(|table| table.is_held || table.is_replaced);
+
             match (Schema::read(&json), &source.namespace) {
                 _ if is_held => {}
                 (Ok(schema), Some(namespace)) if has_copy => {
@@ -223,11 +242,13 @@ impl Checker<'_> {
             }
             all.push(checked);
         }
+
         for name in copies {
             let mut checked = result(&name, Condition::Ended);
             checked.differs(WHOLE_TABLE, NOT_ON_LEDGER);
             all.push(checked);
         }
+
         if all.is_empty() && paused.is_some() {
             all.push(result("*", Condition::Paused));
         }
@@ -242,14 +263,23 @@ impl Checker<'_> {
         state: State,
         checked: &mut Checked,
     ) -> Result<(), Halt> {
-        let (ledger, schema) = (&self.plan.ledger, copy.schema);
+        let ledger = &self.plan.ledger;
+        let schema = copy.schema;
         let listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);
         let mut listing = listing.sorted().await?;
+
         if !checked.lock(self.snapshot, &copy.storage()).await? {
             return Ok(());
         }
-        let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
-        let (columns, key, table) = (columns.join(", "), copy.key_text(), copy.storage());
+
+        let columns: Vec<String> = schema
+            .columns
+            .iter()
+            .map(|column| quoted(&column.name))
+            .collect();
+        let columns = columns.join(", ");
+        let key = copy.key_text();
+        let table = copy.storage();
         let select =
             format!("SELECT {key}, {columns} FROM {table} ORDER BY convert_to({key}, 'UTF8')");
         let mut rows = pin!(self.snapshot.client.simple_query_raw(&select).await?);
@@ -257,39 +287,39 @@ impl Checker<'_> {
             let SimpleQueryMessage::Row(values) = message else {
                 continue;
             };
+
             let key = values.get(0).unwrap_or_default();
             while let Some((other, _)) = listing.next_if(|other| other < key).await? {
                 checked.rows += 1;
                 checked.differs(&other, MISSING);
             }
+
             let Some((_, stored)) = listing.next_if(|other| other == key).await? else {
                 checked.differs(key, NOT_ON_LEDGER);
                 continue;
             };
+
             let stored = ledger.whole(copy.owner, stored).await?;
             let row = Row::new(schema, (1..values.len()).map(|place| values.get(place)));
             if row.to_json() != stored
-                && Row::read(schema, &stored).is_none_or(|it| it.values != row.values)
+                && Row::read(schema, &stored).is_none_or(|other| other.values != row.values)
             {
                 checked.differs(key, CHANGED);
             }
             checked.rows += 1;
             self.plan.report.advance(self.rows_done + checked.rows);
         }
+
         while let Some((other, _)) = listing.next().await? {
             checked.rows += 1;
             checked.differs(&other, MISSING);
         }
         self.rows_done += checked.rows;
+
         if copy.is_keyless() && checked.lock(self.snapshot, &copy.name()).await? {
             let ask = format!("SELECT EXISTS (SELECT FROM ONLY {})", copy.name());
-            if self
-                .snapshot
-                .client
-                .query_typed_one(&ask, &[])
-                .await?
-                .get(0)
-            {
+            let row = self.snapshot.client.query_typed_one(&ask, &[]).await?;
+            if row.get(0) {
                 checked.differs("(rows without a key)", NOT_ON_LEDGER);
             }
         }
@@ -319,12 +349,12 @@ async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> 
                     "check that --dir refers to the right ledger",
                 ));
             }
+
             plan.excepted.clone_from(&stored.excepted);
             let spaces = Query::Spaces(Range::of(TABLES));
-            let height = recent::page(plan, &spaces, stored.next, true)
-                .await?
-                .height
-                .0;
+            let page = recent::page(plan, &spaces, stored.next, true).await?;
+            let height = page.height.0;
+
             let unaligned = unaligned(plan, &stored, State::Since(height)).await?;
             if unaligned.is_empty() || start.elapsed() >= ALIGNED_WITHIN {
                 return Ok(Aligned {
@@ -336,9 +366,11 @@ async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> 
         } else if start.elapsed() >= ALIGNED_WITHIN {
             break;
         }
+
         client.batch_execute("ROLLBACK").await?;
         sleep(AGAIN).await;
     }
+
     let what = "this database has no copies of shared tables";
     let next = format!("let consortium apply catch up; if that does not help, {FILL_AGAIN}");
     Err(Halt::stop(what, next))
@@ -355,12 +387,17 @@ async fn unaligned(
         if source.height == 0 || source.pause().is_some() || plan.is_excepted(owner) {
             continue;
         }
+
         // If the ledger has no data from this owner, there is no replication position to compare
         // with ours. `--check` later reports each local copy of that owner's tables as "not on the
         // ledger".
-        let now = plan.ledger.get(Place::Position.key(owner), current).await;
-        // An audience that cannot be read is reported later.
-        let now = now.or_else(|halt| source.subscription.as_ref().map(|_| None).ok_or(halt))?;
+        let now = match plan.ledger.get(Place::Position.key(owner), current).await {
+            Ok(now) => now,
+            // An audience that cannot be read is reported later.
+            Err(_) if source.subscription.is_some() => None,
+            Err(halt) => return Err(halt),
+        };
+
         if now.is_some() && !is_at_end_of_block(plan, owner, source).await? {
             owners.insert(owner.clone());
         }
@@ -368,10 +405,14 @@ async fn unaligned(
     Ok(owners)
 }
 
-async fn is_at_end_of_block(plan: &Plan<'_>, owner: &str, source: &Source) -> Result<bool, Halt> {
+async fn is_at_end_of_block(
+    plan: &Plan<'_>,
+    owner: &str,
+    source: &SourceState,
+) -> Result<bool, Halt> {
     let key = Place::Position.key(owner);
     let json = plan.ledger.get(key, State::At(source.height)).await?;
-    let position = json.and_then(|it| serde_json::from_slice::<Position>(&it).ok());
+    let position = json.and_then(|json| serde_json::from_slice::<Position>(&json).ok());
     Ok(position.as_ref() == Some(&source.position))
 }
 

@@ -90,7 +90,7 @@ impl Plan<'_> {
     /// Returns whether `--except` names `owner`, or the member of the audience `owner`.
     fn is_excepted(&self, owner: &str) -> bool {
         let member = split_owner(owner).map(|(member, _)| member);
-        self.excepted.contains(owner) || member.is_some_and(|it| self.excepted.contains(it))
+        self.excepted.contains(owner) || member.is_some_and(|member| self.excepted.contains(member))
     }
 }
 
@@ -111,6 +111,7 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
     let signals = Signals::default();
     let (mut writer, is_fill_due) = Writer::open(plan, applied, &signals).await?;
     let has_sql = writer.sql.is_some();
+
     tokio::select! {
         result = keep_up(plan, &mut writer, is_fill_due) => result,
         never = sql::work(plan, &signals), if has_sql => match never {},
@@ -130,20 +131,24 @@ async fn keep_up(
             // This loads the tables of new spaces, without which their events cannot be read.
             writer.commit().await?;
         }
+
         plan.report.waits(None);
         let place = plain(plan.address.database());
         plan.report
             .note(&format!("applies the shared tables to {place}"));
+
         // Request all events, without a filter. In a filtered stream, we could not detect that a
         // member had withheld an event.
         let mut all = EventFilter::default();
         all.has_hex_operations = true;
         let events = plan.ledger.members.events(writer.first_needed()).only(all);
         let mut events = events.verified(&plan.ledger.rules);
+
         let Err(error) = follow(&mut events, writer).await?;
         if !matches!(&error, AskError::Problem(problem) if problem.code == "pruned") {
             return Err(error.into());
         }
+
         is_fill_due = writer.next <= events.position();
         if let Some(sql) = &mut writer.sql {
             sql.skip(events.position()).await?;
@@ -157,7 +162,8 @@ async fn follow(
     events: &mut Tail,
     writer: &mut Writer<'_>,
 ) -> Result<Result<Infallible, AskError>, Halt> {
-    let (mut first, mut read_ahead) = (None, None);
+    let mut first = None;
+    let mut read_ahead = None;
     loop {
         let until_save = match first {
             Some(_) => Some(PAUSE),
@@ -169,6 +175,7 @@ async fn follow(
             (None, Some(patience)) => timeout(patience, events.step()).await,
             (None, None) => Ok(events.step().await),
         };
+
         let is_due = match step {
             Ok(Ok(step)) => {
                 if let Chosen::Event(event) = &step
@@ -183,6 +190,7 @@ async fn follow(
             Ok(Err(error)) => return writer.commit().await.map(|()| Err(error)),
             Err(_silence) => true,
         };
+
         if is_due {
             read_ahead = commit_and_read(events, writer).await?;
             first = None;

@@ -12,7 +12,7 @@ use super::super::connect::quoted;
 use super::super::halt::plain;
 use super::Plan;
 use super::fault::Trouble;
-use super::state::Source;
+use super::state::SourceState;
 
 /// Returns whether `$1` is the name of a schema, the name of a role, and an element of a configured
 /// search path.
@@ -63,7 +63,7 @@ pub(super) async fn ensure(
     client: &Client,
     plan: &Plan<'_>,
     owner: &str,
-    source: &mut Source,
+    source: &mut SourceState,
 ) -> Result<String, Trouble> {
     let chosen = plan.schemas.get(owner);
     let name = source.namespace.as_ref().or(chosen);
@@ -108,7 +108,7 @@ pub(super) async fn review(
     client: &Client,
     plan: &Plan<'_>,
     owner: &str,
-    source: &mut Source,
+    source: &mut SourceState,
 ) -> Result<(), Trouble> {
     let Some(old) = &source.namespace else {
         return Ok(());

@@ -31,7 +31,7 @@ use super::inspection::{Inspection, inspect};
 use super::migrate::{self, Found, Migration};
 use super::prepared::{Preparation, Prepared, Schemas};
 use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
-use super::state::{Source, Waiting};
+use super::state::{SourceState, Waiting};
 use super::table::{Table, without_schema};
 use super::{Plan, fields, history, namespace};
 
@@ -55,7 +55,7 @@ pub(super) struct Owner<'a> {
     plan: &'a Plan<'a>,
     client: &'a Client,
     name: &'a str,
-    source: &'a mut Source,
+    source: &'a mut SourceState,
     /// What the operator is told if the attempt succeeds.
     notes: Vec<String>,
 }
@@ -65,7 +65,7 @@ impl<'a> Owner<'a> {
         plan: &'a Plan<'a>,
         client: &'a Client,
         name: &'a str,
-        source: &'a mut Source,
+        source: &'a mut SourceState,
     ) -> Self {
         Self {
             plan,

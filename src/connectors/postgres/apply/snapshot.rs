@@ -1,9 +1,9 @@
 //! Lets `apply --check` read the copies as they were in one snapshot, while `apply` migrates them.
 //!
-//! A snapshot fixes only the rows. PostgreSQL resolves the names of tables and columns in the newest
-//! catalog, and a table that was rewritten or truncated after the snapshot looks empty. Before it
-//! reads a table, the check therefore locks it, and compares its current definition with the rows
-//! that the catalog has in the snapshot. If they differ, the check needs a new snapshot.
+//! A snapshot fixes only the rows. PostgreSQL resolves the names of tables and columns in the
+//! newest catalog, and a table that was rewritten or truncated after the snapshot looks empty.
+//! Before it reads a table, the check therefore locks it, and compares its current definition with
+//! the rows that the catalog has in the snapshot. If they differ, the check needs a new snapshot.
 //!
 //! The check locks one table at a time, and holds no lock while it waits for the next. It therefore
 //! cannot be part of a deadlock, and it delays only a migration of the table that it is reading.
@@ -80,6 +80,7 @@ impl<'a> Snapshot<'a> {
             }
             Err(error) => return Err(error),
         };
+
         let name = [(&table as _, Type::TEXT)];
         let in_snapshot = self.client.query_typed(COLUMNS, &name).await?;
         let Some(first) = in_snapshot.first() else {
@@ -93,6 +94,7 @@ impl<'a> Snapshot<'a> {
         {
             return Ok(Lock::Held);
         }
+
         self.has_altered_table.set(true);
         Ok(Lock::Outdated)
     }

@@ -27,13 +27,13 @@ pub(super) struct Stored {
     pub(super) next: u64,
     pub(super) has_history: bool,
     pub(super) excepted: BTreeSet<String>,
-    pub(super) sources: BTreeMap<String, Source>,
+    pub(super) sources: BTreeMap<String, SourceState>,
 }
 
 /// How much of one member's database has been applied.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Source {
+pub(super) struct SourceState {
     /// The replication position of the last applied transaction. It says how far into the member's
     /// source database we have got.
     pub(super) position: Position,
@@ -101,7 +101,7 @@ fn yes() -> bool {
     true
 }
 
-impl Source {
+impl SourceState {
     /// Records that the member wrote to its tables or its position at this time.
     pub(super) fn hear(&mut self, time_us: u64) {
         self.heard_at_us = self.heard_at_us.max(Some(time_us));
@@ -117,18 +117,28 @@ impl Source {
 
     /// Returns why the tables are paused, if they are.
     pub(super) fn pause(&self) -> Option<&Fault> {
-        let unreadable = self.subscription.as_ref().and_then(|it| it.pause.as_ref());
+        let unreadable = self
+            .subscription
+            .as_ref()
+            .and_then(|subscription| subscription.pause.as_ref());
         unreadable.or(self.fault.as_ref())
     }
 
     /// Returns whether this is an audience that cannot be read, and whose member has left.
     pub(super) fn is_abandoned(&self) -> bool {
-        self.subscription.as_ref().is_some_and(|it| it.is_abandoned)
+        self.subscription
+            .as_ref()
+            .is_some_and(|subscription| subscription.is_abandoned)
     }
 
     /// Marks the copies as no longer shared, on behalf of an owner that cannot do so itself.
     pub(super) fn end_tables(&mut self, reason: &str) {
-        let is_shared = |it: &Table| it.applied.as_ref().is_some_and(|it| it.ended.is_none());
+        let is_shared = |table: &Table| {
+            table
+                .applied
+                .as_ref()
+                .is_some_and(|schema| schema.ended.is_none())
+        };
         for name in self.names(is_shared) {
             if let Some(schema) = &mut self.table_mut(&name).applied {
                 schema.ended = Some(reason.into());
@@ -178,7 +188,11 @@ impl Source {
             self.table_mut(&name).applied = Some(schema);
             self.namespace = Some(owner.into());
         }
-        let buffered = self.waiting.as_mut().map(|it| mem::take(&mut it.schemas));
+
+        let buffered = self
+            .waiting
+            .as_mut()
+            .map(|waiting| mem::take(&mut waiting.schemas));
         for (name, schema) in buffered.unwrap_or_default() {
             self.table_mut(&name).buffered = Some(Definition::valid(schema));
         }
@@ -203,6 +217,7 @@ impl Source {
             (&heard_at as _, Type::FLOAT8),
         ];
         client.execute_typed(save, &values).await?;
+
         for name in mem::take(&mut self.unsaved) {
             save_table(client, owner, &name, self.tables.get(&name)).await?;
         }
@@ -221,15 +236,20 @@ async fn save_table(
         let names = [(&owner as _, Type::TEXT), (&name as _, Type::TEXT)];
         return client.execute_typed(delete, &names).await;
     };
+
     let mut fields = Map::new();
     if let Some(schema) = &table.applied {
         let columns = schema.columns.iter();
-        fields.extend(columns.map(|it| (it.name.clone(), schema.field(it).into())));
+        fields.extend(columns.map(|column| (column.name.clone(), schema.field(column).into())));
     }
     let fields = Value::Object(fields).to_string();
     let state: &str = table.condition().into();
-    let detail = table.newest().and_then(|it| it.ended.as_deref()).map(plain);
+    let detail = table
+        .newest()
+        .and_then(|schema| schema.ended.as_deref())
+        .map(plain);
     let definitions = serde_json::to_string(table).expect("a table must serialise to JSON");
+
     let values = [
         (&owner as _, Type::TEXT),
         (&name as _, Type::TEXT),
@@ -266,6 +286,7 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     if !has_table(client, "copies").await? {
         client.batch_execute(include_str!("setup-2.sql")).await?;
     }
+
     let ask = "SELECT FROM pg_attribute \
         WHERE attrelid = 'consortium.sources'::regclass AND attname = 'heard_at'";
     if client.execute_typed(ask, &[]).await? == 0 {
@@ -280,22 +301,25 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
     let Some(position) = client.query_typed_opt(ask, &[]).await? else {
         return Ok(None);
     };
+
     let unreadable = |why: serde_json::Error| {
         let next = "if a newer release has written it, use that release. Otherwise, drop the \
                     schema 'consortium' and the copied tables, then run apply again";
         Halt::stop(format!("the state of apply cannot be read: {why}"), next)
     };
+
     // `--check` writes nothing, so it also reads a database that has not been upgraded.
     let is_upgraded = has_table(client, "copies").await?;
     let namespace = if is_upgraded { "schema_name" } else { "NULL" };
     let ask = format!("SELECT owner, state, {namespace}::text FROM consortium.sources");
-    let mut sources = BTreeMap::<String, Source>::new();
+    let mut sources = BTreeMap::<String, SourceState>::new();
     for row in client.query_typed(&ask, &[]).await? {
-        let mut source: Source = serde_json::from_str(row.get(1)).map_err(unreadable)?;
+        let mut source: SourceState = serde_json::from_str(row.get(1)).map_err(unreadable)?;
         source.namespace = row.get(2);
         source.upgrade(row.get(0));
         sources.insert(row.get(0), source);
     }
+
     if is_upgraded {
         let ask = "SELECT owner, name, definitions FROM consortium.copies";
         for row in client.query_typed(ask, &[]).await? {
@@ -304,6 +328,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
             source.tables.insert(row.get(1), table);
         }
     }
+
     Ok(Some(Stored {
         chain: position.get(0),
         next: position.get::<_, i64>(1).cast_unsigned(),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::state::Source;
+use super::state::SourceState;
 
 /// Lists the copies in the schema `$1`. They are recognized by the protective trigger that `apply`
 /// puts on each of them. A name with `/` belongs to the child table of a copy without a key.
@@ -23,7 +23,10 @@ pub(super) type Tables = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the names of the copies in a member's database schema. A copy that was moved to another
 /// schema is not returned.
-pub(super) async fn copies(client: &Client, source: &Source) -> Result<BTreeSet<String>, Error> {
+pub(super) async fn copies(
+    client: &Client,
+    source: &SourceState,
+) -> Result<BTreeSet<String>, Error> {
     let namespace = [(&source.namespace as _, Type::TEXT)];
     let rows = client.query_typed(COPIES, &namespace).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())

@@ -17,7 +17,7 @@ use super::super::Halt;
 use super::super::compare::State;
 use super::super::lag::{LOOK_EVERY, Lag, Milestones, age};
 use super::Plan;
-use super::state::Source;
+use super::state::SourceState;
 
 /// The progress that the writer has committed.
 #[derive(Debug, Default)]
@@ -31,8 +31,9 @@ pub(super) struct Applied {
 }
 
 impl Applied {
-    pub(super) fn note(&mut self, sources: &BTreeMap<String, Source>) {
-        let totals = |(owner, source): (&String, &Source)| (owner.clone(), source.position.totals);
+    pub(super) fn note(&mut self, sources: &BTreeMap<String, SourceState>) {
+        let totals =
+            |(owner, source): (&String, &SourceState)| (owner.clone(), source.position.totals);
         self.totals = sources.iter().map(totals).collect();
     }
 

@@ -25,7 +25,7 @@ use super::owner::{Owner, Transaction};
 use super::retry::Retry;
 use super::rows::BATCH_BYTES_MAX;
 use super::sql::{Signals, Sql};
-use super::state::{self, Received, Source, Stored, Waiting};
+use super::state::{self, Received, SourceState, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
@@ -57,7 +57,7 @@ pub(super) struct Writer<'a> {
     saved: Option<u64>,
     pub(super) saved_at: Instant,
     is_begun: bool,
-    pub(super) sources: BTreeMap<String, Source>,
+    pub(super) sources: BTreeMap<String, SourceState>,
     pub(super) search: Search,
     /// When the members were last asked whether the owner of a paused audience has left.
     pub(super) departures_checked_at: Option<Instant>,
@@ -182,11 +182,11 @@ impl<'a> Writer<'a> {
         waits.chain(self.until_audiences()).chain(spaces).min()
     }
 
-    fn deferred(&self) -> impl Iterator<Item = (&String, &Source)> {
+    fn deferred(&self) -> impl Iterator<Item = (&String, &SourceState)> {
         self.followed().filter(|(_, source)| source.is_deferred)
     }
 
-    pub(super) fn followed(&self) -> impl Iterator<Item = (&String, &Source)> {
+    pub(super) fn followed(&self) -> impl Iterator<Item = (&String, &SourceState)> {
         let sources = self.sources.iter();
         sources.filter(|(owner, _)| !self.plan.is_excepted(owner))
     }
@@ -543,7 +543,7 @@ impl<'a> Writer<'a> {
         Ok(&self.client)
     }
 
-    pub(super) fn source(&mut self, owner: &str) -> &mut Source {
+    pub(super) fn source(&mut self, owner: &str) -> &mut SourceState {
         self.changed.insert(owner.into());
         self.sources.entry(owner.into()).or_default()
     }
@@ -561,7 +561,7 @@ fn has_only_rows(part: &Part) -> bool {
 
 /// Makes the buffered definitions pending, because their transaction is complete. A fill contains
 /// all tables and all their rows, so it replaces everything that was pending.
-fn complete_definitions(source: &mut Source, is_fill: bool) {
+fn complete_definitions(source: &mut SourceState, is_fill: bool) {
     for name in source.names(|table| is_fill || table.buffered.is_some()) {
         let table = source.table_mut(&name);
         let is_stray = table.buffered.is_none();
@@ -585,7 +585,7 @@ fn complete_definitions(source: &mut Source, is_fill: bool) {
 fn note_ended<'a>(
     plan: &Plan<'_>,
     owner: &str,
-    source: &Source,
+    source: &SourceState,
     names: impl Iterator<Item = &'a String>,
 ) {
     for name in names {

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use super::super::Halt;
 use super::entry::Entries;
 use super::selection::Selection;
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::{Flaw, Table};
 use super::{Plan, leftovers, widening};
 
@@ -23,7 +23,7 @@ pub(super) struct Arrivals {
     newest_oid: Cell<Option<u32>>,
 }
 
-pub(super) async fn newest_oid(source: &Source) -> Result<u32, Halt> {
+pub(super) async fn newest_oid(source: &SourceSession) -> Result<u32, Halt> {
     let ask = "SELECT max(oid) FROM pg_class";
     Ok(source.client.query_typed_one(ask, &[]).await?.get(0))
 }
@@ -59,7 +59,7 @@ impl Arrivals {
     pub(super) async fn screen(
         &self,
         plan: &Plan<'_>,
-        source: &Source,
+        source: &SourceSession,
         mut selection: Rc<Selection>,
         entries: &Entries,
     ) -> Result<Rc<Selection>, Halt> {

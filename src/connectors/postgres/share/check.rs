@@ -27,7 +27,7 @@ use super::rows::{Digest, Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
 use super::selection::{Earlier, Selection};
 use super::sizes::limits;
-use super::source::Source;
+use super::source::SourceSession;
 use super::start::entries;
 use super::table::Table;
 use super::tally::{Tally, Verdict};
@@ -72,7 +72,7 @@ struct Suspects {
 
 struct Checker<'a> {
     plan: &'a Plan<'a>,
-    source: &'a Source,
+    source: &'a SourceSession,
     scanners: Arc<Scanners>,
     findings: mpsc::Receiver<Finding>,
     scanned_rows: u64,
@@ -80,7 +80,7 @@ struct Checker<'a> {
 }
 
 /// Returns whether a check is running in this database. `share` then writes its position promptly.
-pub(super) async fn is_running(source: &Source) -> Result<bool, Halt> {
+pub(super) async fn is_running(source: &SourceSession) -> Result<bool, Halt> {
     let ask = format!("SELECT NOT pg_try_advisory_xact_lock({LOCK})");
     let named = [(&source.slot as _, Type::TEXT)];
     Ok(source.client.query_typed_one(&ask, &named).await?.get(0))
@@ -94,7 +94,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
 
 /// Like [`check`]. Unless `awaits_share` is set, changes on their way count as differences.
 pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<Vec<Checked>, Halt> {
-    let source = Source::of(plan).await?;
+    let source = SourceSession::of(plan).await?;
     let schemas = Place::Schema("").key(&plan.owner);
     let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
     let choice = choose(plan, &entries);

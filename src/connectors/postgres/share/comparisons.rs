@@ -26,7 +26,7 @@ use super::follow::Follower;
 use super::obstacles::Obstacle;
 use super::rows::{Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::Table;
 use super::tally::{Tally, Verdict};
 
@@ -92,7 +92,7 @@ pub(super) struct Comparisons {
 }
 
 impl Comparisons {
-    pub(super) async fn new(plan: &Plan<'_>, source: &Source) -> Result<Self, Halt> {
+    pub(super) async fn new(plan: &Plan<'_>, source: &SourceSession) -> Result<Self, Halt> {
         let source = source.another().await?;
         let (scanners, findings) = Scanners::new(source, &plan.ledger, &plan.owner).await?;
         Ok(Self {

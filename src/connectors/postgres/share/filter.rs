@@ -23,7 +23,7 @@ use tokio_postgres::types::Type;
 use super::super::Halt;
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, TypeId};
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::published;
 
 /// The settings that can change what a condition means, with the values that our sessions have.
@@ -110,7 +110,7 @@ impl Filter {
     /// referring to the same columns. `replaced` is their filter for a table that this
     /// one replaces. A fatal error says why they are not valid.
     pub(super) async fn of(
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         conditions: &[String],
         bound: Option<&Self>,
@@ -166,7 +166,7 @@ impl Filter {
     /// removes, and keeps only the inputs that they use.
     async fn parse(
         &mut self,
-        source: &Source,
+        source: &SourceSession,
         oid: u32,
         conditions: &[String],
     ) -> Result<(), Halt> {
@@ -251,7 +251,7 @@ impl Filter {
             .filter_map(|(number, _)| definition.column(*number))
     }
 
-    async fn dependencies(&self, source: &Source) -> Result<Option<String>, Halt> {
+    async fn dependencies(&self, source: &SourceSession) -> Result<Option<String>, Halt> {
         let Parsed { text, columns, .. } = &self.parsed;
         source
             .catalog
@@ -260,7 +260,7 @@ impl Filter {
     }
 
     /// Returns whether the functions and types that the condition uses are still the same.
-    pub(super) async fn is_current(&self, source: &Source) -> Result<bool, Halt> {
+    pub(super) async fn is_current(&self, source: &SourceSession) -> Result<bool, Halt> {
         Ok(self.dependencies(source).await? == self.parsed.dependencies)
     }
 
@@ -397,7 +397,10 @@ fn setting<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
 }
 
 /// Returns the role's settings by name. Fails if we cannot read `condition` with them.
-async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<String, String>, Halt> {
+async fn role_defaults(
+    source: &SourceSession,
+    condition: &str,
+) -> Result<BTreeMap<String, String>, Halt> {
     let ask = "SELECT lower(name), reset_val FROM pg_settings WHERE reset_val IS NOT NULL";
     let rows = source.client.query_typed(ask, &[]).await?;
     let mut defaults: BTreeMap<String, String> =
@@ -438,7 +441,7 @@ fn with_role(path: &str, role: &str) -> String {
 }
 
 /// Returns the settings with which `psql` would read a condition, sorted by name.
-fn psql_settings(source: &Source, defaults: &BTreeMap<String, String>) -> Settings {
+fn psql_settings(source: &SourceSession, defaults: &BTreeMap<String, String>) -> Settings {
     // A variable such as PGDATESTYLE=DMY changes only a part of the default.
     let values = BTreeMap::from(SETTINGS).into_keys().flat_map(|name| {
         let values = [

@@ -33,7 +33,7 @@ use super::outbox::Outbox;
 use super::reconcile::Overview;
 use super::scan::Finding;
 use super::selection::Selection;
-use super::source::{COMPARE_AGAIN, Source};
+use super::source::{COMPARE_AGAIN, SourceSession};
 use super::start::publications;
 use super::visibility::{COMMIT_PAUSE_MAX, Snapshot, WAITING};
 use super::watch::Poll;
@@ -71,7 +71,7 @@ struct Current {
 /// contain its handlers for the three kinds of input.
 pub(super) struct Follower<'a> {
     pub(super) plan: &'a Plan<'a>,
-    pub(super) source: &'a Source,
+    pub(super) source: &'a SourceSession,
     pub(super) exchange: &'a Exchange,
     pub(super) outbox: Outbox<'a>,
     /// The tables that the ledger will have once all pending changes have executed.
@@ -103,7 +103,7 @@ pub(super) struct Follower<'a> {
 impl<'a> Follower<'a> {
     pub(super) async fn new(
         plan: &'a Plan<'a>,
-        source: &'a Source,
+        source: &'a SourceSession,
         exchange: &'a Exchange,
         outbox: Outbox<'a>,
         entries: Entries,

@@ -9,7 +9,7 @@ use consortium_tables::{audience_of, split_owner};
 
 use super::super::Halt;
 use super::super::compare::{Ledger, State};
-use super::source::Source;
+use super::source::SourceSession;
 
 /// Selects the names that no running `share` has locked, and whether each has a slot.
 const UNUSED: &str = "SELECT name, bool_or(is_slot) FROM ( \
@@ -45,7 +45,7 @@ pub(super) async fn audiences(ledger: &Ledger, owner: &str) -> Result<Vec<String
 
 /// Returns a note for each leftover. `audiences` is `None` if the ledger is unavailable.
 pub(super) async fn notes(
-    source: &Source,
+    source: &SourceSession,
     owner: &str,
     audiences: Option<&[String]>,
 ) -> Result<Vec<String>, Halt> {

@@ -64,7 +64,7 @@ use tokio::time::{Instant, timeout};
 pub use self::check::{Checked, check};
 use self::outbox::Backlog;
 pub use self::restriction::Restriction;
-use self::source::Source;
+use self::source::SourceSession;
 use self::watch::Poll;
 use super::compare::Ledger;
 use super::halt::persist;
@@ -180,7 +180,7 @@ pub async fn end(
     owner: &str,
     report: &dyn Report,
 ) -> Result<bool, Halt> {
-    let source = Source::open(address, ledger.rules.chain(), owner).await?;
+    let source = SourceSession::open(address, ledger.rules.chain(), owner).await?;
     source.claim().await?;
     let existed = source.drop_slot().await? | source.drop_publications().await?;
 
@@ -198,7 +198,7 @@ pub async fn end(
 /// connection, for which the server would otherwise wait, even if `follow` is blocked on the
 /// ledger.
 async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
-    let source = Source::of(plan).await?;
+    let source = SourceSession::of(plan).await?;
     source.check_proxy().await?;
     source.claim().await?;
     for advice in source.check_server().await? {

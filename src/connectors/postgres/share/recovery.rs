@@ -47,7 +47,7 @@ pub(super) enum Recovery {
 
 /// Why the operator has to decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Discontinuity {
     OtherDatabase,
     LostChanges,
     LostSlot,
@@ -65,15 +65,15 @@ pub(super) fn decide(
     position: &Position,
     descent: Descent,
     slot: Slot,
-) -> Result<Recovery, Refusal> {
+) -> Result<Recovery, Discontinuity> {
     let lsn = position.lsn;
     match descent {
         _ if position.source.is_empty() => Ok(Recovery::Compare),
-        Descent::Unrelated => Err(Refusal::OtherDatabase),
+        Descent::Unrelated => Err(Discontinuity::OtherDatabase),
         Descent::Same { end_lsn: kept } | Descent::Branched { at_lsn: kept }
             if changed_lsn(position) > kept =>
         {
-            Err(Refusal::LostChanges)
+            Err(Discontinuity::LostChanges)
         }
         _ if lsn == 0 => Ok(Recovery::Compare),
         Descent::Branched { at_lsn } if slot == Slot::Synchronized => Ok(Recovery::Stream {
@@ -85,7 +85,7 @@ pub(super) fn decide(
         }
         Descent::Same { .. } if position.copying => Ok(Recovery::Compare),
         // A base backup that is started without recovery keeps its timeline, but has no slots.
-        Descent::Same { .. } => Err(Refusal::LostSlot),
+        Descent::Same { .. } => Err(Discontinuity::LostSlot),
     }
 }
 
@@ -98,17 +98,17 @@ pub(super) fn branches(history: &str) -> impl Iterator<Item = (u32, u64)> {
     })
 }
 
-impl From<Refusal> for Halt {
-    fn from(refusal: Refusal) -> Self {
+impl From<Discontinuity> for Halt {
+    fn from(refusal: Discontinuity) -> Self {
         match refusal {
-            Refusal::OtherDatabase => Self::stop(
+            Discontinuity::OtherDatabase => Self::stop(
                 "this member's tables were shared from another database, from this one before a \
                  restore, or from the server that has replaced this one",
                 format!(
                     "a member can share only one database. To switch to this one, {COMPARE_AGAIN}"
                 ),
             ),
-            Refusal::LostChanges => Self::stop(
+            Discontinuity::LostChanges => Self::stop(
                 "the ledger has changes that this database lacks: a standby was promoted before it \
                  had received them, or the database was restored to an earlier point",
                 format!(
@@ -116,7 +116,7 @@ impl From<Refusal> for Halt {
                      necessary. To replace the partners' rows by yours, {COMPARE_AGAIN}"
                 ),
             ),
-            Refusal::LostSlot => Self::stop(
+            Discontinuity::LostSlot => Self::stop(
                 "the changes since the last shared transaction are no longer available: the slot \
                  or the publication was dropped, the slot exceeded its WAL limit, or the database \
                  or the ledger was restored",
@@ -152,7 +152,7 @@ mod tests {
         let same = |end_lsn| Descent::Same { end_lsn };
         let branched = |at_lsn| Descent::Branched { at_lsn };
         let stream = |lsn| Ok(Recovery::Stream { lsn });
-        let (compare, lost) = (Ok(Recovery::Compare), Err(Refusal::LostChanges));
+        let (compare, lost) = (Ok(Recovery::Compare), Err(Discontinuity::LostChanges));
         for (position, descent, slot, want) in [
             (
                 &Position::default(),
@@ -164,12 +164,17 @@ mod tests {
                 &busy,
                 Descent::Unrelated,
                 Slot::Local,
-                Err(Refusal::OtherDatabase),
+                Err(Discontinuity::OtherDatabase),
             ),
             (&busy, same(50), Slot::Local, stream(50)),
             (&busy, same(49), Slot::Local, lost),
-            (&busy, same(90), Slot::Unusable, Err(Refusal::LostSlot)),
-            (&idle, same(40), Slot::Local, Err(Refusal::LostSlot)),
+            (
+                &busy,
+                same(90),
+                Slot::Unusable,
+                Err(Discontinuity::LostSlot),
+            ),
+            (&idle, same(40), Slot::Local, Err(Discontinuity::LostSlot)),
             (&copying, same(90), Slot::Unusable, compare),
             (&copying, branched(49), Slot::Unusable, lost),
             (&busy, branched(50), Slot::Unusable, compare),

@@ -24,7 +24,7 @@ use super::super::connect::quoted;
 use super::catalog::Definition;
 use super::entry::short_hash;
 use super::filter::Filter;
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::{Flaw, published};
 
 /// The number of a table's names that its binding remembers.
@@ -128,7 +128,7 @@ impl Binding {
     /// table's binding so far, and `replaced` is that of a table which had its name. A fatal error
     /// says how to correct the arguments.
     pub(super) async fn of(
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         arguments: Arguments,
         stored: Option<&Self>,
@@ -207,7 +207,7 @@ impl Binding {
     /// Describes what `new` may select in addition to this binding.
     pub(super) async fn additions(
         &self,
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         new: Option<&Self>,
     ) -> Result<Vec<String>, Halt> {
@@ -235,7 +235,7 @@ impl Binding {
     /// Returns whether this binding is certain to select every row that `new` selects.
     async fn covers_rows(
         &self,
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         new: Option<&Self>,
     ) -> Result<bool, Halt> {

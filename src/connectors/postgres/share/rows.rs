@@ -52,7 +52,9 @@ impl Shape {
     pub(super) fn row<'a>(&'a self, values: impl IntoIterator<Item = Option<&'a str>>) -> Row<'a> {
         let mut row = Row::new(&self.schema, values);
         for (value, scale) in row.values.iter_mut().zip(&self.money_scales) {
-            if let (Some(text), Some(scale)) = (value, scale) {
+            if let Some(text) = value
+                && let Some(scale) = scale
+            {
                 *text = Cow::Owned(money_as_numeric(text, *scale));
             }
         }

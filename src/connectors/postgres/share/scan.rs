@@ -26,7 +26,7 @@ use super::super::connect::quoted;
 use super::catalog::Part;
 use super::obstacles::Obstacle;
 use super::rows::{Digest, Shape, digest};
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::Table;
 
 /// The number of tables that are read at the same time, which bounds the memory of their tallies.
@@ -110,7 +110,7 @@ pub(super) struct ScannedRow(SimpleQueryRow);
 
 /// The state that all scanners of a process share.
 pub(super) struct Scanners {
-    source: Source,
+    source: SourceSession,
     ledger: Ledger,
     owner: String,
     turns: Semaphore,
@@ -175,7 +175,7 @@ impl ScannedRow {
 impl Scanners {
     /// `source` must be a session that nothing else uses.
     pub(super) async fn new(
-        source: Source,
+        source: SourceSession,
         ledger: &Ledger,
         owner: &str,
     ) -> Result<(Arc<Self>, mpsc::Receiver<Finding>), Halt> {

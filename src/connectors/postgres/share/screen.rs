@@ -17,7 +17,7 @@ use super::super::pgoutput::{Attribute, Cell, Change, Message, Tuple};
 use super::super::replication::Replication;
 use super::filter::{Filter, column_types};
 use super::restriction::Binding;
-use super::source::Source;
+use super::source::SourceSession;
 
 /// The limit on the memory for remembered results, and what each one takes besides its values.
 const RESULTS_BYTES_MAX: usize = 4 << 20;
@@ -129,7 +129,7 @@ impl Screen {
     /// Evaluates the filter for `row`, which `stream` has just delivered.
     pub(super) async fn judge(
         &self,
-        source: &Source,
+        source: &SourceSession,
         row: &Tuple<'_>,
         stream: &Replication,
     ) -> Result<Ruling, Halt> {
@@ -203,7 +203,7 @@ impl Screen {
     /// Stores the result for each of `batch`. Returns false if there are no valid results.
     async fn evaluate(
         &self,
-        source: &Source,
+        source: &SourceSession,
         filter: &Filter,
         batch: Vec<Inputs>,
     ) -> Result<bool, Halt> {

@@ -19,7 +19,7 @@ use super::Choice;
 use super::catalog::{Attribute, Definition};
 use super::entry::Origin;
 use super::restriction::{Arguments, Binding, Bindings, flaw};
-use super::source::{COMPARE_AGAIN, Source};
+use super::source::{COMPARE_AGAIN, SourceSession};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
 
 /// The chosen tables at one moment.
@@ -104,7 +104,7 @@ impl<'a> Earlier<'a> {
 
 impl Selection {
     pub(super) async fn read(
-        source: &Source,
+        source: &SourceSession,
         choice: &Choice,
         earlier: Earlier<'_>,
     ) -> Result<Self, Halt> {
@@ -208,7 +208,7 @@ impl Selection {
     /// Binds `arguments` to the table, or records why that is impossible.
     async fn bind(
         &mut self,
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         arguments: Arguments,
         earlier: Earlier<'_>,
@@ -261,7 +261,7 @@ impl Selection {
 
     async fn try_bind(
         &mut self,
-        source: &Source,
+        source: &SourceSession,
         definition: &Definition,
         arguments: &Arguments,
         may_widen: bool,
@@ -331,7 +331,7 @@ impl Selection {
     }
 
     /// Stores the bindings in our publication, if that exists and has other ones.
-    pub(super) async fn store_bindings(&self, source: &Source) -> Result<(), Halt> {
+    pub(super) async fn store_bindings(&self, source: &SourceSession) -> Result<(), Halt> {
         let statement = source.storing(&self.bindings);
         if let Some(main) = &self.main
             && source.storing(&main.bindings) != statement
@@ -354,7 +354,7 @@ impl Selection {
     /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
     async fn resolve(
         &mut self,
-        source: &Source,
+        source: &SourceSession,
         names: &[String],
         schemas: &[String],
     ) -> Result<Vec<Option<u32>>, Halt> {
@@ -438,7 +438,11 @@ impl Selection {
     /// Removes from our publications the tables that do not belong there. Unless `is_started` is
     /// set, it removes only those whose updates PostgreSQL would reject, and adds none. Returns
     /// whether anything changed.
-    pub(super) async fn publish(&self, source: &Source, is_started: bool) -> Result<bool, Halt> {
+    pub(super) async fn publish(
+        &self,
+        source: &SourceSession,
+        is_started: bool,
+    ) -> Result<bool, Halt> {
         let mut statements = Vec::new();
         if is_started {
             self.store_bindings(source).await?;
@@ -522,7 +526,7 @@ fn unusable(publication: &str) -> Halt {
 }
 
 impl Publication {
-    async fn read(source: &Source, name: &str) -> Result<Option<Self>, Halt> {
+    async fn read(source: &SourceSession, name: &str) -> Result<Option<Self>, Halt> {
         let ask = "SELECT oid, xmin::text, puballtables, pubviaroot, \
                 pubinsert AND pubupdate AND pubdelete AND pubtruncate \
                     AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n', \

@@ -36,7 +36,7 @@ pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with t
     share the differences as one transaction, and continue from there";
 
 /// An SQL session with the source database.
-pub(super) struct Source {
+pub(super) struct SourceSession {
     pub(super) client: Session,
     pub(super) catalog: Catalog,
     /// The server's major version.
@@ -56,7 +56,7 @@ pub(super) struct Source {
     owner: String,
 }
 
-impl Source {
+impl SourceSession {
     pub(super) async fn of(plan: &Plan<'_>) -> Result<Self, Halt> {
         Self::open(&plan.address, plan.ledger.rules.chain(), &plan.owner).await
     }

@@ -16,16 +16,16 @@ use super::audience::Inventory;
 use super::entry::{Entries, Entry, assign_names};
 use super::follow::Follower;
 use super::outbox::Outbox;
-use super::recovery::{Descent, Recovery, Refusal, changed_lsn, decide};
+use super::recovery::{Descent, Discontinuity, Recovery, changed_lsn, decide};
 use super::restriction::Bindings;
 use super::selection::{Earlier, Selection};
-use super::source::{COMPARE_AGAIN, Source};
+use super::source::{COMPARE_AGAIN, SourceSession};
 use super::{Exchange, Plan, leftovers, visibility, widening, witness};
 
 /// Shares the tables until the ledger or one of our connections fails.
 pub(super) async fn share(
     plan: &Plan<'_>,
-    source: Source,
+    source: SourceSession,
     exchange: &Exchange,
 ) -> Result<Infallible, Halt> {
     let mut inventory = if plan.is_for_audience() {
@@ -156,7 +156,7 @@ pub(super) async fn share(
 
 async fn recovery(
     plan: &Plan<'_>,
-    source: &Source,
+    source: &SourceSession,
     position: &Position,
     descent: Descent,
 ) -> Result<Recovery, Halt> {
@@ -166,7 +166,7 @@ async fn recovery(
     if let (Descent::Same { .. }, Recovery::Stream { .. }) = (descent, recovery) {
         let is_intact = witness::is_intact(source, position, &publications).await;
         if !is_intact.map_err(|halt| halt.or_next(COMPARE_AGAIN))? {
-            return Err(Refusal::LostChanges.into());
+            return Err(Discontinuity::LostChanges.into());
         }
     }
     Ok(recovery)
@@ -184,7 +184,11 @@ pub(super) async fn entries(mut listed: Listing, identity: &str) -> Result<Entri
 }
 
 /// Returns the publications that the stream reads at `position`.
-pub(super) fn publications(plan: &Plan<'_>, source: &Source, position: &Position) -> Vec<String> {
+pub(super) fn publications(
+    plan: &Plan<'_>,
+    source: &SourceSession,
+    position: &Position,
+) -> Vec<String> {
     let inserts = position.inserts.then(|| source.inserts_publication());
     let main = source.publication_of(&plan.choice).to_owned();
     [main].into_iter().chain(inserts).collect()
@@ -194,7 +198,7 @@ pub(super) fn publications(plan: &Plan<'_>, source: &Source, position: &Position
 /// without the operator's confirmation.
 async fn select(
     plan: &Plan<'_>,
-    source: &Source,
+    source: &SourceSession,
     exchange: &Exchange,
     shared: &Entries,
     position: &Position,
@@ -280,7 +284,9 @@ fn check_choice(selection: &Selection, entries: &Entries) -> Result<(), Halt> {
             .selector
             .as_ref()
             .filter(|selector| is_unbound || is_new(selector));
-        if let (Some(flaw), Some(_)) = (&table.flaw, selector) {
+        if selector.is_some()
+            && let Some(flaw) = &table.flaw
+        {
             let what = format!("cannot share {}: {}", table.target(), flaw.what);
             return Err(Halt::stop(plain(&what), &flaw.next));
         }

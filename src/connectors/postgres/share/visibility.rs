@@ -16,7 +16,7 @@ use tokio_postgres::types::{PgLsn, Type};
 use super::super::connect::application;
 use super::super::lag::LOOK_EVERY;
 use super::super::{Halt, Report};
-use super::source::Source;
+use super::source::SourceSession;
 
 pub(super) const WAITING: &str = "a commit in the database is waiting for a synchronous standby";
 /// The longest pause between two checks of whether a commit is complete.
@@ -32,7 +32,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) async fn take(source: &Source) -> Result<Self, Halt> {
+    pub(super) async fn take(source: &SourceSession) -> Result<Self, Halt> {
         let ask = "SELECT pg_snapshot_xmax(s)::text::int8, \
             ARRAY(SELECT pg_snapshot_xip(s)::text::int8), \
             current_setting('synchronous_standby_names') FROM pg_current_snapshot() s";
@@ -61,7 +61,7 @@ fn standbys_needed(setting: &str) -> usize {
     count.unwrap_or((!setting.is_empty()).into())
 }
 
-async fn replicated_lsn(source: &Source, setting: &str) -> Result<u64, Halt> {
+async fn replicated_lsn(source: &SourceSession, setting: &str) -> Result<u64, Halt> {
     let needed = standbys_needed(setting);
     if needed == 0 || !source.watches_standbys {
         return Ok(u64::MAX);
@@ -81,7 +81,7 @@ async fn replicated_lsn(source: &Source, setting: &str) -> Result<u64, Halt> {
 
 /// Waits until the synchronous standbys have the WAL below `lsn`.
 pub(super) async fn await_standbys(
-    source: &Source,
+    source: &SourceSession,
     lsn: u64,
     report: &dyn Report,
 ) -> Result<(), Halt> {

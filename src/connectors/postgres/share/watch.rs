@@ -15,7 +15,7 @@ use super::super::lag::{LOOK_EVERY, Lag, age};
 use super::check::is_running;
 use super::outbox::Backlog;
 use super::selection::{Earlier, Selection};
-use super::source::{COMPARE_AGAIN, Source};
+use super::source::{COMPARE_AGAIN, SourceSession};
 use super::{Exchange, Plan, arrivals};
 
 /// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
@@ -44,7 +44,7 @@ pub(super) struct Poll {
 /// Polls until the slot retains too much WAL, and returns the number of retained bytes.
 pub(super) async fn watch(
     plan: &Plan<'_>,
-    source: &Source,
+    source: &SourceSession,
     exchange: &Exchange,
 ) -> Result<u64, Halt> {
     let mut previous: Option<Rc<Poll>> = None;
@@ -132,7 +132,7 @@ fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres
 }
 
 /// Drops the slot, which retains `kept` bytes, and returns the error to report.
-pub(super) async fn give_up(source: &Source, kept: u64) -> Halt {
+pub(super) async fn give_up(source: &SourceSession, kept: u64) -> Halt {
     let what = format!("the replication slot retained {} MiB of WAL", kept >> 20);
     match source.drop_slot().await {
         Ok(_) => Halt::stop(

@@ -22,7 +22,7 @@ use super::check::compare_all;
 use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
 use super::restriction::Bindings;
 use super::selection::Selection;
-use super::source::Source;
+use super::source::SourceSession;
 use super::table::{SourceColumn, Table};
 
 /// Lists what `selection` adds to the tables `entries` of the same readers. `publication` is the
@@ -145,7 +145,7 @@ pub(super) async fn unchanged_tables(
 /// with a protection which is missing here. The keys are their OIDs.
 pub(super) async fn of_new_tables(
     plan: &Plan<'_>,
-    source: &Source,
+    source: &SourceSession,
     selection: &Selection,
     entries: &Entries,
     audiences: &[String],
@@ -262,7 +262,7 @@ impl Protection {
 /// space is read because its keys are hidden, and a renamed table's earlier name is unknown.
 async fn entries_of(
     ledger: &Ledger,
-    source: &Source,
+    source: &SourceSession,
     audience: &str,
 ) -> Result<Option<Entries>, Halt> {
     let keyring = ledger.keyring()?;

@@ -17,7 +17,7 @@ use super::super::connect::in_time;
 use super::super::lag::LOOK_EVERY;
 use super::super::pgoutput::Message;
 use super::super::replication::Replication;
-use super::source::Source;
+use super::source::SourceSession;
 
 /// Stands for the transaction if the stream has not delivered one yet.
 const NO_COMMIT: u64 = 0;
@@ -55,7 +55,7 @@ pub(super) fn on_begin(position: &mut Position, lsn: u64, xid: u32, time: System
 
 /// Returns false if the WAL is known to differ from the one that `position` was read from.
 pub(super) async fn is_intact(
-    source: &Source,
+    source: &SourceSession,
     position: &Position,
     publications: &[String],
 ) -> Result<bool, Halt> {

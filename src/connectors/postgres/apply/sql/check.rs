@@ -29,9 +29,12 @@ pub(in crate::apply) async fn check(
     let Some(saved) = state::load(client).await? else {
         return Ok(Vec::new());
     };
-    let (now, mut all) = (present(plan, saved.next).await?, Vec::new());
-    let reader = plan.ledger.keyring.as_ref();
-    let reader = reader.map(|it| it.client().public().to_string());
+
+    let now = present(plan, saved.next).await?;
+    let keyring = plan.ledger.keyring.as_ref();
+    let reader = keyring.map(|keyring| keyring.client().public().to_string());
+
+    let mut all = Vec::new();
     for (name, space) in &saved.tables {
         let table = Table {
             client,
@@ -44,6 +47,7 @@ pub(in crate::apply) async fn check(
             height: saved.height.max(space.height),
             ..Checked::default()
         };
+
         let why_not = match space.condition {
             Condition::Excluded => continue,
             Condition::Loading => Some("is still loading"),
@@ -53,6 +57,7 @@ pub(in crate::apply) async fn check(
             }
             Condition::Current => None,
         };
+
         if let Some(why) = why_not {
             checked.paused = Some(plain(&format!("{} {why}", checked.table)));
             checked.state = apply::Condition::Paused;
@@ -88,12 +93,15 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     async fn run(&mut self, now: &Page) -> Result<(), Halt> {
-        let (ledger, space, height) = (&self.plan.ledger, self.table.space, self.checked.height);
+        let ledger = &self.plan.ledger;
+        let space = self.table.space;
+        let height = self.checked.height;
         let maker = RowMaker {
             keyring: ledger.keyring.as_ref(),
             space,
             has_forgettable: self.saved.has_forgettable,
         };
+
         let mut listing = Listing::start(ledger, &space.prefix, now, Some(height)).await?;
         self.is_behind |= listing.sequence > self.saved.next;
         while let Some(page) = listing.take() {
@@ -105,6 +113,7 @@ impl Comparison<'_> {
                 }
             }
             let rows = Vec::from_iter(&rows);
+
             self.checked.rows += rows.len() as u64;
             for differing in self.table.compare(&rows, false).await? {
                 let row = rows[differing.index];
@@ -115,9 +124,11 @@ impl Comparison<'_> {
                 };
                 self.note(&row.key, row.stored_key.clone(), how).await?;
             }
+
             self.note_strays(&rows, &listing.closed).await?;
             listing.advance(page.rest).await?;
         }
+
         self.sweep.finish();
         self.note_strays(&[], &listing.closed).await
     }
@@ -130,11 +141,9 @@ impl Comparison<'_> {
                 WHERE {strays}"
             )
         };
-        for row in self
-            .sweep
-            .strays(self.table, listed, closed, select)
-            .await?
-        {
+
+        let strays = self.sweep.strays(self.table, listed, closed, select);
+        for row in strays.await? {
             let stored_key = Bytes::copy_from_slice(row.get(1));
             self.note(row.get(0), stored_key, NOT_ON_LEDGER).await?;
         }
@@ -148,11 +157,14 @@ impl Comparison<'_> {
         if self.is_behind && query.to_bytes().is_ok() {
             let mut page = self.plan.ledger.page(&query, State::Since(height)).await?;
             if let Some(entry) = page.answer.entries.pop()
-                && (entry.version).is_none_or(|it| it.height == height || it.is_forgotten)
+                && entry
+                    .version
+                    .is_none_or(|version| version.height == height || version.is_forgotten)
             {
                 return Ok(());
             }
         }
+
         self.checked.differs(key, how);
         Ok(())
     }
