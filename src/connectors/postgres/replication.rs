@@ -6,7 +6,9 @@
 //!
 //! Invariants:
 //! - Reading is cancellation safe, because partial messages stay in the buffer.
+//!   Enforced by `message`.
 //! - If the server requests SCRAM authentication, it must also prove that it knows the password.
+//!   Enforced by `scram`.
 
 use bytes::{Buf, Bytes, BytesMut};
 use consortium_util::Reader;

@@ -8,7 +8,9 @@
 //!
 //! Invariants:
 //! - Nothing in an audience's space can interrupt `apply`, or affect another source.
+//!   Tested by `an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change`.
 //! - Reloads of an audience take at most a fifth of the time, whatever its owner does.
+//!   Enforced by `tend_audiences`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -11,7 +11,9 @@
 //!
 //! Invariants:
 //! - A copy, overlaid with its backlog, equals the ledger after the last complete transaction.
+//!   Tested by `a_copy_keeps_its_old_values_until_all_have_been_converted`.
 //! - A table that is not held has no backlog, unless all of the member's changes are deferred.
+//!   Tested by `a_bad_row_pauses_only_its_owner_until_it_is_corrected`.
 
 use std::collections::BTreeSet;
 use std::mem;

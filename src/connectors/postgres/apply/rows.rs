@@ -2,10 +2,11 @@
 //!
 //! Invariants:
 //! - A row exists in the copy exactly if it existed on the ledger. If an update or deletion finds
-//!   no row, or an insertion finds one, the copy has diverged.
+//!   no row, or an insertion finds one, the copy has diverged. Enforced by `change_all`.
 //! - Every value in the copy is printed exactly as it is stored on the ledger.
+//!   Tested by `a_bad_row_pauses_only_its_owner_until_it_is_corrected`.
 //! - Data from other members reaches the server only as parameters, `COPY` data, quoted names and
-//!   permitted types.
+//!   literals, and permitted types. Enforced by `Parameters`, `quoted` and `Schema`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

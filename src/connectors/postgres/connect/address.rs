@@ -5,7 +5,9 @@
 //!
 //! Invariants:
 //! - No error message contains the password.
+//!   Tested by `what_is_not_understood_is_refused_without_its_password`.
 //! - An unsupported parameter that would affect which server is trusted is rejected, never ignored.
+//!   Tested by `a_parameter_is_ignored_only_if_that_cannot_weaken_the_connection`.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

@@ -4,7 +4,9 @@
 //! transaction mode, they would stay behind for its other clients, and be missing from our own next
 //! transaction. A proxy or a pooler in session mode is harmless.
 //!
-//! Invariant: the queries in this file change nothing in the sessions that run them.
+//! Invariants:
+//! - The queries in this file change nothing in the sessions that run them. Tested by
+//!   `a_pool_that_shares_sessions_is_refused_untouched_and_apply_works_in_session_mode`.
 
 use tokio::io::{AsyncReadExt, duplex};
 use tokio_postgres::Client;

@@ -5,8 +5,10 @@
 //!
 //! Invariants:
 //! - Nothing is encrypted unless the operator has named every reader of another member.
+//!   Enforced by `checked_space`.
 //! - The stream deletes only rows that the inventory has. Readers can test guesses of a hidden
 //!   name, so any other deletion would tell them that a row outside their filter has changed.
+//!   Enforced by `may_have_row`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

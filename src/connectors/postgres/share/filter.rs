@@ -7,11 +7,11 @@
 //!
 //! Invariants:
 //! - A condition becomes part of a query only after the server has accepted it as one immutable
-//!   expression.
+//!   expression. Enforced by `parse`.
 //! - A condition keeps the settings with which it was first read, so that another time zone or
-//!   search path cannot select further rows.
+//!   search path cannot select further rows. Tested by `a_condition_keeps_its_time_zone`.
 //! - A result is used only if [`Filter::is_current`] holds afterwards, so that all rows of a copy
-//!   are selected by the same functions and types.
+//!   are selected by the same functions and types. Enforced by `check_definition` and `evaluate`.
 
 use std::collections::BTreeMap;
 

@@ -8,9 +8,10 @@
 //!
 //! Invariants:
 //! - We confirm no WAL position beyond the one that is durable on the ledger. If the slot is ahead
-//!   of the ledger, someone else has therefore moved it.
+//!   of the ledger, someone else has therefore moved it. Enforced by `on_tick`.
 //! - We confirm nothing on a connection that the server would count as a synchronous standby.
-//! - No change is read before its commit is complete (see `visibility`).
+//!   Tested by `share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing`.
+//! - No change is read before its commit is complete (see `visibility`). Asserted in `on_message`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

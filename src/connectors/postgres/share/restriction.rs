@@ -10,8 +10,11 @@
 //!
 //! Invariants:
 //! - A binding refers to columns by number, so another column cannot take a name's place.
+//!   Enforced by `Binding`.
 //! - A stored binding is only ever replaced, also after a failure, because it is what reveals that
-//!   a later start has omitted an option. Only `--widen` and `--end` remove one.
+//!   a later start has omitted an option. Only `--widen` and `--end` remove one, except that the
+//!   bindings of unselected tables are discarded once there are more than `TABLES_EVER_MAX`.
+//!   Tested by `a_failed_start_does_not_let_the_next_one_share_more`.
 
 use std::collections::BTreeMap;
 

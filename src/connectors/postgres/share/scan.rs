@@ -8,7 +8,9 @@
 //! Invariants:
 //! - A chunk locks the table with `NOWAIT`, so it yields to a session that holds or is waiting for
 //!   a conflicting lock.
+//!   Tested by `locks_and_open_transactions_delay_only_the_comparison_of_their_own_table`.
 //! - A chunk is one query string with a timeout, so no lock is held while we wait for the ledger.
+//!   Enforced by `chunk`.
 
 use std::sync::Arc;
 use std::time::Duration;

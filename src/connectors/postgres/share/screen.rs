@@ -4,7 +4,9 @@
 //! immutable, so we remember its result for recent values. If a value is new, one query also
 //! evaluates the rows that have already arrived after it.
 //!
-//! Invariant: a row passes only if the server has found the filter true for exactly its values.
+//! Invariants:
+//! - A row passes only if the server has found the filter true for exactly its values.
+//!   Enforced by `judge`.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};

@@ -5,8 +5,10 @@
 //! PostgreSQL would reject if they were published (see `table`). A publication that the operator
 //! manages is only read.
 //!
-//! Invariant: a statement that changes a publication names one table, and gives up at once if that
-//! table is locked. It can therefore not be part of a deadlock.
+//! Invariants:
+//! - A statement that changes a publication names at most one table, and gives up after the
+//!   session's short lock timeout if that table is locked. It therefore cannot cause a deadlock.
+//!   Enforced by `publish`.
 
 use std::collections::BTreeMap;
 

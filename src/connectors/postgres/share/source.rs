@@ -2,8 +2,10 @@
 //!
 //! Invariants:
 //! - No statement waits longer than [`SETTINGS`] allows for a lock, or at all for a standby.
-//! - The stream is resumed only from the slot that produced the position on the ledger, or from a
-//!   standby's copy of that slot.
+//!   Enforced by `SourceSession`.
+//! - The stream is resumed without a comparison only from the slot that produced the position on
+//!   the ledger, or from a standby's copy of that slot.
+//!   Tested by `changes_that_bypass_the_stream_are_shared`.
 
 use std::time::Duration;
 

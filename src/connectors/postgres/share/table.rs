@@ -5,7 +5,9 @@
 //! replica identity. Such a table publishes only its insertions, and its other changes are found by
 //! comparing it with the ledger. Sharing a table therefore needs no change to it.
 //!
-//! Invariant: no statement that we recommend to the operator changes or removes data.
+//! Invariants:
+//! - No statement that we recommend to the operator changes or removes data.
+//!   Enforced by `find_flaw` and `advice`, which suggest only `SET LOGGED` and `REPLICA IDENTITY`.
 
 use consortium_tables::is_portable;
 

@@ -5,8 +5,12 @@
 //!
 //! Invariants:
 //! - Nothing that a partner writes makes a call fail.
+//!   Tested by `no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally`.
 //! - A `forget` always reaches the history, whatever the state of the table.
+//!   Tested by `forget_reaches_the_table_and_its_history_even_across_pruned_events`.
 //! - Reloads take at most half of the time, because the owner of a space can cause them at will.
+//!   The exception is an event that may have created a missing space, which causes a reload at
+//!   once. Enforced by `until_reload`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -4,8 +4,9 @@
 //! A writer uploads a value after its transaction, or never, so the copy must not wait for it. The
 //! row is written first, with a reference, and this task fills in the value.
 //!
-//! Invariant: a value is stored only in rows that still have its reference. Erasing a row removes
-//! the reference, so a download that was under way cannot undo a `forget`.
+//! Invariants:
+//! - A value is stored only in rows that still have its reference. Erasing a row removes the
+//!   reference, so a download that was under way cannot undo a `forget`. Enforced by `store`.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -7,7 +7,9 @@
 //!
 //! Invariants:
 //! - `schema.copied` is `None` whenever the rows on the ledger may differ from the source.
+//!   Tested by `changes_that_bypass_the_stream_are_shared`.
 //! - A field is never given to a second column.
+//!   Tested by `a_column_keeps_its_field_and_no_field_is_used_twice`.
 
 use std::collections::BTreeMap;
 

@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - A request's sequence number follows from its id and content, so every attempt has the same.
+//!   Tested by `a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes`.
 //! - Only a verified event settles a request, in the commit that also saves the position.
+//!   Tested by `a_lie_about_a_rejection_cannot_make_the_outcome_false`.
 //! - An attempt expires at the first end of a [window](window) above the saved height, which is
-//!   read in the same snapshot as the pending request.
+//!   read in the same snapshot as the pending request. Enforced by `step` and `Window`.
 //!
 //! Two attempts therefore either have the same expiry, so that the ledger executes only one, or the
 //! later was signed after the earlier had expired without an event. That holds for any processes
