@@ -207,21 +207,21 @@ impl SourceSession {
         if is_unbounded {
             warnings.push(format!(
                 "while share is not running, its slot retains WAL without a limit and can fill the \
-             disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
+                 disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
             ));
         }
         if !row.get::<_, bool>(2) {
             warnings.push(
                 "track_counts is off, so if only the insertions into a table are streamed, only \
-             the background comparison finds its updates and deletions"
+                 the background comparison finds its updates and deletions"
                     .into(),
             );
         }
         if row.get::<_, bool>(3) {
             warnings.push(
                 "share cannot see how far the synchronous standbys are, so it may share a commit \
-             whose wait for them was cancelled. To prevent that, grant pg_read_all_stats to \
-             its role"
+                 whose wait for them was cancelled. To prevent that, grant pg_read_all_stats to \
+                 its role"
                     .into(),
             );
         }
