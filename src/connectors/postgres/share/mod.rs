@@ -64,7 +64,7 @@ use tokio::time::{Instant, timeout};
 pub use self::check::{Checked, check};
 use self::outbox::Backlog;
 pub use self::restriction::Restriction;
-use self::source::Source;
+use self::source::SourceSession;
 use self::watch::Poll;
 use super::compare::Ledger;
 use super::halt::persist;
@@ -180,9 +180,10 @@ pub async fn end(
     owner: &str,
     report: &dyn Report,
 ) -> Result<bool, Halt> {
-    let source = Source::open(address, ledger.rules.chain(), owner).await?;
+    let source = SourceSession::open(address, ledger.rules.chain(), owner).await?;
     source.claim().await?;
     let existed = source.drop_slot().await? | source.drop_publications().await?;
+
     let audiences = timeout(END_LEDGER_WITHIN, leftovers::audiences(ledger, owner)).await;
     let audiences = audiences.ok().and_then(Result::ok);
     for note in leftovers::notes(&source, owner, audiences.as_deref()).await? {
@@ -197,13 +198,15 @@ pub async fn end(
 /// connection, for which the server would otherwise wait, even if `follow` is blocked on the
 /// ledger.
 async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
-    let source = Source::of(plan).await?;
+    let source = SourceSession::of(plan).await?;
     source.check_proxy().await?;
     source.claim().await?;
     for advice in source.check_server().await? {
         plan.report.note(&advice);
     }
+
     exchange.is_started.set(false);
+
     // If the server takes no further session, the next round looks for the primary again.
     let (lose, mut lost) = tokio::sync::mpsc::channel(1);
     let share = async || {
@@ -211,6 +214,7 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
         let session = session.inspect_err(|halt| _ = lose.try_send(halt.clone()))?;
         start::share(plan, session, exchange).await
     };
+
     let halt = tokio::select! {
         halt = persist(plan.report, share) => halt,
         Some(halt) = lost.recv() => halt,
@@ -219,6 +223,7 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
             Err(halt) => halt,
         },
     };
+
     if matches!(halt, Halt::Stop(..)) && exchange.is_slot_disposable.get() {
         // The watcher may have been interrupted in the middle of a transaction.
         let _fails_again_below = source.client.batch_execute("ROLLBACK").await;

@@ -16,7 +16,7 @@ use tokio_postgres::types::{PgLsn, Type};
 use super::super::connect::application;
 use super::super::lag::LOOK_EVERY;
 use super::super::{Halt, Report};
-use super::source::Source;
+use super::source::SourceSession;
 
 pub(super) const WAITING: &str = "a commit in the database is waiting for a synchronous standby";
 /// The longest pause between two checks of whether a commit is complete.
@@ -32,11 +32,12 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) async fn take(source: &Source) -> Result<Self, Halt> {
+    pub(super) async fn take(source: &SourceSession) -> Result<Self, Halt> {
         let ask = "SELECT pg_snapshot_xmax(s)::text::int8, \
             ARRAY(SELECT pg_snapshot_xip(s)::text::int8), \
             current_setting('synchronous_standby_names') FROM pg_current_snapshot() s";
         let row = source.client.query_typed_one(ask, &[]).await?;
+
         let running = row.get::<_, Vec<i64>>(1).into_iter();
         Ok(Self {
             next_xid: row.get::<_, i64>(0) as u32,
@@ -53,18 +54,19 @@ impl Snapshot {
 /// Returns the number of standbys that a value of `synchronous_standby_names` waits for.
 fn standbys_needed(setting: &str) -> usize {
     let count = setting.split_once('(').and_then(|(head, _)| {
-        head.trim_matches(|it: char| it.is_alphabetic() || it.is_whitespace())
+        head.trim_matches(|letter: char| letter.is_alphabetic() || letter.is_whitespace())
             .parse()
             .ok()
     });
     count.unwrap_or((!setting.is_empty()).into())
 }
 
-async fn replicated_lsn(source: &Source, setting: &str) -> Result<u64, Halt> {
+async fn replicated_lsn(source: &SourceSession, setting: &str) -> Result<u64, Halt> {
     let needed = standbys_needed(setting);
     if needed == 0 || !source.watches_standbys {
         return Ok(u64::MAX);
     }
+
     let ask = "SELECT flush_lsn FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') \
         AND application_name <> $1 AND flush_lsn IS NOT NULL ORDER BY 1 DESC";
     let ours = application(&source.client.address);
@@ -79,7 +81,7 @@ async fn replicated_lsn(source: &Source, setting: &str) -> Result<u64, Halt> {
 
 /// Waits until the synchronous standbys have the WAL below `lsn`.
 pub(super) async fn await_standbys(
-    source: &Source,
+    source: &SourceSession,
     lsn: u64,
     report: &dyn Report,
 ) -> Result<(), Halt> {
