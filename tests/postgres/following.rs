@@ -127,6 +127,8 @@ fn a_check_starts_again_if_a_copy_is_migrated_after_its_snapshot() {
     rig.apply(&[]);
     let all_current = "(SELECT count(*) FROM consortium.tables WHERE state = 'current') = 3";
     rig.arrives(all_current);
+    // An operator's own column must not look like a migration, even if its type is a domain.
+    rig.local("CREATE DOMAIN remark AS text; ALTER TABLE alice.gate ADD note remark");
 
     for (migration, has_arrived) in [
         // This drops the child table in which a copy without a key has its rows.

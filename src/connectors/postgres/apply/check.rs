@@ -235,6 +235,7 @@ impl Checker<'_> {
                         schema: &schema,
                     };
                     self.compare(copy, state, &mut checked).await?;
+                    self.snapshot.unlock().await?;
                 }
                 (Ok(schema), _) if schema.ended.is_some() => continue,
                 _ if paused.is_some() => {}
@@ -263,6 +264,10 @@ impl Checker<'_> {
         state: State,
         checked: &mut Checked,
     ) -> Result<(), Halt> {
+        if self.snapshot.is_abandoned() {
+            return Ok(());
+        }
+
         let ledger = &self.plan.ledger;
         let schema = copy.schema;
         let listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);

@@ -21,9 +21,11 @@ const UNLOCK: &str = "ROLLBACK TO unlocked";
 
 /// Lists the columns that the table `$1` has in the snapshot, including the system columns, so that
 /// there is a row if the table exists. The last value says whether the name still refers to the
-/// same table and file, which the two functions look up in the newest catalog.
+/// same table and file, which the two functions look up in the newest catalog. The type of a
+/// domain is null, because a prepared statement reports only its base type.
 const COLUMNS: &str = "
-    SELECT attnum, attname::text, atttypid,
+    SELECT attnum, attname::text,
+        (SELECT t.oid FROM pg_type t WHERE t.oid = atttypid AND typtype <> 'd'),
         (to_regclass($1)::oid, pg_relation_filenode(c.oid))
             IS NOT DISTINCT FROM (c.oid, nullif(relfilenode, 0))
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
@@ -33,7 +35,7 @@ const COLUMNS: &str = "
 /// The result of locking a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lock {
-    /// The table can be read until the next one is locked.
+    /// The table can be read until it is unlocked.
     Held,
     /// The snapshot has no such table.
     Missing,
@@ -63,9 +65,14 @@ impl<'a> Snapshot<'a> {
         self.has_altered_table.get() && !self.is_final
     }
 
+    /// Releases the table that was locked last, so that `apply` can migrate it.
+    pub(super) async fn unlock(&self) -> Result<(), Error> {
+        self.client.batch_execute(UNLOCK).await
+    }
+
     /// Unlocks the previous table, and locks `table`, which is a quoted and qualified name.
     pub(super) async fn lock(&self, table: &str) -> Result<Lock, Error> {
-        self.client.batch_execute(UNLOCK).await?;
+        self.unlock().await?;
         if self.is_abandoned() {
             return Ok(Lock::Outdated);
         }
@@ -75,7 +82,7 @@ impl<'a> Snapshot<'a> {
         let statement = match self.client.prepare(&query).await {
             Ok(statement) => Some(statement),
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
-                self.client.batch_execute(UNLOCK).await?;
+                self.unlock().await?;
                 None
             }
             Err(error) => return Err(error),
@@ -104,10 +111,12 @@ impl<'a> Snapshot<'a> {
 fn is_kept(old: &tokio_postgres::Row, current: &tokio_postgres::Statement) -> bool {
     let number: i16 = old.get(0);
     let is_system_column = number < 0;
+    let old_type: Option<u32> = old.get(2);
+
     is_system_column
         || current.columns().iter().any(|column| {
             column.column_id() == Some(number)
                 && column.name() == old.get::<_, &str>(1)
-                && column.type_().oid() == old.get::<_, u32>(2)
+                && old_type.is_none_or(|oid| oid == column.type_().oid())
         })
 }

@@ -24,7 +24,7 @@ use consortium_client::confidential::{Keyring, private_keys};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
-use super::request::{COLUMNS, UnsentReason, Request, Unsent, empty_operation, transaction_of};
+use super::request::{COLUMNS, Request, Unsent, UnsentReason, empty_operation, transaction_of};
 use super::window::Window;
 use super::{ATTEMPT_MASK, genesis, make_block};
 use crate::Halt;
