@@ -1,4 +1,4 @@
-//! Finds the commit that `--version` prints.
+//! Finds the commit that `--version` prints, and makes the program of the tests start quickly.
 //!
 //! The script reads Git's files instead of running Git, which `cargo install --git` does not need.
 //! It tells Cargo to watch only those files, so an edit never reruns it, and a commit rebuilds only
@@ -25,6 +25,14 @@ fn main() {
         .or_else(|| is_release().then(checked_out).flatten());
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=SOURCE_COMMIT={commit}");
+
+    // The loader must relocate 300,000 addresses in an unoptimised position-independent program,
+    // which costs more than most commands do. The tests run tens of thousands of commands.
+    let is_unoptimised = env::var("OPT_LEVEL").is_ok_and(|level| level == "0");
+    let is_linux_gnu = env::var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu"));
+    if is_unoptimised && is_linux_gnu {
+        println!("cargo::rustc-link-arg=-no-pie");
+    }
 }
 
 /// Cargo's variable `PROFILE` is also `release` in a profile that inherits from it, so this reads
