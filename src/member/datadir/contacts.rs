@@ -65,12 +65,13 @@ impl Contacts {
     /// Returns the members in a response from another member of `chain`.
     pub fn reported(chain: Digest, list: &Membership) -> Self {
         let members = list.members.iter().take(MEMBERS_MAX);
-        let joined = members.filter(|it| it.status != Status::Invited.name());
-        let members = joined.map(|it| Contact {
-            name: it.name.clone(),
-            identity: it.identity,
-            address: it.addresses.first().cloned().unwrap_or_default(),
+        let joined = members.filter(|member| member.status != Status::Invited.name());
+        let members = joined.map(|member| Contact {
+            name: member.name.clone(),
+            identity: member.identity,
+            address: member.addresses.first().cloned().unwrap_or_default(),
         });
+
         Self {
             chain,
             height: list.height,
@@ -83,12 +84,13 @@ impl Contacts {
     pub fn of(register: &Register, height: Height) -> Self {
         let joined = register
             .members()
-            .filter(|(_, it)| it.status != Status::Invited);
-        let members = joined.map(|(_, it)| Contact {
-            name: it.name.clone(),
-            identity: it.identity,
-            address: it.address.clone(),
+            .filter(|(_, member)| member.status != Status::Invited);
+        let members = joined.map(|(_, member)| Contact {
+            name: member.name.clone(),
+            identity: member.identity,
+            address: member.address.clone(),
         });
+
         Self {
             chain: *register.chain(),
             height,
@@ -102,7 +104,7 @@ impl Contacts {
         let bytes = fs::read(dir.join(CONTACTS_FILE)).ok()?;
         let contacts = serde_json::from_slice::<Self>(&bytes)
             .inspect_err(|error| tracing::warn!(%error, "ignoring the damaged {CONTACTS_FILE}"));
-        contacts.ok().filter(|it| it.chain == *chain)
+        contacts.ok().filter(|contacts| contacts.chain == *chain)
     }
 
     /// Returns the members that are saved in `dir`, or else the founders.
@@ -124,7 +126,7 @@ impl Contacts {
 pub fn has_joined(dir: &Path, chain: &Digest) -> bool {
     fs::read(dir.join(CONTACTS_FILE)).is_ok_and(|bytes| {
         let contacts = serde_json::from_slice::<Contacts>(&bytes).ok();
-        contacts.is_none_or(|it| it.chain == *chain)
+        contacts.is_none_or(|contacts| contacts.chain == *chain)
     })
 }
 
@@ -150,12 +152,14 @@ impl ContactBook {
     pub fn open(dir: &Path, genesis: &Genesis, register: &Register, height: Height) -> Self {
         let founders = || Contacts::of(&Register::genesis(genesis), Height(0));
         let saved = Contacts::load(dir, register.chain()).unwrap_or_else(founders);
+
         let mut book = Self {
             dir: dir.into(),
             is_ahead: saved.height > height,
             saved,
             pruned: PrunedReports::default(),
         };
+
         book.update(register, height);
         book
     }
@@ -181,6 +185,7 @@ impl ContactBook {
         let reported_at_us = self.saved.reported_at_us;
         let is_outdated =
             reported_at_us.is_some_and(|at| block_time_us.saturating_sub(at) > SKEW_MAX.0);
+
         let expires = self.is_ahead && (height >= self.saved.height || is_outdated || vote());
         self.is_ahead &= !expires;
         expires
@@ -191,6 +196,7 @@ impl ContactBook {
         if self.is_ahead {
             return;
         }
+
         let current = Contacts::of(register, height);
         if current.members != self.saved.members || height < self.saved.height {
             if let Err(error) = current.save(&self.dir) {
@@ -213,6 +219,7 @@ impl ContactBook {
         if !contacts.contains(&from) {
             return false;
         }
+
         let pruned = &mut self.pruned;
         if pruned.height != height {
             *pruned = PrunedReports {
@@ -222,9 +229,11 @@ impl ContactBook {
         }
         pruned.senders.insert(from);
         pruned.count += 1;
+
         let may_help = |id: &MemberId| is_connected(id) && !pruned.senders.contains(id);
-        pruned.senders.len() > Sizes::of(contacts.len()).f
-            && (!contacts.iter().any(may_help) || pruned.count > ROUNDS_MAX * contacts.len())
+        let has_enough_reports = pruned.senders.len() > Sizes::of(contacts.len()).f;
+        let has_asked_enough = pruned.count > ROUNDS_MAX * contacts.len();
+        has_enough_reports && (!contacts.iter().any(may_help) || has_asked_enough)
     }
 }
 

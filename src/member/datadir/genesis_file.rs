@@ -20,5 +20,6 @@ pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile>
         Ok(text) => text,
         Err(source) => return Err(GenesisFile::Read { path, source }),
     };
+
     Genesis::from_json(&text).map_err(|source| GenesisFile::Wrong { path, source })
 }

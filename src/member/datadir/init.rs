@@ -89,12 +89,14 @@ pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
 /// Fails for the same reasons as [`cluster`].
 pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genesis, NodeError> {
     let member_dir = |number| dir.join(founding.name(number));
+
     let mut founders = Vec::new();
     for (number, (p2p, _)) in cluster.addresses.iter().enumerate() {
         let name = founding.name(number);
         let made = keys::generate(&member_dir(number), &name, &p2p.to_string())?;
         founders.push(made);
     }
+
     let founded = SystemTime::now().duration_since(UNIX_EPOCH);
     let founded_us = u64::try_from(founded.unwrap_or_default().as_micros());
     let genesis = Genesis {
@@ -105,6 +107,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         founders,
         successor_of: None,
     };
+
     let path = dir.join(GENESIS_FILE);
     genesis
         .check()
@@ -113,6 +116,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             source,
         })?;
     write(&path, &genesis.to_json())?;
+
     let observers = observers(dir, cluster)?;
     for (number, &(p2p, api)) in cluster.addresses.iter().enumerate() {
         let config = Config {
@@ -125,6 +129,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         };
         write_files(&member_dir(number), &genesis, config, p2p, api)?;
     }
+
     for (number, &(p2p, api)) in cluster.observers.iter().enumerate() {
         let mut neighbours = cluster.config.neighbours.clone();
         // With any overlay except the default, observers forward blocks to each other.
@@ -132,6 +137,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             neighbours.observers.clone_from(&observers);
             neighbours.observers.remove(number);
         }
+
         let config = Config {
             neighbours,
             observer: true,
@@ -140,27 +146,31 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         };
         write_files(&observer_dir(dir, number), &genesis, config, p2p, api)?;
     }
+
     if cluster.config.signs_operations {
         let members = (0..cluster.addresses.len()).map(member_dir);
         let observers = (0..cluster.observers.len()).map(|number| observer_dir(dir, number));
         keys::share_client(&members.chain(observers).collect::<Vec<_>>())?;
     }
+
     Ok(genesis)
 }
 
 /// Generates the observers' keys, and returns their entries for the members' settings.
 fn observers(dir: &Path, cluster: &Cluster) -> Result<Vec<Observer>, NodeError> {
-    let made = cluster.observers.iter().enumerate();
-    let made = made.map(|(number, (p2p, _))| {
-        let (name, address) = (format!("observer-{number}"), p2p.to_string());
+    let mut observers = Vec::new();
+    for (number, (p2p, _)) in cluster.observers.iter().enumerate() {
+        let name = format!("observer-{number}");
+        let address = p2p.to_string();
         let made = keys::generate(&observer_dir(dir, number), &name, &address)?;
-        Ok(Observer {
+        observers.push(Observer {
             key: made.identity,
             name,
             address,
-        })
-    });
-    made.collect()
+        });
+    }
+
+    Ok(observers)
 }
 
 fn write_files(
@@ -176,6 +186,7 @@ fn write_files(
         ..config
     };
     write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
+
     let mut settings = Settings::from(config);
     // A test ledger has no certificates, so a caller that chose another address wants it open.
     settings.api_open = Some(!listen_api.ip().is_loopback());

@@ -35,17 +35,19 @@ pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Acces
     let write = || {
         fs::remove_file(&draft).ok(); // a crash may have left one
         let mut file = create_new(&draft, mode)?;
-        if let Some(old) = fs::symlink_metadata(path)
-            .ok()
-            .filter(fs::Metadata::is_file)
+        if let Ok(old) = fs::symlink_metadata(path)
+            && old.is_file()
         {
             inherit(&file, &old, mode)?;
         }
+
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
+
         fs::rename(&draft, path)?;
         sync_parent(path)
     };
+
     write().map_err(unwritable(path))
 }
 
@@ -54,11 +56,13 @@ pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Acces
 fn inherit(file: &File, old: &fs::Metadata, mode: u32) -> io::Result<()> {
     let has_group = fchown(file, None, Some(old.gid())).is_ok();
     let mode = old.mode() & if has_group { mode | GROUP_MODE } else { mode };
+
     // A file stays root's only if the member can still read it.
     let is_shared = mode & 0o004 != 0 || (mode & 0o040 != 0 && old.gid() != 0);
     if old.uid() != 0 || is_shared {
         fchown(file, Some(old.uid()), None).ok();
     }
+
     file.set_permissions(Permissions::from_mode(mode))
 }
 
@@ -77,10 +81,12 @@ pub fn give_to_member(file: &File, path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
+
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     let owners = [parent.into(), parent.join(IDENTITY_FILE)].map(fs::metadata);
-    match owners.into_iter().flatten().find(|it| it.uid() != 0) {
+
+    match owners.into_iter().flatten().find(|owner| owner.uid() != 0) {
         Some(owner) => fchown(file, Some(owner.uid()), Some(owner.gid())),
         None => Ok(()),
     }

@@ -18,9 +18,11 @@ pub(super) fn encode(prefix: &[u8], proof: &StateProof) -> Bytes {
     write_part(&codec::encode(&proof.header), &mut out);
     write_part(&codec::encode(&proof.certificate), &mut out);
     write_part(&proof.map, &mut out);
+
     for step in &proof.views {
         write_part(&codec::encode(step), &mut out);
     }
+
     out.into()
 }
 
@@ -35,9 +37,11 @@ pub(super) fn decode(bytes: &Bytes) -> Option<(Bytes, StateProof)> {
         key: Bytes::new(),
         views: Vec::new(),
     };
+
     while !reader.is_empty() {
         let step = codec::decode(reader.prefixed().ok()?, ENCODED_BYTES_MAX).ok()?;
         proof.views.push(step);
     }
+
     Some((prefix, proof))
 }

@@ -6,8 +6,10 @@
 //! `docs/reference/formats.md` specifies the objects.
 //!
 //! Invariants:
-//! - A book's index is written after its packs, so an interrupted copy is never read.
+//! - A book's index is written after its packs, so an interrupted copy is never read. Tested by
+//!   `an_interrupted_copy_is_absent_and_its_packs_are_not_written_again`.
 //! - Nothing that is read here is trusted. The application checks each page against its digest.
+//!   Enforced by `fetched`.
 
 mod anchor;
 mod pack;
@@ -99,18 +101,27 @@ impl Books {
     /// Lists the names of the anchors of `chain`, or of all chains.
     pub fn anchors(&self, chain: Option<&Digest>) -> Result<BTreeSet<String>, BookError> {
         let folder = chain.map_or_else(|| ANCHORS.into(), |chain| format!("{ANCHORS}/{chain}"));
+
         // Cloud consoles create empty objects to represent directories.
         let listed = self.objects().list(&folder)?.into_iter();
-        Ok(listed.filter(|it| it.bytes > 0).map(|it| it.name).collect())
+        Ok(listed
+            .filter(|object| object.bytes > 0)
+            .map(|object| object.name)
+            .collect())
     }
 
     /// Returns the prefix and the unverified anchor in the object `name`.
     pub fn anchor(&self, name: &str) -> Result<(Bytes, StateProof), BookError> {
-        let bytes = self.get(name, anchor::ANCHOR_BYTES_MAX)?;
-        let decoded = anchor::decode(&bytes.ok_or(BookError::Absent)?);
-        let decoded =
-            decoded.filter(|(it, proof)| Self::anchor_name(&proof.header.chain, it) == name);
-        decoded.ok_or_else(|| invalid(name, "it is not an anchor, or has the wrong name"))
+        let bytes = self
+            .get(name, anchor::ANCHOR_BYTES_MAX)?
+            .ok_or(BookError::Absent)?;
+
+        match anchor::decode(&bytes) {
+            Some((prefix, proof)) if Self::anchor_name(&proof.header.chain, &prefix) == name => {
+                Ok((prefix, proof))
+            }
+            Some(_) | None => Err(invalid(name, "it is not an anchor, or has the wrong name")),
+        }
     }
 
     /// Stores or replaces the anchor of `prefix`.
@@ -126,11 +137,14 @@ impl Books {
 
     /// Marks this copy as that of `member`, unless it is another's. Returns whose it is.
     pub fn claim(&self, content: &Digest, member: &str) -> Result<String, BookError> {
-        let (name, most) = (Self::keeper_name(content), NAME_BYTES_MAX as u64);
-        if self.get(&name, most)?.is_none() {
+        let name = Self::keeper_name(content);
+        let bytes_max = NAME_BYTES_MAX as u64;
+        if self.get(&name, bytes_max)?.is_none() {
             self.objects().create(&name, member.to_owned().into())?;
         }
-        Ok(String::from_utf8_lossy(&self.objects().get(&name, most)?).into_owned())
+
+        let keeper = self.objects().get(&name, bytes_max)?;
+        Ok(String::from_utf8_lossy(&keeper).into_owned())
     }
 
     /// Starts a copy of the book `content`. It keeps the intact objects of an earlier attempt.
@@ -153,6 +167,7 @@ impl Books {
             let page = self.page(content, &id.low, id.level);
             page.map_err(|error| failure.set(Some(error))).ok()
         };
+
         read(&fetch).map_err(|error| {
             if !matches!(
                 error,
@@ -163,6 +178,7 @@ impl Books {
             ) {
                 return BookError::Unanswered(error);
             }
+
             let wrong = || invalid(&index_name(content), "it leads to a page of another book");
             failure.take().unwrap_or_else(wrong)
         })
@@ -171,6 +187,7 @@ impl Books {
     fn page(&self, content: &Digest, low: &Bytes, level: u8) -> Result<Bytes, BookError> {
         let mut name = index_name(content);
         let mut pack = self.pack(&name, None)?.ok_or(BookError::Absent)?;
+
         // This ends, because packs that are named after their digests cannot form a cycle.
         loop {
             let lacking = || invalid(&name, "it lacks a page of the book");
@@ -178,6 +195,7 @@ impl Books {
             if pack.depth == 0 {
                 return Ok(body.clone());
             }
+
             let digest = Digest(body[..].try_into().map_err(|_| lacking())?);
             name = pack_name(content, &digest);
             let below = self.pack(&name, Some(digest))?;
@@ -188,20 +206,27 @@ impl Books {
     fn pack(&self, name: &str, digest: Option<Digest>) -> Result<Option<Arc<Pack>>, BookError> {
         let cached = {
             let mut cache = self.cache();
-            let position = cache.iter().position(|(it, _)| it == name);
-            position.and_then(|it| cache.remove(it))
+            let position = cache
+                .iter()
+                .position(|(cached_name, _)| cached_name == name);
+            position.and_then(|index| cache.remove(index))
         };
+
         let pack = match cached {
             Some((_, pack)) => pack,
             None => {
                 let Some(bytes) = self.get(name, PACK_BYTES_MAX)? else {
                     return Ok(None);
                 };
-                let is_intact = digest.is_none_or(|it| it == digest_of(&bytes));
-                let pack = Pack::decode(&bytes).filter(|_| is_intact);
-                Arc::new(pack.ok_or_else(|| invalid(name, "it is damaged"))?)
+
+                let is_intact = digest.is_none_or(|expected| expected == digest_of(&bytes));
+                match Pack::decode(&bytes) {
+                    Some(pack) if is_intact => Arc::new(pack),
+                    Some(_) | None => return Err(invalid(name, "it is damaged")),
+                }
             }
         };
+
         let mut cache = self.cache();
         if cache.len() >= CACHED_MAX {
             cache.pop_front();
@@ -230,6 +255,7 @@ impl Books {
             }
             Err(error) => return Err(error),
         };
+
         Ok(())
     }
 

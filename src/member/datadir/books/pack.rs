@@ -29,7 +29,9 @@ impl Pack {
     /// Returns `None` if `bytes` is not a pack.
     pub(super) fn decode(bytes: &Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes.strip_prefix(HEAD)?);
-        let (depth, mut items) = (reader.u8().ok()?, Vec::<(Position, Bytes)>::new());
+        let depth = reader.u8().ok()?;
+
+        let mut items: Vec<(Position, Bytes)> = Vec::new();
         while !reader.is_empty() {
             let low = bytes.slice_ref(reader.prefixed().ok()?);
             let position = (low, Reverse(reader.u8().ok()?));
@@ -38,13 +40,16 @@ impl Pack {
             }
             items.push((position, bytes.slice_ref(reader.prefixed().ok()?)));
         }
+
         Some(Self { depth, items })
     }
 
     /// Returns the page at this position, or in an index the digest of the pack that may have it.
     pub(super) fn find(&self, low: &Bytes, level: u8) -> Option<&Bytes> {
         let wanted = (low.clone(), Reverse(level));
-        let after = self.items.partition_point(|(it, _)| *it <= wanted);
+        let after = self
+            .items
+            .partition_point(|(position, _)| *position <= wanted);
         let (position, body) = self.items.get(after.checked_sub(1)?)?;
         (self.depth > 0 || *position == wanted).then_some(body)
     }
@@ -97,11 +102,13 @@ impl Packer {
 
     /// Returns the remaining packs, and the root from which all others can be found.
     pub(super) fn finish(mut self) -> (Vec<Bytes>, Bytes) {
-        let (mut complete, mut depth) = (Vec::new(), 0);
+        let mut complete = Vec::new();
+        let mut depth = 0;
         while depth + 1 < self.open.len() {
             self.end(depth, &mut complete);
             depth += 1;
         }
+
         (complete, self.open.swap_remove(depth).bytes.into())
     }
 
@@ -112,7 +119,9 @@ impl Packer {
         if self.open[depth].bytes.len() >= PACK_BYTES {
             self.end(depth, complete);
         }
-        let (pack, (low, Reverse(level))) = (&mut self.open[depth], &position);
+
+        let pack = &mut self.open[depth];
+        let (low, Reverse(level)) = &position;
         write_part(low, &mut pack.bytes);
         pack.bytes.push(*level);
         write_part(body, &mut pack.bytes);
@@ -122,6 +131,7 @@ impl Packer {
     fn end(&mut self, depth: usize, complete: &mut Vec<Bytes>) {
         let pack = std::mem::replace(&mut self.open[depth], OpenPack::new(depth));
         let first = pack.first.expect("only a pack with an item may be ended");
+
         let digest = digest_of(&pack.bytes);
         complete.push(pack.bytes.into());
         self.push(depth + 1, first, digest.as_bytes(), complete);

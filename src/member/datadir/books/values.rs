@@ -37,25 +37,30 @@ impl Books {
     ) -> Result<Option<Salted>, BookError> {
         let place = Place::of(key);
         let name = format!("{}/{place}/{digest}", values(content));
-        let check = |bytes: Bytes| {
-            let damaged = || invalid(&name, "it does not match the digest in its name");
-            Salted::checked(&bytes, &place, digest).ok_or_else(damaged)
+        let Some(bytes) = self.get(&name, FILE_BYTES_MAX as u64)? else {
+            return Ok(None);
         };
-        self.get(&name, FILE_BYTES_MAX as u64)?
-            .map(check)
-            .transpose()
+
+        match Salted::checked(&bytes, &place, digest) {
+            Some(salted) => Ok(Some(salted)),
+            None => Err(invalid(&name, "it does not match the digest in its name")),
+        }
     }
 
     /// Stores a value, or replaces its damaged object.
     pub fn put_value(&self, content: &Digest, salted: &Salted) -> Result<(), BookError> {
-        let (place, digest) = (Place::of(&salted.key), salted.digest());
+        let place = Place::of(&salted.key);
+        let digest = salted.digest();
         let name = format!("{}/{place}/{digest}", values(content));
         self.put(&name, &salted.to_bytes())
     }
 
     /// Returns whether the archive says that the values of `key` have been erased.
     pub fn is_erased(&self, content: &Digest, key: &[u8]) -> Result<bool, BookError> {
-        let is_marked = |key| self.get(&marker(content, key), 0).map(|it| it.is_some());
+        let is_marked = |key| {
+            self.get(&marker(content, key), 0)
+                .map(|object| object.is_some())
+        };
         Ok(is_marked(Some(key))? || is_marked(None)?)
     }
 
@@ -70,43 +75,49 @@ impl Books {
         if keys.is_empty() || self.get(&Self::values_name(content), 0)?.is_none() {
             return Ok(());
         }
-        let (objects, mut marked) = (self.objects(), BTreeSet::new());
-        marked.extend(
-            objects
-                .list(&markers(content))?
-                .into_iter()
-                .map(|it| it.name),
-        );
+
+        let objects = self.objects();
+        let listed = objects.list(&markers(content))?;
+        let marked: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+
         for key in keys {
             let marker = marker(content, *key);
             let is_marked = marked.contains(&marker);
             if is_thorough || !is_marked {
-                let below = key.map(|key| format!("/{}", Place::of(key)));
-                for listed in objects.list(&(values(content) + &below.unwrap_or_default()))? {
+                let folder = match key {
+                    Some(key) => format!("{}/{}", values(content), Place::of(key)),
+                    None => values(content),
+                };
+                for listed in objects.list(&folder)? {
                     objects.erase(&listed.name)?;
                 }
             }
+
             if !is_marked {
                 objects.create(&marker, Bytes::new())?;
             }
         }
+
         Ok(())
     }
 
     /// Erases all values of the book, and their copies among the blocks of `chain`. No member has
     /// a marker for those, because a vote erases them without naming their keys.
     pub fn erase_all(&self, content: &Digest, chain: &Digest) -> Result<(), BookError> {
-        let (objects, folder) = (self.objects(), values(content));
+        let objects = self.objects();
+        let folder = values(content);
         for listed in objects.list(&folder)? {
             let below = listed.name.strip_prefix(&folder);
-            let Some((place, _)) = below.and_then(|it| it.rsplit_once('/')) else {
+            let Some((place, _)) = below.and_then(|path| path.rsplit_once('/')) else {
                 continue;
             };
+
             let copies = objects.list(&format!("{chain}/{FOLDER}{place}"))?;
-            for copy in copies.iter().filter(|it| it.bytes > 0) {
+            for copy in copies.iter().filter(|copy| copy.bytes > 0) {
                 objects.erase(&copy.name)?;
             }
         }
+
         self.erase(content, &[None], true)
     }
 

@@ -24,11 +24,10 @@ impl Settings {
         if self.has_automatic_certificate() {
             return Some(AUTOMATIC_FILES.map(Path::new));
         }
+
         let files = [&*self.api_certificate, &*self.api_key];
-        files
-            .iter()
-            .all(|it| !it.as_os_str().is_empty())
-            .then_some(files)
+        let are_both_set = files.iter().all(|path| !path.as_os_str().is_empty());
+        are_both_set.then_some(files)
     }
 
     /// Returns the URL that a member publishes if it has `address` on the ledger.
@@ -37,18 +36,21 @@ impl Settings {
         if !self.api_url.is_empty() {
             return self.api_url.trim_end_matches('/').to_owned();
         }
+
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         format!("https://{host}:{}", self.config.listen_api.port())
     }
 
     /// Returns the reason why the settings for the ledger's keys are invalid, if they are.
     pub(super) fn key_access_error(&self) -> Option<&'static str> {
-        if self.api_url.is_empty() {
-            let reason = "api_proxy_certificate needs api_url, which is the proxy's address";
-            (!self.api_proxy_certificate.is_empty()).then_some(reason)
-        } else {
-            let reason = "api_url must have the form https://HOST[:PORT][/PATH]";
-            host_of(&self.api_url).is_none().then_some(reason)
+        let has_url = !self.api_url.is_empty();
+        if !has_url && !self.api_proxy_certificate.is_empty() {
+            return Some("api_proxy_certificate needs api_url, which is the proxy's address");
         }
+        if has_url && host_of(&self.api_url).is_none() {
+            return Some("api_url must have the form https://HOST[:PORT][/PATH]");
+        }
+
+        None
     }
 }

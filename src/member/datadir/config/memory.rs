@@ -26,7 +26,9 @@ fn cache_bytes_under(root: &Path) -> u64 {
 
 fn machine_bytes(root: &Path) -> Option<u64> {
     let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
-    let line = text.lines().find_map(|it| it.strip_prefix("MemTotal:"))?;
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -34,17 +36,19 @@ fn machine_bytes(root: &Path) -> Option<u64> {
 /// Returns the memory limits of the process's control groups and of their ancestors.
 fn group_limits(root: &Path) -> Vec<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+
     let mut limits = Vec::new();
     for line in groups.lines() {
         let (mount, names, group) = match Vec::from_iter(line.splitn(3, ':'))[..] {
             // Version 2 has a single hierarchy, whose line names no controllers.
             [_, "", group] => ("sys/fs/cgroup", &["memory.max", "memory.high"][..], group),
-            [_, controllers, group] if controllers.split(',').any(|it| it == "memory") => {
+            [_, controllers, group] if controllers.split(',').any(|name| name == "memory") => {
                 let names = &["memory.limit_in_bytes"][..];
                 ("sys/fs/cgroup/memory", names, group)
             }
             _ => continue,
         };
+
         // In a container, the mount may start at our own group although the path is the host's.
         // The last ancestor is the mount itself, so that case is covered too.
         for ancestor in Path::new(group.trim_start_matches('/')).ancestors() {
@@ -52,6 +56,7 @@ fn group_limits(root: &Path) -> Vec<u64> {
             limits.extend(names.iter().filter_map(|name| read_limit(&dir.join(name))));
         }
     }
+
     limits
 }
 

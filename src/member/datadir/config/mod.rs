@@ -90,9 +90,14 @@ mod pin_text {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Pin>, D::Error> {
         let text = String::deserialize(from)?;
-        let read = (!text.is_empty()).then(|| text.parse());
-        let read = read.transpose();
-        read.map_err(|error| serde::de::Error::custom(format!("pin = {error}")))
+        if text.is_empty() {
+            return Ok(None);
+        }
+
+        let pin = text
+            .parse()
+            .map_err(|error| serde::de::Error::custom(format!("pin = {error}")))?;
+        Ok(Some(pin))
     }
 }
 
@@ -175,6 +180,7 @@ impl Timing {
         let most = usual.progress_timeout_most_ms;
         let times =
             ((members * members / 512) as u64).clamp(1, most / usual.progress_timeout_first_ms);
+
         Self {
             progress_timeout_first_ms: usual.progress_timeout_first_ms * times,
             progress_timeout_least_ms: usual.progress_timeout_least_ms * times,
@@ -199,12 +205,11 @@ impl Timing {
 
     /// Rejects values that cannot work on any machine. The error gives the valid range.
     fn check(&self) -> Result<(), String> {
-        let (first, least, most, resend) = (
-            self.progress_timeout_first_ms,
-            self.progress_timeout_least_ms,
-            self.progress_timeout_most_ms,
-            self.resend_ms,
-        );
+        let first = self.progress_timeout_first_ms;
+        let least = self.progress_timeout_least_ms;
+        let most = self.progress_timeout_most_ms;
+        let resend = self.resend_ms;
+
         let rules = [
             (
                 "progress_timeout_least_ms",
@@ -233,6 +238,7 @@ impl Timing {
                 format!("at least 1 and less than progress_timeout_least_ms ({least})"),
             ),
         ];
+
         match rules.into_iter().find(|(_, _, holds, _)| !holds) {
             None => Ok(()),
             Some((key, value, _, works)) => Err(format!("{key} = {value}: it must be {works}")),
@@ -385,6 +391,7 @@ impl Config {
             path: path.clone(),
             source,
         };
+
         let (_, text) = text_in(dir)?;
         replace_file(&path, text::with_pin(&text, pin).as_bytes()).map_err(failed)
     }
@@ -441,12 +448,14 @@ impl Config {
                 "data must be the path of a directory",
             ),
         ];
-        let broken = rules.into_iter().find(|(holds, _)| !holds);
-        let broken = broken.map(|(_, reason)| reason.to_owned());
-        match broken.or_else(|| self.timing.check().err()) {
-            None => Ok(()),
-            Some(reason) => Err(text::refused(place, reason)),
+
+        if let Some((_, reason)) = rules.into_iter().find(|(holds, _)| !holds) {
+            return Err(text::refused(place, reason.to_owned()));
         }
+
+        self.timing
+            .check()
+            .map_err(|reason| text::refused(place, reason))
     }
 }
 

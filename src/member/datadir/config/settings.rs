@@ -162,11 +162,13 @@ impl Settings {
         scope: Scope,
     ) -> Result<Self, ConfigError> {
         let mut settings = merged(place, text, &variable, scope)?;
+
         let mut hosts_place = place;
         if let Some(list) = variable(API_HOSTS_VARIABLE).filter(|list| !list.is_empty()) {
             settings.api_hosts = Some(list.split(',').map(|name| name.trim().into()).collect());
             hosts_place = API_HOSTS_VARIABLE;
         }
+
         let mut names = settings.api_hosts.iter().flatten();
         if let Some(name) = names.find(|name| !is_host_name(name)) {
             let reason = format!(
@@ -175,6 +177,7 @@ impl Settings {
             );
             return Err(refused(hosts_place, reason));
         }
+
         let files = [
             &settings.api_certificate,
             &settings.api_key,
@@ -189,6 +192,7 @@ impl Settings {
         if let Some(reason) = lacking.or(settings.key_access_error()) {
             return Err(refused(place, reason.into()));
         }
+
         let seconds = settings.api_idle_seconds;
         if !(1..=IDLE_SECONDS_MAX).contains(&seconds) {
             let reason = format!(
@@ -196,17 +200,20 @@ impl Settings {
             );
             return Err(refused(place, reason));
         }
+
         let mib = settings.state_cache_mib;
         if mib > STATE_CACHE_MIB_MAX {
             let reason =
                 format!("state_cache_mib = {mib}: it must be at most {STATE_CACHE_MIB_MAX}");
             return Err(refused(place, reason));
         }
+
         let percent = settings.datagram_loss_percent;
         if percent > 100 {
             let reason = format!("datagram_loss_percent = {percent}: it must be between 0 and 100");
             return Err(refused(place, reason));
         }
+
         Ok(settings)
     }
 
@@ -217,14 +224,18 @@ impl Settings {
         for (key, value) in settings.iter().rev() {
             text = with_string(&text, key, value);
         }
+
         let path = dir.join(CONFIG_FILE);
         // Root must not follow a link of the member's user, and replacing it would be a surprise.
         if path.is_symlink() {
-            let lines = settings.iter().map(|(key, it)| format!("{key} = {it:?}"));
+            let lines = settings
+                .iter()
+                .map(|(key, value)| format!("{key} = {value:?}"));
             let lines = lines.collect::<Vec<_>>().join(" and ");
             let reason = format!("the file is a symbolic link, so add {lines} to it yourself");
             return Err(refused(&path.display().to_string(), reason));
         }
+
         Ok(text)
     }
 
@@ -240,6 +251,7 @@ impl Settings {
             let key = line.split_once(" = ").map_or("", |(key, _)| key);
             RARELY_SET.contains(&key) && defaults.lines().any(|default| default == line)
         };
+
         let all_keys = self.all_keys();
         let lines: Vec<&str> = all_keys.lines().filter(|line| !is_omitted(line)).collect();
         explain(&lines.join("\n"), |key| key.starts_with("api_"))
@@ -287,8 +299,11 @@ pub fn state_cache_bytes(settings: &Settings) -> usize {
 pub fn is_host_name(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let is_label = |label: &str| !label.is_empty() && label.chars().all(is_letter);
-    let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
-    name.split('.').all(is_label) || bracketed.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+    let bracketed = name
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    name.split('.').all(is_label)
+        || bracketed.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
 #[cfg(test)]

@@ -112,6 +112,8 @@ pub(super) fn merged(
     scope: Scope,
 ) -> Result<Settings, ConfigError> {
     let given: Table = toml::from_str(text).map_err(|error| refused(place, at(text, &error)))?;
+
+    // The defaults are about to fill in every key, so first note which ones the operator has set.
     let has_api_hosts = given.contains_key("api_hosts");
     let has_api_open = given.contains_key("api_open")
         || variable("CONSORTIUM_API_OPEN").is_some_and(|given| !given.is_empty());
@@ -119,13 +121,15 @@ pub(super) fn merged(
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
         given.contains_key(*key) || variable(&name).is_some_and(|given| !given.is_empty())
     });
+
     let mut table = defaults();
     for (key, value) in given {
         let Some(known) = table.get_mut(&key) else {
             return Err(refused(place, format!("unknown key `{key}`")));
         };
         if !known.same_type(&value) {
-            let (known, kind) = (known.type_str(), value.type_str());
+            let known = known.type_str();
+            let kind = value.type_str();
             let hint = if value.is_str() {
                 "; write it without quotes"
             } else {
@@ -134,42 +138,61 @@ pub(super) fn merged(
             let reason = format!("{key} = {value}: {kind}, not {known}{hint}");
             return Err(refused(place, reason));
         }
+
         *known = value;
     }
+
     let mut variable_of = BTreeMap::new();
     for (key, value) in &mut table {
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
-        let is_list = value.is_table() || value.is_array();
+        let Some(given) = variable(&name) else {
+            continue;
+        };
+
         // Treat an empty variable as unset, because Docker Compose passes unset variables that way.
-        let given = variable(&name).filter(|given| !given.is_empty() && !is_list);
-        // Earlier releases documented the same variable for `share --tables`.
-        let given = given.filter(|given| key != "tables" || is_engine_name(given));
-        if let Some(given) = given {
-            let wanted = if value.is_bool() {
-                "not true or false"
-            } else {
-                "not a number"
-            };
-            let typed = typed(value, &given);
-            *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
-            variable_of.insert(key.clone(), name);
+        let is_list = value.is_table() || value.is_array();
+        if given.is_empty() || is_list {
+            continue;
         }
+        // Earlier releases documented the same variable for `share --tables`.
+        if key == "tables" && !is_engine_name(&given) {
+            continue;
+        }
+
+        let wanted = if value.is_bool() {
+            "not true or false"
+        } else {
+            "not a number"
+        };
+        let typed = typed(value, &given);
+        *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
+        variable_of.insert(key.clone(), name);
     }
+
     let number = |key: &str| table[key].as_integer();
-    if !has_time_limit && (number("keep_blocks") > Some(0) || number("keep_checkpoints") == Some(1))
-    {
+    let has_chosen_retention =
+        number("keep_blocks") > Some(0) || number("keep_checkpoints") == Some(1);
+    if !has_time_limit && has_chosen_retention {
         table.insert("keep_hours".into(), 0.into());
     }
+
     if scope == Scope::BesideConfig {
         table.extend(Table::try_from(Config::default()).expect("the defaults must be valid TOML"));
     }
+
     let read: Result<Settings, toml::de::Error> = table.clone().try_into();
     let mut settings = read.map_err(|error| match blamed(&table) {
         Some((key, reason)) => refused(variable_of.get(key).map_or(place, String::as_str), reason),
         None => refused(place, error.message().to_owned()),
     })?;
-    settings.api_hosts.take_if(|_| !has_api_hosts);
-    settings.api_open.take_if(|_| !has_api_open);
+
+    if !has_api_hosts {
+        settings.api_hosts = None;
+    }
+    if !has_api_open {
+        settings.api_open = None;
+    }
+
     Ok(settings)
 }
 
@@ -184,9 +207,11 @@ pub(crate) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         for comment in meaning.iter().flat_map(|(_, meaning)| meaning.lines()) {
             explained += &format!("# {comment}\n");
         }
+
         explained += line;
         explained += "\n";
     }
+
     explained
 }
 
@@ -218,6 +243,7 @@ fn at(text: &str, error: &toml::de::Error) -> String {
     let before = text.get(..start).unwrap_or_default();
     let number = before.matches('\n').count();
     let line = text.lines().nth(number).unwrap_or_default().trim();
+
     let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
     format!("line {}, '{line}': {}{hint}", number + 1, error.message())
 }
@@ -231,6 +257,7 @@ fn blamed(table: &Table) -> Option<(&String, String)> {
         let usual = others.insert(key.clone(), value.clone())?;
         let read: Result<Settings, toml::de::Error> = others.try_into();
         let error = read.err()?;
+
         let message = error.message();
         let reason = if usual.is_array() || usual.is_table() {
             format!("{key}: {message}")
@@ -248,9 +275,13 @@ pub(super) fn with_pin(text: &str, pin: &Pin) -> String {
 
 /// Returns `text` with the setting `key` replaced, and all other lines unchanged.
 pub(super) fn with_string(text: &str, key: &str, value: &str) -> String {
+    let is_old = |line: &str| {
+        line.split_once('=')
+            .is_some_and(|(name, _)| name.trim() == key)
+    };
+
     // Put the setting on the first line, because TOML would treat a key after a `[table]` header as
     // part of that table.
-    let is_old = |line: &str| line.split_once('=').is_some_and(|(it, _)| it.trim() == key);
     let mut lines = vec![format!("{key} = {}", Value::from(value))];
     let mut is_table = false;
     for line in text.lines() {
@@ -259,6 +290,7 @@ pub(super) fn with_string(text: &str, key: &str, value: &str) -> String {
             lines.push(line.into());
         }
     }
+
     lines.join("\n") + "\n"
 }
 

@@ -10,8 +10,9 @@
 //! ```
 //!
 //! Invariants:
-//! - A file that has a value's name is complete and durable.
-//! - A value is overwritten and synced before its file is unlinked.
+//! - A file that has a value's name is complete and durable. Enforced by `write_then_rename`.
+//! - A value is overwritten and synced before its file is unlinked. Tested by
+//!   `what_is_forgotten_is_overwritten_and_never_taken_again`.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -70,12 +71,11 @@ impl Salted {
     /// value.
     pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes);
-        let key = reader
-            .u16()
-            .and_then(|length| reader.take(length.into()))
-            .ok()?;
+        let key_bytes = reader.u16().ok()?;
+        let key = reader.take(key_bytes.into()).ok()?;
         let salt = reader.array().ok()?;
         let value = reader.rest();
+
         let fits = (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
         fits.then(|| Self {
             key: bytes.slice_ref(key),
@@ -86,8 +86,9 @@ impl Salted {
 
     /// Like [`Salted::from_bytes`], but also checks the key's directory and the salted digest.
     pub fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
-        let is_it = |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
-        Self::from_bytes(bytes).filter(is_it)
+        let is_expected =
+            |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
+        Self::from_bytes(bytes).filter(is_expected)
     }
 }
 
@@ -188,6 +189,7 @@ impl Files {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => vec![Ok(Err(shard))],
             Err(error) => vec![Err(error)],
         };
+
         let (shards, failed) = match listed(&self.0) {
             Ok(shards) => (shards, None),
             Err(error) => (Vec::new(), Some(Err(error))),
@@ -201,6 +203,7 @@ impl Files {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => Vec::new(),
             names => names?,
         };
+
         let texts = names.iter().map(|name| format!("{shard:02x}/{name}"));
         Ok(texts.filter_map(|text| Place::parse(&text)).collect())
     }
@@ -228,9 +231,11 @@ impl Files {
         let Some(file) = unless_absent(File::open(&path))? else {
             return Ok(None);
         };
+
         let mut bytes = Vec::new();
         let mut bounded = file.take(FILE_BYTES_MAX as u64 + 1);
         bounded.read_to_end(&mut bytes)?;
+
         match Salted::checked(&bytes.into(), place, &digest) {
             None if path.exists() => {
                 let what = "the contents do not match the digest in the name";
@@ -244,8 +249,10 @@ impl Files {
     pub fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
         let place = Place::of(&salted.key);
         self.made(&place)?;
+
         let work = self.path(&place, Name::Work);
         wipe(&work)?;
+
         let name = Name::Value(number, salted.digest());
         let path = self.path(&place, name);
         write_then_rename(&work, &path, &salted.to_bytes(), FileMode::OwnerOnly)
@@ -260,21 +267,26 @@ impl Files {
             self.made(place)?;
             created(&self.path(place, Name::Floor(floor)))?;
         }
+
         let mut gone = names.iter().filter(|name| name.is_below(floor)).peekable();
         if !is_higher && gone.peek().is_none() {
             return Ok(true);
         }
+
         for name in gone.by_ref().take(ERASED_AT_ONCE) {
             self.erase(place, *name)?;
         }
         sync_dir(&self.folder(place))?;
+
         Ok(gone.next().is_none())
     }
 
     /// Overwrites a file with zeros, syncs it and unlinks it.
     pub fn erase(&self, place: &Place, name: Name) -> io::Result<()> {
-        let (path, work) = (self.path(place, name), self.path(place, Name::Work));
+        let path = self.path(place, name);
+        let work = self.path(place, Name::Work);
         wipe(&work)?;
+
         match name {
             Name::Work => Ok(()),
             Name::Floor(_) => unless_absent(fs::remove_file(path)).map(drop),
@@ -294,20 +306,24 @@ impl Files {
     /// Returns the path of a key's directory, creating the directory durably if necessary.
     fn made(&self, place: &Place) -> io::Result<PathBuf> {
         let folder = self.folder(place);
-        if !folder.is_dir() {
-            // One thread at a time writes to a shard, so a shard that exists has been synced.
-            let is_first = !folder.parent().is_some_and(Path::is_dir);
-            let mut builder = DirBuilder::new();
-            builder.recursive(true).mode(0o700).create(&folder)?;
-            // For a new shard, sync all parents, because another thread may have created them
-            // without syncing yet.
-            let above = folder
-                .ancestors()
-                .skip(1)
-                .take(if is_first { 3 } else { 1 });
-            let mut above = above.filter(|path| !path.as_os_str().is_empty());
-            above.try_for_each(sync_dir)?;
+        if folder.is_dir() {
+            return Ok(folder);
         }
+
+        // One thread at a time writes to a shard, so a shard that exists has been synced.
+        let is_new_shard = !folder.parent().is_some_and(Path::is_dir);
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&folder)?;
+
+        // For a new shard, sync all parents, because another thread may have created them
+        // without syncing yet.
+        let levels = if is_new_shard { 3 } else { 1 };
+        for parent in folder.ancestors().skip(1).take(levels) {
+            if !parent.as_os_str().is_empty() {
+                sync_dir(parent)?;
+            }
+        }
+
         Ok(folder)
     }
 }
@@ -327,6 +343,7 @@ pub fn release(files: &Files, place: &Place) -> io::Result<bool> {
     for name in names.iter().take(ERASED_AT_ONCE) {
         files.erase(place, *name)?;
     }
+
     match unless_absent(fs::remove_dir(files.folder(place))) {
         Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
         Ok(_) | Err(_) => Ok(names.len() <= ERASED_AT_ONCE),
@@ -351,9 +368,11 @@ fn wipe(path: &Path) -> io::Result<()> {
     let Some(mut file) = unless_absent(OpenOptions::new().write(true).open(path))? else {
         return Ok(());
     };
+
     let length = file.metadata()?.len();
     io::copy(&mut io::repeat(0).take(length), &mut file)?;
     file.sync_all()?;
+
     fs::remove_file(path)
 }
 

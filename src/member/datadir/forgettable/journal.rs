@@ -45,6 +45,7 @@ impl Journal {
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false);
         let file = options.mode(0o600).open(&self.path)?;
+
         let count = read_count(&file).unwrap_or(0);
         file.write_all_at(place.0.as_bytes(), offset(count))?;
         file.write_all_at(&count.wrapping_add(1).to_le_bytes(), 0)
@@ -58,14 +59,23 @@ impl Journal {
     /// Returns the places that changed between two results of [`Journal::count`], or `None` if the
     /// journal no longer has all of them.
     pub fn between(&self, from: u64, until: u64) -> Option<BTreeSet<Place>> {
-        let is_in_ring = |count: u64| count.checked_sub(from).is_some_and(|it| it < SLOTS);
-        let file = File::open(&self.path).ok().filter(|_| is_in_ring(until))?;
+        let is_in_ring = |count: u64| {
+            count
+                .checked_sub(from)
+                .is_some_and(|distance| distance < SLOTS)
+        };
+        let file = File::open(&self.path).ok()?;
+        if !is_in_ring(until) {
+            return None;
+        }
+
         let places = (from..until).map(|index| {
             let mut digest = [0; SLOT_BYTES as usize];
             file.read_exact_at(&mut digest, offset(index)).ok()?;
             Some(Place(Digest(digest)))
         });
         let places = places.collect::<Option<_>>()?;
+
         // The member may have overwritten the first slots meanwhile.
         is_in_ring(read_count(&file).ok()?).then_some(places)
     }

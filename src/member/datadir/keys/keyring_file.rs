@@ -19,6 +19,7 @@ pub fn read(dir: &Path) -> Result<Keyring, KeyError> {
         Err(KeyError::Missing { .. }) => return Ok(Keyring::default()),
         read => read?,
     };
+
     Keyring::parse(&text).map_err(|error| {
         let what = match error {
             KeyringError::Empty => "it has no key. Delete the file to run without a keyring",

@@ -6,10 +6,13 @@
 //! does not start without that log.
 //!
 //! Invariants:
-//! - Key files are created with mode 0600, in a directory with mode 0700.
+//! - Key files are created with mode 0600, in a directory with mode 0700. Tested by
+//!   `keys_are_private_and_read_back`.
 //! - A key that other users could read or replace is rejected. With
-//!   `CONSORTIUM_KEYS_OF_GROUP=true`, users in the file's Unix group may have such access.
+//!   `CONSORTIUM_KEYS_OF_GROUP=true`, users in the file's Unix group may have such access. Enforced
+//!   by `check_private`.
 //! - An erased key has been overwritten, synced and unlinked, and its directory has been synced.
+//!   Enforced by `erase`.
 
 pub mod keyring_file;
 pub mod protection;
@@ -127,14 +130,14 @@ pub struct Consensus {
 /// permissions are too open or a file cannot be written.
 pub fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> {
     make_private(dir)?;
-    let (identity, consensus) = (fresh_secret(dir)?, fresh_secret(dir)?);
+
+    let identity = fresh_secret(dir)?;
+    let consensus = fresh_secret(dir)?;
+
     write_identity(dir, &identity)?;
-    write_consensus(
-        &dir.join(CONSENSUS_FILE),
-        &consensus,
-        fresh_store(dir)?,
-        None,
-    )?;
+    let store = fresh_store(dir)?;
+    write_consensus(&dir.join(CONSENSUS_FILE), &consensus, store, None)?;
+
     Ok(founder(&identity, &consensus, name, address))
 }
 
@@ -144,7 +147,8 @@ pub fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyErr
 ///
 /// Fails for the same reasons as [`identity`] and [`consensus`].
 pub fn show(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> {
-    let (identity, consensus) = (identity(dir)?, consensus(dir)?);
+    let identity = identity(dir)?;
+    let consensus = consensus(dir)?;
     Ok(founder(&identity, &consensus.secret, name, address))
 }
 
@@ -158,13 +162,18 @@ pub fn show(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> 
 /// Fails if the directory's permissions are too open, or a file cannot be erased or written.
 pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError> {
     check_folder(dir)?;
+
     for name in [NEXT_FILE, CONSENSUS_FILE] {
         let path = dir.join(name);
         if path.exists() {
             erase(&path)?;
         }
     }
-    let store = store.map_or_else(|| fresh_store(dir), Ok)?;
+
+    let store = match store {
+        Some(store) => store,
+        None => fresh_store(dir)?,
+    };
     write_consensus(&dir.join(CONSENSUS_FILE), &fresh_secret(dir)?, store, None)?;
     consensus(dir)
 }
@@ -183,6 +192,7 @@ pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, Ke
     if path.exists() {
         erase(&path)?;
     }
+
     let secret = fresh_secret(dir)?;
     write_consensus(&path, &secret, store, Some(call))?;
     Ok(secret)
@@ -194,10 +204,12 @@ pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, Ke
 ///
 /// Fails if a file cannot be erased or renamed.
 pub fn take_next(dir: &Path) -> Result<(), KeyError> {
-    let (from, to) = (dir.join(NEXT_FILE), dir.join(CONSENSUS_FILE));
+    let from = dir.join(NEXT_FILE);
+    let to = dir.join(CONSENSUS_FILE);
     if to.exists() {
         erase(&to)?;
     }
+
     let renamed = fs::rename(&from, &to).and_then(|()| sync_parent(&to));
     renamed.map_err(failed(&from))
 }
@@ -221,6 +233,7 @@ fn founder(identity: &SecretKey, consensus: &SecretKey, name: &str, address: &st
 /// Fails if the file is missing, unreadable, malformed or accessible to other users.
 pub fn identity(dir: &Path) -> Result<SecretKey, KeyError> {
     check_folder(dir)?;
+
     let path = dir.join(IDENTITY_FILE);
     let text = read_secret(&path)?;
     let fields = Fields::of(&path, &text, IDENTITY_HEAD)?;
@@ -252,6 +265,7 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
     let Some(first) = dirs.first() else {
         return Ok(());
     };
+
     let text = client_text(&fresh_secret(first)?).map_err(failed(first))?;
     let write = |dir: &PathBuf| write_secret(&dir.join(CLIENT_FILE), text.clone());
     dirs.iter().try_for_each(write)
@@ -264,6 +278,7 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
 /// Fails for the same reasons as [`identity`].
 pub fn member(dir: &Path) -> Result<MemberId, KeyError> {
     check_folder(dir)?;
+
     // A protected key need not be decrypted for this.
     match protected::public_key(&read_secret(&dir.join(IDENTITY_FILE))?) {
         Some(public) => Ok(MemberId::of(&public)),
@@ -332,12 +347,14 @@ pub fn read_held(dir: &Path) -> Result<Vec<Consensus>, KeyError> {
             Ok(false) => held.push(read_consensus(path)?),
         }
     }
+
     Ok(held)
 }
 
 fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     let text = read_secret(&path)?;
     let fields = Fields::of(&path, &text, CONSENSUS_HEAD)?;
+
     let mut store = [0; 16];
     hex::decode_to_slice(fields.get("store")?.trim(), &mut store).map_err(|_| {
         KeyError::Damaged {
@@ -345,6 +362,7 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
             what: "'store' is not 32 hex digits",
         }
     })?;
+
     let is_bound = match fields.get("bound")? {
         "yes" => true,
         "no " => false,
@@ -359,6 +377,7 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
             return Err(KeyError::Damaged { path, what });
         }
     };
+
     Ok(Consensus {
         secret: fields.secret()?,
         store: StoreId(store),
@@ -380,10 +399,13 @@ pub fn bind(dir: &Path) -> Result<(), KeyError> {
     let Some(place) = text.find(mark) else {
         return Ok(());
     };
+
     // An editor may have changed the encoding, and with it the position of the mark.
-    if *Zeroizing::new(fs::read(&path).map_err(failed(&path))?) != text.as_bytes() {
+    let is_reencoded = *Zeroizing::new(fs::read(&path).map_err(failed(&path))?) != text.as_bytes();
+    if is_reencoded {
         replace_secret(&path, text)?;
     }
+
     let at = (place + mark.len() - 3) as u64;
     let write = || {
         let file = OpenOptions::new().write(true).open(&path)?;
@@ -406,9 +428,11 @@ pub fn erase(path: &Path) -> Result<(), KeyError> {
         let length = usize::try_from(file.metadata()?.len().min(FILE_BYTES_MAX));
         file.write_all_at(&vec![0; length.unwrap_or_default()], 0)?;
         file.sync_all()?;
+
         fs::remove_file(path)?;
         sync_parent(path)
     };
+
     wipe().map_err(failed(path))
 }
 
@@ -478,6 +502,7 @@ fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> 
 pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let file = File::open(path).map_err(missing_or_failed(path))?;
     check_private(path, 0o600, 0o600)?;
+
     match protected::read_text(file) {
         Ok(text) => Ok(text),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(KeyError::Damaged {
@@ -493,6 +518,7 @@ fn make_private(dir: &Path) -> Result<(), KeyError> {
     if dir.is_dir() {
         return check_folder(dir);
     }
+
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(failed(dir))
 }
@@ -507,8 +533,10 @@ fn check_folder(dir: &Path) -> Result<(), KeyError> {
 fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
     let found = fs::metadata(path).map_err(missing_or_failed(path))?;
     let mode = found.permissions().mode() & 0o777;
+
     let is_of_group = std::env::var(GROUP_VARIABLE).is_ok_and(|given| given == "true");
     let group = if is_of_group { 0o070 } else { 0 };
+
     if mode & !(most | group) != 0 {
         let path = path.into();
         return Err(KeyError::Permissions { path, mode, want });
@@ -551,35 +579,37 @@ impl<'a> Fields<'a> {
     fn of(path: &'a Path, text: &'a str, head: &str) -> Result<Self, KeyError> {
         let mut lines = text.lines();
         if lines.next().map(str::trim_end) != Some(head) {
-            let (path, what) = (
-                path.into(),
-                "its first line does not name the expected kind of key",
-            );
-            return Err(KeyError::Damaged { path, what });
+            return Err(KeyError::Damaged {
+                path: path.into(),
+                what: "its first line does not name the expected kind of key",
+            });
         }
+
         let lines = lines.filter_map(|line| line.split_once(' ')).collect();
         Ok(Self { path, text, lines })
     }
 
     fn get(&self, name: &str) -> Result<&'a str, KeyError> {
-        let found = self.lines.iter().find(|(key, _)| *key == name);
-        found
-            .map(|(_, value)| *value)
-            .ok_or_else(|| KeyError::Damaged {
+        match self.lines.iter().find(|(key, _)| *key == name) {
+            Some((_, value)) => Ok(value),
+            None => Err(KeyError::Damaged {
                 path: self.path.into(),
                 what: "a line is missing",
-            })
+            }),
+        }
     }
 
     fn call(&self) -> Result<Option<Call>, KeyError> {
         let Ok(text) = self.get("call") else {
             return Ok(None);
         };
+
         let read = || {
             let (next, assemble) = text.split_once(' ')?;
-            let (next, assemble) = (next.parse().ok()?, assemble.parse().ok()?);
-            let next = ViewId(next);
-            Some(Call { next, assemble })
+            Some(Call {
+                next: ViewId(next.parse().ok()?),
+                assemble: assemble.parse().ok()?,
+            })
         };
         read().map(Some).ok_or_else(|| KeyError::Damaged {
             path: self.path.into(),
@@ -591,6 +621,7 @@ impl<'a> Fields<'a> {
         if let Some(key) = protected::decrypt(self.text).map_err(failed(self.path))? {
             return Ok(key);
         }
+
         let mut seed = Zeroizing::new([0; 32]);
         let digits = self.get("secret")?.trim();
         hex::decode_to_slice(digits, &mut *seed).map_err(|_| KeyError::Damaged {

@@ -24,15 +24,23 @@ use super::{
 pub fn member_key_files(dir: &Path) -> Result<Vec<PathBuf>, KeyError> {
     let mut files = vec![dir.join(IDENTITY_FILE)];
     files.extend(super::succession::files(dir));
-    files.extend(Some(dir.join(CLIENT_FILE)).filter(|path| path.exists()));
+
+    let shared_client = dir.join(CLIENT_FILE);
+    if shared_client.exists() {
+        files.push(shared_client);
+    }
+
     let clients = dir.join(CLIENTS_DIR);
     // A link is not followed, because root must not be led to change keys elsewhere.
-    if clients.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+    if clients.symlink_metadata().is_ok_and(|found| found.is_dir()) {
         for entry in fs::read_dir(&clients).map_err(failed(&clients))? {
             let path = entry.map_err(failed(&clients))?.path();
-            files.extend(Some(path).filter(|it| it.extension() == Some("key".as_ref())));
+            if path.extension() == Some("key".as_ref()) {
+                files.push(path);
+            }
         }
     }
+
     Ok(files)
 }
 
@@ -55,6 +63,7 @@ pub fn convert<E: From<KeyError>>(
         let reason = "it is a symbolic link, so its target would keep the old contents";
         return Err(failed(path)(io::Error::other(reason)).into());
     }
+
     let is_client = Fields::of(path, &text, CLIENT_HEAD).is_ok();
     let head = if is_client {
         CLIENT_HEAD
@@ -67,6 +76,8 @@ pub fn convert<E: From<KeyError>>(
     } else {
         protected::plain_file(head, &key)
     };
+
+    // Open the old file before it is replaced, because it cannot be reached by name afterwards.
     let flags = OFlags::NOFOLLOW.bits().cast_signed();
     let old = OpenOptions::new()
         .write(true)
@@ -74,6 +85,7 @@ pub fn convert<E: From<KeyError>>(
         .open(path);
     let old = old.map_err(failed(path))?;
     replace(path, &converted)?;
+
     let overwrite = || {
         // Another link to the file may be the operator's backup.
         let found = old.metadata()?;

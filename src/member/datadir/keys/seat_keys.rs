@@ -6,8 +6,11 @@
 //! cannot sign for past views (as in SmartChain, Bessani et al., 2020).
 //!
 //! Invariants:
-//! - A call is always answered with the same key, even after a restart.
-//! - A secret key is erased before the next view starts, unless that view reuses it.
+//! - The newest call is always answered with the same key, even after a restart. Tested by
+//!   `one_key_answers_one_call_also_after_a_restart`.
+//! - A secret key is erased before the next view starts, unless that view reuses it or the key is
+//!   still waiting for admission. Tested by
+//!   `a_seat_that_is_lost_or_carried_over_leaves_one_key_or_none`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -45,10 +48,11 @@ impl SeatKeys {
     pub fn open(dir: &Path, me: MemberId, store: StoreId) -> Result<Self, KeyError> {
         let [present, next] = keys::held(dir)?;
         let other = succession::next(dir)?.or(succession::previous(dir)?);
+
         Ok(Self {
             dir: dir.into(),
             me,
-            other_identity: other.map(|it| MemberId::of(&it.public())),
+            other_identity: other.map(|secret| MemberId::of(&secret.public())),
             store,
             present,
             next,
@@ -99,11 +103,11 @@ impl SeatKeys {
         identity: &SecretKey,
         call: Call,
     ) -> Result<Command, KeyError> {
-        let held = self.next.as_ref().filter(|next| next.call == Some(call));
-        let secret = match held {
-            Some(next) => next.secret.clone(),
+        let secret = match self.called(&call) {
+            Some(secret) => secret,
             None => self.make(call)?,
         };
+
         let proof = KeyProof::make(chain, call.next, &call.assemble, identity, &secret);
         Ok(Command::Key(Box::new(NextKey {
             call,
@@ -120,18 +124,21 @@ impl SeatKeys {
     /// member once before. A key that we generated for such a committee would differ from the key
     /// that the ledger certifies later.
     pub fn may_answer(&self, register: &Register) -> bool {
-        let waits = self.present.as_ref().filter(|key| !key.is_bound);
-        waits.is_none_or(|waits| {
-            let own = register.get(&self.me);
-            let own = own.filter(|own| own.consensus() == Some(waits.secret.public()));
-            own.is_some_and(|own| own.status.is_ready())
-        })
+        let Some(waiting) = self.present.as_ref().filter(|key| !key.is_bound) else {
+            return true;
+        };
+        let Some(own) = register.get(&self.me) else {
+            return false;
+        };
+
+        own.consensus() == Some(waiting.secret.public()) && own.status.is_ready()
     }
 
     fn make(&mut self, call: Call) -> Result<SecretKey, KeyError> {
         self.next = None;
         let held = self.present.as_ref().map(|key| key.secret.public());
         self.made.retain(|made| Some(*made) == held);
+
         let secret = keys::make_next(&self.dir, self.store, call)?;
         self.made.insert(secret.public());
         self.next = Some(Consensus {
@@ -157,6 +164,7 @@ impl SeatKeys {
                 self.erase_used()?;
             }
         }
+
         self.bind(view)?;
         Ok(self.entered(view))
     }
@@ -173,18 +181,21 @@ impl SeatKeys {
             let path = self.dir.join(keys::CONSENSUS_FILE);
             return Err(KeyError::Missing { path });
         }
+
         let (is_present, is_next) = self.seated(view);
         if is_next {
             self.take_next()?;
         } else if !is_present {
             self.erase_used()?;
         }
+
         // The next key may be obsolete, because restoring a snapshot can skip the view that the key
         // was created for.
         let is_past = |key: &Consensus| key.call.is_some_and(|call| call.next <= view.id());
         if self.next.take_if(|key| is_past(key)).is_some() {
             keys::erase(&self.dir.join(keys::NEXT_FILE))?;
         }
+
         self.bind(view)
     }
 
@@ -192,14 +203,14 @@ impl SeatKeys {
     /// This must happen before the key votes.
     fn bind(&mut self, view: &View) -> Result<(), KeyError> {
         let (is_present, _) = self.seated(view);
-        if let Some(present) = self
-            .present
-            .as_mut()
-            .filter(|key| is_present && !key.is_bound)
+        if let Some(present) = &mut self.present
+            && is_present
+            && !present.is_bound
         {
             keys::bind(&self.dir)?;
             present.is_bound = true;
         }
+
         Ok(())
     }
 
@@ -235,6 +246,7 @@ impl SeatKeys {
     fn seated(&self, view: &View) -> (bool, bool) {
         let of_other = || view.key(view.seat_of(&self.other_identity?)?);
         let wanted = self.wanted(view).or_else(of_other);
+
         let has = |key: &Option<Consensus>| {
             key.as_ref()
                 .is_some_and(|key| Some(key.secret.public()) == wanted)

@@ -35,10 +35,9 @@ pub fn offer(dir: &Path) -> Result<SecretKey, KeyError> {
         Some(secret) => secret,
         None => fresh_secret(dir)?,
     };
-    replace_secret(
-        &path,
-        protected::new_file(IDENTITY_HEAD, &secret).map_err(failed(dir))?,
-    )?;
+
+    let text = protected::new_file(IDENTITY_HEAD, &secret).map_err(failed(dir))?;
+    replace_secret(&path, text)?;
     Ok(secret)
 }
 
@@ -82,10 +81,8 @@ pub fn switch(dir: &Path) -> Result<(), KeyError> {
 
 /// Saves the identity key in `from` as the previous identity of the member in `dir`.
 pub fn inherit(dir: &Path, from: &Path) -> Result<(), KeyError> {
-    replace_secret(
-        &dir.join(PREVIOUS_FILE),
-        read_secret(&from.join(IDENTITY_FILE))?,
-    )
+    let text = read_secret(&from.join(IDENTITY_FILE))?;
+    replace_secret(&dir.join(PREVIOUS_FILE), text)
 }
 
 /// Returns the member's previous identity key, until the replacement is complete.
@@ -103,10 +100,10 @@ pub fn retire(dir: &Path, old: &MemberId) -> Result<PathBuf, KeyError> {
 /// Returns the files in `dir` that contain an earlier or a future identity key.
 pub(super) fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let ours = entries.filter(|it| it.file_name().to_string_lossy().starts_with("identity-"));
-    let paths = ours.map(|it| it.path());
-    paths
-        .filter(|it| it.extension().is_some_and(|end| end == "key"))
+    entries
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with("identity-"))
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "key"))
         .collect()
 }
 
@@ -118,7 +115,8 @@ fn read(path: &Path) -> Result<Option<SecretKey>, KeyError> {
 }
 
 fn rename(dir: &Path, from: &str, to: &str) -> Result<(), KeyError> {
-    let (from, to) = (dir.join(from), dir.join(to));
+    let from = dir.join(from);
+    let to = dir.join(to);
     fs::rename(&from, &to)
         .and_then(|()| sync_parent(&to))
         .map_err(failed(&from))

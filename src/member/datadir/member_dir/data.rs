@@ -23,15 +23,19 @@ impl LockedData {
     pub fn lock(dir: &Path) -> Result<Self, DirError> {
         let path = dir.join(&Config::load(dir)?.data);
         folder_access::check_keys(dir)?;
-        let lock = path.is_dir().then(|| Store::hold(&path)).transpose();
-        let lock = lock.map_err(|error| {
-            if matches!(error, StoreError::InUse { .. }) {
-                DirError::InUse { data: path.clone() }
-            } else {
-                error.into()
-            }
-        })?;
-        Ok(Self { path, _lock: lock })
+
+        if !path.is_dir() {
+            return Ok(Self { path, _lock: None });
+        }
+
+        match Store::hold(&path) {
+            Ok(lock) => Ok(Self {
+                path,
+                _lock: Some(lock),
+            }),
+            Err(StoreError::InUse { .. }) => Err(DirError::InUse { data: path }),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Returns whether the data directory exists.
@@ -65,25 +69,30 @@ impl LockedData {
             Some(to) => parent.join(to),
             None => self.path.clone(),
         };
+
         let aside = if place.is_dir() {
-            Some(free_name(&place)?)
+            let aside = free_name(&place)?;
+            fs::rename(&place, &aside)?;
+            Some(aside)
         } else {
             None
         };
-        if let Some(aside) = &aside {
-            fs::rename(&place, aside)?;
-        }
+
         if link.is_some() {
             fs::create_dir_all(&place)?;
+            if let Some(aside) = &aside {
+                fs::set_permissions(&place, fs::metadata(aside)?.permissions())?;
+            }
         }
-        if let (Some(aside), Some(_)) = (&aside, &link) {
-            fs::set_permissions(&place, fs::metadata(aside)?.permissions())?;
-        }
+
         // The rename must be durable before the key changes, because the new key does not match the
         // old data.
-        if let Some(folder) = place.parent().filter(|_| aside.is_some()) {
+        if aside.is_some()
+            && let Some(folder) = place.parent()
+        {
             consortium_util::fs::sync_dir(folder)?;
         }
+
         Ok(aside)
     }
 }
@@ -92,6 +101,7 @@ impl LockedData {
 fn free_name(place: &Path) -> io::Result<PathBuf> {
     let name = place.file_name();
     let name = name.ok_or_else(|| io::Error::other("it has no name"))?;
+
     let mut number = 1_u32;
     loop {
         let mut other = name.to_owned();

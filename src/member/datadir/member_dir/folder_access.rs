@@ -48,6 +48,7 @@ pub fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), N
         Purpose::Read => Access::READ_OK | Access::EXEC_OK,
         Purpose::Run => Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK,
     };
+
     if let Err(error) = fs::metadata(&data)
         && error.kind() == io::ErrorKind::NotFound
     {
@@ -57,10 +58,12 @@ pub fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), N
             Some(_) | None => Ok(()),
         };
     }
+
     may(&data, entered)?;
     for file in ["STORE", "LOCK"] {
         may(&data.join(file), Access::READ_OK)?;
     }
+
     FOLDERS.iter().try_for_each(|name| {
         // Only the database's files need write access. Older log files and snapshot files are never
         // modified.
@@ -82,6 +85,7 @@ fn check_below(path: &Path, entered: Access, file: Access) -> Result<(), NodeErr
     if !found.is_dir() {
         return may(path, file);
     }
+
     may(path, entered)?;
     let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.try_for_each(|entry| check_below(&entry.path(), entered, file))
@@ -93,19 +97,22 @@ fn may(path: &Path, wanted: Access) -> Result<(), NodeError> {
         Ok(()) | Err(rustix::io::Errno::NOENT) => return Ok(()),
         Err(error) => error.into(),
     };
+
     let act = if wanted.contains(Access::WRITE_OK) {
         "write"
     } else {
         "read"
     };
     let me = rustix::process::getuid().as_raw();
-    let whose = fs::metadata(path).map_or_else(
-        |_| String::new(),
-        |found| {
-            let (owner, mode) = (found.uid(), found.mode() & 0o7777);
+    let whose = match fs::metadata(path) {
+        Ok(found) => {
+            let owner = found.uid();
+            let mode = found.mode() & 0o7777;
             format!(", which belongs to user {owner} with mode {mode:04o}")
-        },
-    );
+        }
+        Err(_) => String::new(),
+    };
+
     let what = format!("user {me} cannot {act} {}{whose}", path.display());
     Err(NodeError::System { what, source })
 }

@@ -54,6 +54,7 @@ pub fn fresh_admission(dir: &Path, chain: &Digest, replaces: bool) -> Result<Key
     let config = Config::load(dir)?;
     folder_access::check_keys(dir)?;
     folder_access::check_data(dir, &config, Purpose::Run)?;
+
     let data = dir.join(&config.data);
     let has_log = data.join("log").is_dir();
     let store = match Store::read_id(&data) {
@@ -66,19 +67,23 @@ pub fn fresh_admission(dir: &Path, chain: &Digest, replaces: bool) -> Result<Key
         Err(StoreError::Missing { .. }) => None,
         store => Some(store?),
     };
+
     // Keep the data locked until the key is replaced, so that the member cannot start in between.
     let _lock = store.map(|id| Store::open(&data, id)).transpose()?;
     let [present, next] = keys::held(dir)?;
     let is_fresh = |key: &keys::Consensus| !key.is_bound && key.call.is_none();
+
     let is_intact = present
         .as_ref()
         .is_some_and(|key| key.is_bound && Some(key.store) == store);
     if is_intact && has_log && !replaces {
         return Err(DirError::Intact { dir: dir.into() });
     }
+
     if next.is_some() || !present.as_ref().is_some_and(is_fresh) {
         keys::rotate(dir, store)?;
     }
+
     admission(dir, chain)
 }
 
@@ -92,6 +97,7 @@ pub fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), DirError> {
             served: *chain,
         });
     }
+
     Ok(())
 }
 
@@ -103,6 +109,7 @@ pub fn check_dir(dir: &Path) -> Result<(), DirError> {
     if !fs::metadata(dir).map_err(FileError::at(dir))?.is_dir() {
         return Err(DirError::NotADirectory { dir: dir.into() });
     }
+
     Ok(())
 }
 
@@ -114,13 +121,17 @@ pub fn has_keys(dir: &Path) -> bool {
 /// Copies the `genesis` file to the member in `dir` if it has none.
 pub fn install_genesis(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
     let document = genesis_file(dir)?;
-    if let Some(genesis) = genesis.filter(|_| !document.exists()) {
+    if let Some(genesis) = genesis
+        && !document.exists()
+    {
         let text = fs::read(genesis).map_err(FileError::at(genesis))?;
+
         // A ledger created by `restore` has a state file next to its genesis file. Copy the state
         // first, so that the genesis file never exists without it.
         copy_restored_files(genesis, &document)?;
         write_file(&document, &text)?;
     }
+
     Ok(())
 }
 
@@ -128,11 +139,13 @@ pub fn install_genesis(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
 /// any, to their places next to `to`.
 fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
     for path in [PredecessorState::path, PredecessorState::clients_path] {
-        let (from, to) = (path(from), path(to));
+        let from = path(from);
+        let to = path(to);
         let mut input = match fs::File::open(&from) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened.map_err(FileError::at(&from))?,
         };
+
         let copied = write_durably(&to, |out| io::copy(&mut input, out).map(drop));
         copied.map_err(FileError::at(&to))?;
     }
@@ -143,16 +156,19 @@ fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
 /// key. For example, a member that left earlier has erased its key.
 pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
     install_genesis(dir, genesis)?;
+
     let mut settings = Settings::load(dir)?;
     if !has_settings(dir) {
         settings.api_hosts.get_or_insert_default();
         settings.api_open.get_or_insert(false);
         write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
+
     if keys::held(dir)?.iter().all(Option::is_none) {
         let store = Store::read_id(&dir.join(&settings.config.data)).ok();
         keys::rotate(dir, store)?;
     }
+
     Ok(())
 }
 
@@ -201,6 +217,7 @@ pub fn member_name(dir: &Path) -> Result<String, DirError> {
     if !name.is_empty() {
         return Ok(name);
     }
+
     let last = dir.file_name().map(|name| name.to_string_lossy());
     Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
 }
@@ -228,9 +245,11 @@ pub fn prepare_to_found(dir: &Path, genesis: &Path) -> Result<(), DirError> {
     let mut settings = Settings::load(dir)?;
     let config = &mut settings.config;
     if config.observer || config.pin.is_some() {
-        (config.observer, config.pin) = (false, None);
+        config.observer = false;
+        config.pin = None;
         write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
+
     prepare_to_join(dir, Some(genesis))
 }
 
@@ -245,11 +264,15 @@ pub fn p2p_address(dir: &Path) -> Result<String, DirError> {
     if !has_settings(dir) {
         return Ok(String::new());
     }
+
     let listen = Config::load(dir)?.listen_p2p;
     // A member that has run may have announced another address since.
     let is_new = listen.ip().is_unspecified() && !has_started(dir);
-    let saved = read_text(&dir.join(ADDRESS_FILE)).ok().filter(|_| is_new);
-    Ok(saved.map_or_else(|| listen.to_string(), |it| it.trim().into()))
+    if is_new && let Ok(saved) = read_text(&dir.join(ADDRESS_FILE)) {
+        return Ok(saved.trim().into());
+    }
+
+    Ok(listen.to_string())
 }
 
 /// The identity of a member whose keys, settings and genesis file are consistent.
@@ -281,9 +304,11 @@ pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
 /// Like [`identify`], with settings that are already loaded.
 pub fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo, DirError> {
     let is_plain = settings.api_tls_files().is_none();
-    let (scheme, config) = (if is_plain { "http" } else { "https" }, settings.config);
+    let scheme = if is_plain { "http" } else { "https" };
+    let config = settings.config;
     let member = keys::member(dir)?;
     let genesis = read_own_genesis(dir, &config)?;
+
     let dir = dir.to_owned();
     let name = match (founder(&genesis, member), config.observer) {
         (Some(founder), false) => founder.name.clone(),
@@ -292,6 +317,7 @@ pub fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo, DirEr
         (Some(_), true) => return Err(DirError::FounderAsObserver { dir, member }),
         (None, false) => return Err(DirError::NotAFounder { dir, member }),
     };
+
     Ok(MemberInfo {
         member,
         name,
@@ -315,9 +341,12 @@ pub fn is_dir_name(name: &str) -> bool {
 /// number.
 pub fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
     let folder = |(number, founder): (usize, &Founder)| {
-        let named = is_dir_name(&founder.name).then(|| dir.join(&founder.name));
-        let named = named.filter(|named| has_settings(named));
-        named.unwrap_or_else(|| init::member_dir(dir, number))
+        let named = dir.join(&founder.name);
+        if is_dir_name(&founder.name) && has_settings(&named) {
+            named
+        } else {
+            init::member_dir(dir, number)
+        }
     };
     genesis.founders.iter().enumerate().map(folder).collect()
 }

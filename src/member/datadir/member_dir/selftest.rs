@@ -89,6 +89,7 @@ impl Samples {
         times.sort_unstable();
         let count = times.len();
         let us = |time: &Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+
         Some(Self {
             count,
             fastest_us: us(times.first()?),
@@ -105,18 +106,18 @@ impl Measured {
 
     /// Returns the lowest timeout in milliseconds that works at the 99th percentile.
     pub fn works_ms(&self) -> u64 {
-        (TIMES_LEAST * self.decision_us(|s| s.p99_us)).div_ceil(1_000)
+        (TIMES_LEAST * self.decision_us(|samples| samples.p99_us)).div_ceil(1_000)
     }
 
     /// Returns the lowest timeout in milliseconds that has a comfortable margin.
     pub fn calm_ms(&self) -> u64 {
-        (TIMES_CALM * self.decision_us(|s| s.p99_us)).div_ceil(1_000)
+        (TIMES_CALM * self.decision_us(|samples| samples.p99_us)).div_ceil(1_000)
     }
 
     /// Returns the lowest timeout in milliseconds that could work if every sync and round trip were
     /// as fast as the fastest one measured.
     pub fn floor_ms(&self) -> u64 {
-        (TIMES_LEAST * self.decision_us(|s| s.fastest_us)).div_ceil(1_000)
+        (TIMES_LEAST * self.decision_us(|samples| samples.fastest_us)).div_ceil(1_000)
     }
 
     /// Assesses the configured timeouts strictly, as `config check` does.
@@ -141,9 +142,12 @@ impl Measured {
     /// Explains why the timeout in `timing` is too short or has too little margin. The text
     /// includes the measurements and the values that would work.
     pub fn explain(&self, timing: &Timing, works_ms: u64) -> String {
-        let (least, calm) = (timing.progress_timeout_least_ms, self.calm_ms());
+        let least = timing.progress_timeout_least_ms;
+        let calm = self.calm_ms();
         let ms = |us: u64| format!("{}.{:03} ms", us / 1_000, us % 1_000);
-        let samples = |s: &Samples| format!("{} to {}", ms(s.fastest_us), ms(s.p99_us));
+        let samples =
+            |samples: &Samples| format!("{} to {}", ms(samples.fastest_us), ms(samples.p99_us));
+
         format!(
             "progress_timeout_least_ms = {least}: collecting a batch takes {}, a round trip with \
              {} takes {}, and a sync in {} takes {}. Use at least {works_ms}, or {calm} for a safe \
@@ -176,6 +180,7 @@ pub fn measure(data: &Path, peers: &[String], needed: usize) -> io::Result<Measu
     let parent = data.parent().unwrap_or(data);
     let place = if data.is_dir() { data } else { parent };
     let (round_trip, peers_answered) = round_trips(peers, needed)?;
+
     Ok(Measured {
         sync: syncs(place)?,
         place: place.to_owned(),
@@ -197,6 +202,7 @@ pub fn try_timing(
         let what = format!("self-test in {}", dir.join(&config.data).display());
         NodeError::System { what, source }
     })?;
+
     match measured.judge_start(&config.timing) {
         Verdict::Calm => {}
         Verdict::Tight => {
@@ -209,6 +215,7 @@ pub fn try_timing(
             return Err(ConfigError::Refused { place, reason }.into());
         }
     }
+
     Ok(())
 }
 
@@ -218,17 +225,17 @@ pub fn try_timing(
 ///
 /// Fails if the temporary file cannot be written.
 pub fn run(dir: &Path, config: &Config, genesis: &Genesis, me: &MemberId) -> io::Result<Measured> {
-    let founders = genesis.founders.iter().map(|founder| {
+    let mut addresses = Vec::new();
+    for founder in &genesis.founders {
         let id = MemberId::of(&founder.identity);
-        (id, founder)
-    });
-    let others = founders.filter(|(id, _)| id != me);
-    let addresses = others.map(|(id, founder)| {
-        let neighbours = &config.neighbours;
-        let address = neighbours.address_of(&id, &founder.name, &founder.address);
-        address.to_owned()
-    });
-    let addresses: Vec<String> = addresses.collect();
+        if id != *me {
+            let address = config
+                .neighbours
+                .address_of(&id, &founder.name, &founder.address);
+            addresses.push(address.to_owned());
+        }
+    }
+
     let needed = Sizes::of(genesis.founders.len().max(1)).q - 1;
     measure(&dir.join(&config.data), &addresses, needed)
 }
@@ -238,6 +245,8 @@ fn syncs(place: &Path) -> io::Result<Samples> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).open(&path);
     let measured = file.and_then(|mut file| time_syncs(&mut file));
+
+    // Remove the file even if the measurement has failed.
     let removed = fs::remove_file(&path);
     let times = measured?;
     removed?;
@@ -249,13 +258,16 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
     file.write_all(&vec![0; SYNCS_MAX * WRITE_BYTES])?;
     file.sync_all()?;
     file.seek(SeekFrom::Start(0))?;
-    let (start, mut times) = (Instant::now(), Vec::new());
+
+    let start = Instant::now();
+    let mut times = Vec::new();
     while times.len() < SYNCS_MAX && (times.is_empty() || start.elapsed() < SYNCS_TIME_MAX) {
         file.write_all(&[1; WRITE_BYTES])?;
         let before = Instant::now();
         file.sync_data()?;
         times.push(before.elapsed());
     }
+
     Ok(times)
 }
 
@@ -264,7 +276,8 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
 fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> {
     let (sender, receiver) = sync_channel(PEERS_MAX);
     for peer in peers.iter().filter(|peer| !peer.is_empty()).take(PEERS_MAX) {
-        let (sender, peer) = (sender.clone(), peer.clone());
+        let sender = sender.clone();
+        let peer = peer.clone();
         // Resolving a name can take long, so the thread is detached and we wait only until a
         // deadline.
         let time_connects = move || sender.send(Samples::of(time_connects(&peer)));
@@ -273,12 +286,14 @@ fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> 
             .spawn(time_connects)?;
     }
     drop(sender);
+
     let deadline = Instant::now() + KNOCKS_TIME_MAX;
     let mut answers: Vec<Samples> = Vec::new();
     while let Ok(answer) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now()))
     {
         answers.extend(answer);
     }
+
     answers.sort_by_key(|samples| samples.p99_us);
     let slowest = needed.clamp(1, answers.len().max(1)) - 1;
     match answers.get(slowest) {

@@ -36,6 +36,7 @@ impl CheckedTiming {
             selftest::run(dir, &info.config, &info.genesis, &info.member)
                 .map_err(FileError::at(&dir.join(&info.config.data)))
         };
+
         let mut measured = measure()?;
         for _ in 1..SELFTESTS_MAX {
             if measured.judge(timing) != Verdict::Deadly {
@@ -43,6 +44,7 @@ impl CheckedTiming {
             }
             measured = std::cmp::min_by_key(measured, measure()?, Measured::works_ms);
         }
+
         let verdict = measured.judge(timing);
         if verdict == Verdict::Deadly {
             return Err(DirError::TimeoutTooShort {
@@ -50,6 +52,7 @@ impl CheckedTiming {
                 reason: measured.explain(timing, measured.works_ms()),
             });
         }
+
         Ok(Self {
             progress_timeout_least_ms: timing.progress_timeout_least_ms,
             works_ms: measured.works_ms(),

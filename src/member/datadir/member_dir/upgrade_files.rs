@@ -38,6 +38,7 @@ pub fn read_consent(dir: &Path) -> Result<Option<LedgerRules>, ConfigError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(ConfigError::Read { path, source }),
     };
+
     match toml::from_str(&text) {
         Ok(ConsentFile { format, revision }) => Ok(Some(LedgerRules::new(format, revision))),
         Err(error) => Err(ConfigError::Refused {
@@ -58,6 +59,7 @@ pub fn write_consent(dir: &Path, wanted: LedgerRules) -> Result<(), ConfigError>
         wanted.format(),
         wanted.revision()
     );
+
     let path = dir.join(CONSENT_FILE);
     replace_file(&path, text.as_bytes()).map_err(|source| ConfigError::Read { path, source })
 }
@@ -78,7 +80,9 @@ impl Fence {
         supported: LedgerRules,
     ) -> Result<Self, NodeError> {
         let stored = Store::requirement(data)?;
-        let required = stored.map_or(founded, |it| LedgerRules::new(it.format, it.revision));
+        let required = stored.map_or(founded, |stored| {
+            LedgerRules::new(stored.format, stored.revision)
+        });
         if !supported.covers(required) {
             return Err(unsupported(format!(
                 "{} needs a program that supports {required}, but this one supports only \
@@ -86,18 +90,21 @@ impl Fence {
                 data.display()
             )));
         }
+
         let data = data.into();
         Ok(Self { data, required })
     }
 
     /// Durably excludes the programs that do not support `rules`.
     pub fn raise(&mut self, rules: LedgerRules) -> Result<(), StoreError> {
-        if !self.required.covers(rules) {
-            let format = rules.format().max(self.required.format());
-            let revision = rules.revision().max(self.required.revision());
-            Store::require(&self.data, Requirement { format, revision })?;
-            self.required = LedgerRules::new(format, revision);
+        if self.required.covers(rules) {
+            return Ok(());
         }
+
+        let format = rules.format().max(self.required.format());
+        let revision = rules.revision().max(self.required.revision());
+        Store::require(&self.data, Requirement { format, revision })?;
+        self.required = LedgerRules::new(format, revision);
         Ok(())
     }
 }

@@ -26,13 +26,16 @@ pub(crate) struct Entries<R> {
 /// Reads the names from `input`, which has `bytes` bytes. Malformed input gives an error of the
 /// kind [`io::ErrorKind::InvalidData`].
 pub(crate) fn read<R: Read>(input: R, bytes: u64) -> io::Result<(Names, Entries<R>)> {
-    let (mut input, mut names) = (input.take(bytes), Names::new());
+    let mut input = input.take(bytes);
     require(array(&mut input)? == *HEAD)?;
+
+    let mut names = Names::new();
     for _ in 0..number(&mut input)? {
         let name = (PublicKey(Digest(array(&mut input)?)), number(&mut input)?);
         require(names.last_key_value().is_none_or(|(last, _)| *last < name))?;
         names.insert(name, Height(number(&mut input)?));
     }
+
     let entries_left = number(&mut input)?;
     Ok((
         names,
@@ -53,6 +56,7 @@ impl<R: Read> Entries<R> {
     fn part(&mut self) -> io::Result<Bytes> {
         let length = u32::from_le_bytes(array(&mut self.input)?);
         require(u64::from(length) <= self.input.limit())?;
+
         let mut part = vec![0; length as usize];
         self.input.read_exact(&mut part)?;
         Ok(part.into())
@@ -66,6 +70,7 @@ impl<R: Read> Iterator for Entries<R> {
         if self.entries_left == 0 && self.input.limit() == 0 {
             return None;
         }
+
         Some(self.entry().inspect_err(|_| {
             self.entries_left = 0;
             self.input.set_limit(0);
@@ -80,14 +85,17 @@ pub(crate) fn write(
     entries: impl Iterator<Item = Entry>,
 ) -> io::Result<()> {
     out.write_all(HEAD)?;
+
     out.write_all(&(names.len() as u64).to_le_bytes())?;
     for ((client, sequence), last) in names {
         out.write_all(client.as_bytes())?;
         out.write_all(&sequence.to_le_bytes())?;
         out.write_all(&last.0.to_le_bytes())?;
     }
+
     // The number of entries is known only at the end.
-    let (count_offset, mut count) = (out.stream_position()?, 0u64);
+    let count_offset = out.stream_position()?;
+    let mut count = 0u64;
     out.write_all(&count.to_le_bytes())?;
     for entry in entries {
         let (key, value) = entry?;
@@ -98,6 +106,7 @@ pub(crate) fn write(
         }
         count += 1;
     }
+
     out.seek(SeekFrom::Start(count_offset))?;
     out.write_all(&count.to_le_bytes())
 }

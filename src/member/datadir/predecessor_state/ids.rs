@@ -16,17 +16,20 @@ pub(super) type Ids = Vec<Arc<IdChunk>>;
 /// Reads the ids, if `input` starts with any.
 pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
     let mut ids = Ids::new();
-    if input.fill_buf()?.starts_with(HEAD) {
-        input.consume(HEAD.len());
-        for _ in 0..number(input)? {
-            // A chunk is far shorter than this limit, which only protects against a damaged length.
-            let length = u16::try_from(number(input)?).unwrap_or(0);
-            let chunk = IdChunk::from_bytes(&bytes(input, length)?);
-            require(chunk.is_some())?;
-            ids.extend(chunk.map(Arc::new));
-        }
-        require(!ids.is_empty())?;
+    if !input.fill_buf()?.starts_with(HEAD) {
+        return Ok(ids);
     }
+    input.consume(HEAD.len());
+
+    for _ in 0..number(input)? {
+        // A chunk is far shorter than this limit, which only protects against a damaged length.
+        let length = u16::try_from(number(input)?).unwrap_or(0);
+        let chunk = IdChunk::from_bytes(&bytes(input, length)?);
+        require(chunk.is_some())?;
+        ids.extend(chunk.map(Arc::new));
+    }
+
+    require(!ids.is_empty())?;
     Ok(ids)
 }
 
@@ -43,14 +46,17 @@ fn number(input: &mut impl Read) -> io::Result<u32> {
 
 /// Writes the ids, or nothing if there are none.
 pub(super) fn write(out: &mut impl Write, ids: &[Arc<IdChunk>]) -> io::Result<()> {
-    if !ids.is_empty() {
-        out.write_all(HEAD)?;
-        out.write_all(&(ids.len() as u32).to_le_bytes())?;
+    if ids.is_empty() {
+        return Ok(());
     }
+
+    out.write_all(HEAD)?;
+    out.write_all(&(ids.len() as u32).to_le_bytes())?;
     for chunk in ids {
         let bytes = chunk.to_bytes();
         out.write_all(&(bytes.len() as u32).to_le_bytes())?;
         out.write_all(&bytes)?;
     }
+
     Ok(())
 }

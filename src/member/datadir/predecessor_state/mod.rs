@@ -11,10 +11,10 @@
 //!
 //! Invariants:
 //! - The entries of a file are streamed, and are compared with the genesis file whenever they are
-//!   loaded into an application.
+//!   loaded into an application. Enforced by `fill_while`.
 //! - The names are compared with the genesis file before they are used. That needs only the
 //!   application's state digest, so a member notes that digest in a file and skips the entries at
-//!   later starts. A wrong note fails the comparison, and is then ignored.
+//!   later starts. A wrong note fails the comparison, and is then ignored. Enforced by `open`.
 
 mod file;
 mod ids;
@@ -54,14 +54,14 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 pub struct PredecessorState {
     names: Arc<Names>,
     ids: Ids,
-    source: Source,
+    source: EntrySource,
     /// The membership list of the captured ledger. A state file does not store it.
     register: Option<Arc<Register>>,
 }
 
 /// The place from which the application's entries are read.
 #[derive(Clone)]
-enum Source {
+enum EntrySource {
     Memory(Vec<(Bytes, Bytes)>),
     Application(Arc<dyn Application>),
     /// A state file, with the state digest that its entries must give.
@@ -71,7 +71,7 @@ enum Source {
     },
 }
 
-impl Default for Source {
+impl Default for EntrySource {
     fn default() -> Self {
         Self::Memory(Vec::new())
     }
@@ -127,20 +127,21 @@ impl PredecessorState {
     /// Like [`PredecessorState::capture`], but copies all entries into memory.
     #[doc(hidden)]
     pub fn of(ledger: &Ledger, application: &dyn Application) -> Self {
-        Self::new(ledger, Source::Memory(application.entries().collect()))
+        Self::new(ledger, EntrySource::Memory(application.entries().collect()))
     }
 
     /// Captures the state that `ledger` would pass on to a successor.
     #[doc(hidden)]
     pub fn capture(ledger: &Ledger, application: Arc<dyn Application>) -> Self {
-        Self::new(ledger, Source::Application(application))
+        Self::new(ledger, EntrySource::Application(application))
     }
 
-    fn new(ledger: &Ledger, source: Source) -> Self {
+    fn new(ledger: &Ledger, source: EntrySource) -> Self {
         let mut names = ledger.used();
         for expiry in names.values_mut() {
             expiry.0 = expiry.0.saturating_sub(ledger.height().0);
         }
+
         Self {
             names: Arc::new(names),
             ids: ledger.ids_for_successor(),
@@ -165,8 +166,8 @@ impl PredecessorState {
     #[doc(hidden)]
     pub fn reader(&self) -> Option<Arc<dyn Reader>> {
         match &self.source {
-            Source::Application(application) => Some(application.reader()),
-            Source::Memory(_) | Source::File { .. } => None,
+            EntrySource::Application(application) => Some(application.reader()),
+            EntrySource::Memory(_) | EntrySource::File { .. } => None,
         }
     }
 
@@ -198,12 +199,16 @@ impl PredecessorState {
         if genesis.successor_of.is_none() {
             return Ok(None);
         }
+
         if let Some(digest) = noted_digest(document)
             && let Ok(state) = Self::open(genesis, document, |_| Ok(digest))
         {
             return Ok(state);
         }
-        let (mut done, total, mut logged_at) = (0, Self::file_bytes(document), Instant::now());
+
+        let mut done = 0;
+        let total = Self::file_bytes(document);
+        let mut logged_at = Instant::now();
         Self::verify(genesis, document, make(), &mut |bytes| {
             done += bytes;
             if logged_at.elapsed() >= PROGRESS_EVERY {
@@ -225,6 +230,7 @@ impl PredecessorState {
         if application.paged().is_some() {
             application.use_store(page_store::discarding());
         }
+
         Self::open(genesis, document, |entries| {
             let entries = entries.inspect(|entry| progress(entry_bytes(entry)));
             load_entries(&mut *application, entries).map(|()| application.state_digest())
@@ -240,24 +246,28 @@ impl PredecessorState {
         let Some(predecessor) = &genesis.successor_of else {
             return Ok(None);
         };
+
         let path = Self::path(document);
         let (ids, names, entries) = read(&path).map_err(|error| unreadable(&path, error.into()))?;
         let digest = state_digest(entries).map_err(|error| unreadable(&path, error))?;
+
         let got = whole_digest(genesis.parameters.application_name(), &digest, &names, &ids);
         let want = predecessor.state_digest;
         if got != want {
             return Err(PredecessorStateError::Other { path, got, want });
         }
+
         if !ids.is_empty()
             && let Err(error) = Ledger::genesis(genesis).with_ids(IdScope::Agreed, ids.clone())
         {
             let what = error.to_string();
             return Err(PredecessorStateError::Damaged { path, what });
         }
+
         Ok(Some(Self {
             names: Arc::new(names),
             ids,
-            source: Source::File { path, digest },
+            source: EntrySource::File { path, digest },
             register: None,
         }))
     }
@@ -276,6 +286,7 @@ impl PredecessorState {
         if ledger.height() > Height(0) {
             return ledger;
         }
+
         let ledger = ledger.with_ids(IdScope::Agreed, self.ids.clone());
         ledger.expect("the ids must come from a ledger, or from a file that has been checked")
     }
@@ -290,21 +301,23 @@ impl PredecessorState {
     #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         match &self.source {
-            Source::File { path, .. } => Self::file_bytes(path),
-            Source::Memory(_) => 0,
-            Source::Application(application) => {
+            EntrySource::File { path, .. } => Self::file_bytes(path),
+            EntrySource::Memory(_) => 0,
+            EntrySource::Application(application) => {
                 let resources = application.reader().usage().resources.into_iter();
-                let stored = resources.filter(|it| it.resource == Resource::StoredBytes);
-                stored.map(|it| it.accounts.values().sum::<u64>()).sum()
+                let stored = resources.filter(|usage| usage.resource == Resource::StoredBytes);
+                stored
+                    .map(|usage| usage.accounts.values().sum::<u64>())
+                    .sum()
             }
         }
     }
 
     fn entries(&self) -> io::Result<Box<dyn Iterator<Item = Entry> + '_>> {
         Ok(match &self.source {
-            Source::Memory(entries) => Box::new(entries.iter().cloned().map(Ok)),
-            Source::Application(application) => Box::new(application.entries().map(Ok)),
-            Source::File { path, .. } => Box::new(read(path)?.2),
+            EntrySource::Memory(entries) => Box::new(entries.iter().cloned().map(Ok)),
+            EntrySource::Application(application) => Box::new(application.entries().map(Ok)),
+            EntrySource::File { path, .. } => Box::new(read(path)?.2),
         })
     }
 
@@ -324,9 +337,10 @@ impl PredecessorState {
         should_continue: &dyn Fn(u64) -> bool,
     ) -> Result<(), PredecessorStateError> {
         let (path, digest) = match &self.source {
-            Source::File { path, digest } => (path.as_path(), Some(*digest)),
-            Source::Memory(_) | Source::Application(_) => (Path::new("the state"), None),
+            EntrySource::File { path, digest } => (path.as_path(), Some(*digest)),
+            EntrySource::Memory(_) | EntrySource::Application(_) => (Path::new("the state"), None),
         };
+
         let entries = self
             .entries()
             .map_err(|error| unreadable(path, error.into()))?;
@@ -337,11 +351,14 @@ impl PredecessorState {
                 Err(io::ErrorKind::Interrupted.into())
             }
         });
+
         load_entries(application, entries).map_err(|error| unreadable(path, error))?;
         if digest.is_some_and(|digest| digest != application.state_digest()) {
-            let (path, what) = (path.into(), "it does not match the genesis file".into());
+            let path = path.into();
+            let what = "it does not match the genesis file".into();
             return Err(PredecessorStateError::Damaged { path, what });
         }
+
         Ok(())
     }
 
@@ -365,10 +382,13 @@ impl PredecessorState {
             if fs::symlink_metadata(path).is_ok() {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
-            let entries = self.entries()?.inspect(|it| progress(entry_bytes(it)));
+            let entries = self
+                .entries()?
+                .inspect(|entry| progress(entry_bytes(entry)));
             ids::write(out, &self.ids)?;
             file::write(out, &self.names, entries)
         });
+
         let path = path.into();
         written.map_err(|source| PredecessorStateError::Io { path, source })
     }
@@ -376,7 +396,7 @@ impl PredecessorState {
 
 /// Notes the state digest next to the state file, so that later starts skip its entries.
 pub fn note_checked(state: &PredecessorState) {
-    if let Source::File { path, digest } = &state.source
+    if let EntrySource::File { path, digest } = &state.source
         && noted_digest(path) != Some(*digest)
     {
         let note = path.with_extension(CHECKED);
@@ -398,15 +418,18 @@ fn whole_digest(
     hasher.update(&(application_name.len() as u64).to_le_bytes());
     hasher.update(application_name.as_bytes());
     hasher.update(state_digest.as_bytes());
+
     hasher.update(&(names.len() as u64).to_le_bytes());
     for ((client, sequence), Height(last)) in names {
         hasher.update(client.as_bytes());
         hasher.update(&sequence.to_le_bytes());
         hasher.update(&last.to_le_bytes());
     }
+
     for chunk in ids {
         hasher.update(&chunk.to_bytes());
     }
+
     hasher.finish()
 }
 
@@ -419,6 +442,7 @@ fn read(path: &Path) -> io::Result<(Ids, Names, file::Entries<BufReader<File>>)>
     let input = File::open(path)?;
     let bytes = input.metadata()?.len();
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+
     let ids = ids::read(&mut input)?;
     let rest = bytes.saturating_sub(input.stream_position()?);
     file::read(input, rest).map(|(names, entries)| (ids, names, entries))
@@ -437,13 +461,15 @@ fn load_entries(
     application: &mut dyn Application,
     entries: impl Iterator<Item = Entry>,
 ) -> Result<(), RestoreError> {
-    let (is_sorted, mut last) = (application.paged().is_some(), Bytes::new());
+    let is_sorted = application.paged().is_some();
+    let mut last = Bytes::new();
     let mut entries = entries.map(|entry| {
         let (key, value) = entry?;
         file::require(!is_sorted || key > last)?;
         last = key.clone();
         Ok((key, value))
     });
+
     application.load(&mut entries, 0)
 }
 
@@ -453,6 +479,7 @@ fn unreadable(path: &Path, error: RestoreError) -> PredecessorStateError {
         let what = error.to_string();
         return PredecessorStateError::Damaged { path, what };
     };
+
     if source.kind() == io::ErrorKind::NotFound {
         PredecessorStateError::Missing { path }
     } else if source.kind() == io::ErrorKind::InvalidData {
@@ -471,8 +498,10 @@ pub(crate) fn write_durably(
     let draft = draft_path(path);
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, File::create(&draft)?);
     let written = write(&mut out).and_then(|()| out.into_inner()?.sync_all());
+
     // The partial file may be what has filled the disk.
     written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+
     fs::rename(&draft, path)?;
     sync_parent(path)
 }

@@ -38,7 +38,7 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
         ids: vec![Arc::new(IdChunk::from_bytes(&chunk).expect("a chunk"))],
-        source: Source::Memory(kv.entries().collect()),
+        source: EntrySource::Memory(kv.entries().collect()),
         register: None,
     };
     (carried, kv)

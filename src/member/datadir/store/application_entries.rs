@@ -46,9 +46,11 @@ impl<'a> ApplicationEntries<'a> {
 
 impl SavedEntries for ApplicationEntries<'_> {
     fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>> {
-        if self.read.is_multiple_of(STRETCH) && !(self.should_continue)() {
+        let should_continue = self.should_continue;
+        if self.read.is_multiple_of(STRETCH) && !should_continue() {
             return Err(io::Error::other(UNREAD));
         }
+
         self.read += 1;
         self.entries.next(self.tables).map_err(io::Error::other)
     }

@@ -6,9 +6,9 @@
 //!
 //! Invariants:
 //! - Notes are only for display. They are not part of the ledger's state, and a member that starts
-//!   from a checkpoint lacks the earlier ones.
+//!   from a checkpoint lacks the earlier ones. Enforced by `AuditNotes`.
 //! - A note is dropped when nothing in the register refers to it, so the register's limits also
-//!   bound the notes.
+//!   bound the notes. Enforced by `drop_unused`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -67,16 +67,22 @@ impl Notes {
                 self.names.insert(*id, (request.name.clone(), false));
             }
         }
-        for (id, member) in register.members().filter(|(_, it)| !it.name.is_empty()) {
+
+        for (id, member) in register
+            .members()
+            .filter(|(_, member)| !member.name.is_empty())
+        {
             self.names.insert(*id, (member.name.clone(), true));
         }
+
         for (id, ballot) in register.ballots() {
             let invited = register.invited_name(id).map(str::to_owned);
             let proposal = Proposal::Motion(ballot.motion.clone(), invited);
             self.proposals.insert(*id, proposal);
         }
+
         let ballots = register.application_ballots();
-        for (id, ballot) in ballots.filter(|(_, it)| it.operation.len() <= bytes_max) {
+        for (id, ballot) in ballots.filter(|(_, ballot)| ballot.operation.len() <= bytes_max) {
             // Copy the operation, because it may be a slice of a large batch.
             let copy = || Proposal::Operation(Bytes::copy_from_slice(&ballot.operation));
             self.proposals.entry(*id).or_insert_with(copy);
@@ -92,25 +98,28 @@ impl Notes {
 
     /// Adds the addresses that the block at `height` has put into `register`.
     fn add_addresses(&mut self, height: Height, register: &Register) {
-        let entries = register.audit().entries().rev().map(|(_, it)| it);
+        let entries = register.audit().entries().rev().map(|(_, entry)| entry);
         let moves = entries
-            .take_while(|it| it.height >= height)
-            .filter(|it| sets_address(&it.deed));
-        for id in moves.filter_map(|it| it.member) {
-            let address = register.get(&id).map(|it| it.address.clone());
-            self.addresses.extend(address.map(|it| ((height, id), it)));
+            .take_while(|entry| entry.height >= height)
+            .filter(|entry| sets_address(&entry.deed));
+
+        for id in moves.filter_map(|entry| entry.member) {
+            if let Some(member) = register.get(&id) {
+                self.addresses.insert((height, id), member.address.clone());
+            }
         }
     }
 
     /// Drops the notes that nothing in `register` refers to.
     fn drop_unused(&mut self, register: &Register) {
-        let own = register.ballots().map(|(id, it)| (*id, it.opened));
+        let own = register.ballots().map(|(id, ballot)| (*id, ballot.opened));
         let moved = register
             .application_ballots()
-            .map(|(id, it)| (*id, it.opened));
+            .map(|(id, ballot)| (*id, ballot.opened));
         let (mut ballots, mut heights): (BTreeSet<_>, BTreeSet<_>) = own.chain(moved).unzip();
         let mut members: BTreeSet<MemberId> = register.members().map(|(id, _)| *id).collect();
         members.extend(register.requests().map(|(id, ..)| *id));
+
         for (_, entry) in register.audit().entries() {
             heights.insert(entry.height);
             members.extend(entry.by.into_iter().chain(entry.member));
@@ -118,9 +127,10 @@ impl Notes {
                 ballots.insert(id);
             }
         }
+
         self.addresses
             .retain(|(height, _), _| heights.contains(height));
-        heights.extend(register.name_changes().map(|it| it.height));
+        heights.extend(register.name_changes().map(|change| change.height));
         self.times_us.retain(|height, _| heights.contains(height));
         self.names.retain(|id, _| members.contains(id));
         self.proposals.retain(|id, _| ballots.contains(id));
@@ -178,11 +188,8 @@ impl AuditNotes {
     pub fn save(&self, batch: &mut Batch) {
         let held = &mut *self.lock();
         if std::mem::take(&mut held.is_unsaved) {
-            batch.put(
-                META,
-                AUDIT_NOTES,
-                codec::encode(&(&held.notes, &held.notes.addresses)),
-            );
+            let row = codec::encode(&(&held.notes, &held.notes.addresses));
+            batch.put(META, AUDIT_NOTES, row);
         }
     }
 

@@ -62,25 +62,30 @@ impl DiskUsage {
         let measure = |path: &Path, but: &Path| {
             fs::symlink_metadata(path).map_or(0, |found| taken(path, &found, but))
         };
+
         let mut known = self
             .forgettable
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let start = Instant::now();
-        let (bytes, _) = *match known.filter(|(_, until)| start < *until) {
-            Some(fresh) => known.insert(fresh),
-            None => {
+        let bytes = match *known {
+            Some((bytes, until)) if start < until => bytes,
+            Some(_) | None => {
                 let shard = |index: u64| values.join(format!("{index:02x}"));
                 let mut keys = fs::read_dir(shard(0)).into_iter().flatten();
                 let bytes = if keys.nth(SHARD_KEYS_MAX).is_some() {
-                    let sample = (0..SAMPLED_SHARDS).map(|it| measure(&shard(it), &self.data));
+                    let sample =
+                        (0..SAMPLED_SHARDS).map(|index| measure(&shard(index), &self.data));
                     sample.sum::<u64>() * (256 / SAMPLED_SHARDS)
                 } else {
                     measure(&values, &self.data)
                 };
-                known.insert((bytes, start + start.elapsed() * REST_FACTOR))
+
+                *known = Some((bytes, start + start.elapsed() * REST_FACTOR));
+                bytes
             }
         };
+
         bytes + measure(&self.data, &values)
     }
 
@@ -105,6 +110,7 @@ impl DiskUsage {
         if known.is_measuring || known.measured.as_ref().is_some_and(is_fresh) {
             return false;
         }
+
         known.is_measuring = true;
         true
     }
@@ -124,6 +130,7 @@ fn taken(path: &Path, found: &Metadata, but: &Path) -> u64 {
     if !found.is_dir() {
         return own;
     }
+
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let entries = entries.filter(|entry| entry.path() != but);
     let below = entries.filter_map(|entry| {

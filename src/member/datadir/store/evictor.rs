@@ -33,8 +33,10 @@ impl Evictor {
         let Some(sender) = self.sender().clone() else {
             return eviction();
         };
+
         if let Err(unsent) = sender.send(eviction) {
-            (unsent.0)();
+            let eviction = unsent.0;
+            eviction();
         }
     }
 

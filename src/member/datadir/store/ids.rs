@@ -36,9 +36,12 @@ pub fn rows(
 
 /// Adds the net effect of `changes` to `batch`. Most of them replace the same last chunk.
 pub(crate) fn put(batch: &mut Batch, mut changes: Vec<IdChange>) {
+    // The sort is stable and `dedup_by_key` keeps the first of equal items, so reversing the list
+    // keeps the newest change of each chunk.
     changes.reverse();
     changes.sort_by_key(|change| (change.scope, change.number));
     changes.dedup_by_key(|change| (change.scope, change.number));
+
     for change in changes {
         let key = key(change.scope, change.number);
         match change.chunk {
@@ -61,6 +64,7 @@ pub fn load(
             if !should_continue() {
                 return Ok(Err(UNREAD.into()));
             }
+
             for (_, row) in page? {
                 let Some(chunk) = IdChunk::from_bytes(&row) else {
                     return Ok(Err("a stored chunk of ids is malformed".into()));
@@ -68,10 +72,12 @@ pub fn load(
                 chunks.push(Arc::new(chunk));
             }
         }
+
         ledger = match ledger.with_ids(scope, chunks) {
             Ok(ledger) => ledger,
             Err(error) => return Ok(Err(error.to_string())),
         };
     }
+
     Ok(Ok(ledger))
 }

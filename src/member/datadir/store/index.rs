@@ -109,7 +109,8 @@ pub fn client_and_sequence(result: &StoredResult) -> (PublicKey, u64) {
 /// Returns the results of the executed and duplicate transactions in an applied block, in order and
 /// with long results truncated.
 pub fn kept(applied: &Applied) -> Vec<StoredResult> {
-    let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
+    let mut kept = kept_whole(applied);
+    let mut truncated = HashMap::new();
     for StoredResult { executed, .. } in &mut kept {
         if is_long(&executed.outcome) {
             let shared = truncated.entry(executed.outcome_digest);
@@ -117,6 +118,7 @@ pub fn kept(applied: &Applied) -> Vec<StoredResult> {
             executed.outcome = shared.clone();
         }
     }
+
     kept
 }
 
@@ -138,6 +140,7 @@ pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
             | Verdict::Busy
             | Verdict::NotListed => continue,
         };
+
         kept.push(StoredResult {
             client: answer.client,
             client_sequence: answer.sequence,
@@ -145,6 +148,7 @@ pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
             place,
         });
     }
+
     kept
 }
 
@@ -264,13 +268,16 @@ impl Index {
             let upto = recent.results.range(..=height);
             upto.map(|(_, kept)| Arc::clone(kept)).collect()
         };
+
         let mut memory = ByPlace::default();
         let mut take = |kept: &[StoredResult]| {
-            let ended = |one: &&StoredResult| one.executed.expiry >= height;
-            for one in kept.iter().filter(ended) {
-                memory.put(&(one.client, one.client_sequence), &one.executed);
+            for result in kept {
+                if result.executed.expiry >= height {
+                    memory.put(&(result.client, result.client_sequence), &result.executed);
+                }
             }
         };
+
         let from = height.minus(span).0.to_be_bytes();
         let range = Range::between(&from, &height.next().0.to_be_bytes());
         for page in pages(&*self.tables, RESULTS, range, RESULT_ROWS_AT_ONCE) {
@@ -281,7 +288,10 @@ impl Index {
                 }
             }
         }
-        recent.iter().for_each(|kept| take(kept));
+
+        for kept in &recent {
+            take(kept);
+        }
         Ok(memory)
     }
 
@@ -329,6 +339,7 @@ impl Index {
     pub fn applied(&self, applied: &Applied, kept: Arc<Vec<StoredResult>>) {
         let height = applied.block.header.height;
         let long_results = long_results::of_block(applied);
+
         let mut recent = self.write();
         recent.long_results.extend(long_results);
         if let Some(first) = applied.receipts.first() {
@@ -336,6 +347,7 @@ impl Index {
         }
         recent.results.insert(height, kept);
         drop(recent);
+
         self.receipts.applied(applied);
         if let Some(register) = &applied.register {
             self.audit_notes.applied(&applied.block.header, register);
@@ -393,17 +405,17 @@ impl Index {
                 unsaved,
             )
         };
+
         let from = Range::starting_at(&height.0.to_be_bytes());
         let stored = self
             .tables
             .scan(CERTIFICATES, &from, Direction::Forward, 1)?;
         let stored = stored.first().and_then(|(key, value)| {
-            Some((
-                Height(u64::from_be_bytes(key[..].try_into().ok()?)),
-                place(value)?,
-            ))
+            let height = Height(u64::from_be_bytes(key[..].try_into().ok()?));
+            Some((height, place(value)?))
         });
         let first = [stored, recent].into_iter().flatten().min();
+
         // Also look in the snapshot store, which keeps the certificates of reconfiguration blocks
         // after the log has been pruned. It may have a certificate that is closer to `height` than
         // any in the log.
@@ -412,6 +424,7 @@ impl Index {
         if let Some(at) = step.filter(|at| first.is_none_or(|(first, _)| *at <= first)) {
             return Ok(self.step(at)?.map(|step| step.certificate));
         }
+
         match self.kept_record(first.map(|(_, position)| position))? {
             None => Ok(unsaved),
             Some(Record::Certificate(certificate)) => Ok(Some(certificate)),
@@ -452,23 +465,26 @@ impl Index {
         if let Some(kept) = self.read().results.get(&height) {
             return Ok(Arc::clone(kept));
         }
+
         let mut range = Range::prefix(&height.0.to_be_bytes());
-        let (mut kept, mut long) = (Vec::new(), HashMap::new());
+        let mut kept = Vec::new();
+        let mut long = HashMap::new();
         loop {
             let rows =
                 self.tables
                     .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
             for (_, row) in &rows {
-                for mut one in decode_results(row)? {
+                for mut result in decode_results(row)? {
                     // Earlier releases stored a copy of a long result for every transaction.
-                    let executed = &mut one.executed;
+                    let executed = &mut result.executed;
                     if is_long(&executed.outcome) {
                         let shared = long.entry(executed.outcome_digest);
                         executed.outcome = shared.or_insert(executed.outcome.clone()).clone();
                     }
-                    kept.push(one);
+                    kept.push(result);
                 }
             }
+
             let Some((last, _)) = rows.get(RESULT_ROWS_AT_ONCE - 1) else {
                 return Ok(Arc::new(kept));
             };
@@ -483,14 +499,17 @@ impl Index {
         if !is_truncated(executed) {
             return Ok(Some(executed.outcome.clone()));
         }
+
         // Check memory first, because the result may move from memory to the database meanwhile.
         let digest = &executed.outcome_digest;
         if let Some(long) = self.read().long_results.get(digest) {
             return Ok(Some(long.outcome.clone()));
         }
+
         if let Some(outcome) = long_results::load(&*self.tables, digest)? {
             return Ok(Some(outcome));
         }
+
         self.inline_results
             .load(&*self.tables, executed.height, digest)
     }
@@ -516,6 +535,7 @@ impl Index {
         if recent.is_some() {
             return Ok(recent);
         }
+
         let below = Range::between(&[], &sequence.saturating_add(1).to_be_bytes());
         let rows = self.tables.scan(SEQUENCES, &below, Direction::Reverse, 1)?;
         let height = rows.first().and_then(|(_, row)| row[..].try_into().ok());
@@ -601,6 +621,7 @@ impl Archive for Index {
             .snapshot_store
             .newest()
             .map_or(Height(0), |held| held.taken.height);
+
         let first = or_log_error(self.first_block().map(|first| first.or(Some(base.next()))));
         first.unwrap_or(Height(1))
     }
@@ -608,6 +629,7 @@ impl Archive for Index {
     fn shorter(&self, from: Height) -> Option<Height> {
         let taken = self.snapshot_store.newest()?.taken;
         let file_bytes = u64::from(self.files.file_bytes);
+
         // The first log files are smaller, so convert the position to a number of full-size files.
         let count = |place: Position| self.files.bytes_below(place.file) / file_bytes;
         let file = |height| Ok(self.block_place(height)?.map(count));

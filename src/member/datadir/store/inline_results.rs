@@ -39,13 +39,18 @@ impl InlineResults {
         let Some(key) = self.row_key(tables, height, digest)? else {
             return Ok(None);
         };
+
         // The block may have been pruned since it was scanned.
         let Some(row) = tables.get(RESULTS, &key)? else {
             return Ok(None);
         };
-        let mut all = decode_results(&row)?.into_iter().map(|one| one.executed);
-        let whole = all.find(|one| one.outcome_digest == *digest && is_long(&one.outcome));
-        Ok(whole.map(|one| one.outcome))
+
+        let mut all = decode_results(&row)?
+            .into_iter()
+            .map(|result| result.executed);
+        let whole =
+            all.find(|executed| executed.outcome_digest == *digest && is_long(&executed.outcome));
+        Ok(whole.map(|executed| executed.outcome))
     }
 
     fn row_key(
@@ -59,29 +64,34 @@ impl InlineResults {
         if let Some(keys) = blocks.get(&height) {
             return Ok(keys.get(digest).cloned());
         }
+
         let keys = scan(tables, height)?;
         let key = keys.get(digest).cloned();
         if !keys.is_empty() {
-            if blocks.values().map(HashMap::len).sum::<usize>() + keys.len() > RESULTS_MAX {
+            let cached: usize = blocks.values().map(HashMap::len).sum();
+            if cached + keys.len() > RESULTS_MAX {
                 blocks.clear();
             }
             blocks.insert(height, keys);
         }
+
         Ok(key)
     }
 }
 
 fn scan(tables: &dyn Tables, height: Height) -> Result<RowKeys, IndexError> {
-    let (mut keys, mut range) = (RowKeys::new(), Range::prefix(&height.0.to_be_bytes()));
+    let mut keys = RowKeys::new();
+    let mut range = Range::prefix(&height.0.to_be_bytes());
     loop {
         let rows = tables.scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
         for (key, row) in &rows {
-            for one in decode_results(row)? {
-                if is_long(&one.executed.outcome) {
-                    keys.insert(one.executed.outcome_digest, key.clone());
+            for result in decode_results(row)? {
+                if is_long(&result.executed.outcome) {
+                    keys.insert(result.executed.outcome_digest, key.clone());
                 }
             }
         }
+
         let Some((last, _)) = rows.get(RESULT_ROWS_AT_ONCE - 1) else {
             return Ok(keys);
         };

@@ -49,10 +49,12 @@ pub fn of_block(applied: &Applied) -> LongResults {
         if let Verdict::Executed(executed) = &answer.verdict
             && is_long(&executed.outcome)
         {
-            let (outcome, height) = (executed.outcome.clone(), executed.height);
+            let outcome = executed.outcome.clone();
+            let height = executed.height;
             found.insert(executed.outcome_digest, LongResult { outcome, height });
         }
     }
+
     found
 }
 
@@ -70,7 +72,8 @@ pub fn is_truncated(executed: &Executed) -> bool {
 
 /// Commits `results`. This must precede the commit of the rows that refer to them.
 pub(crate) fn store(tables: &dyn Tables, results: &LongResults) -> Result<(), TableError> {
-    let (mut batch, mut batch_bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut batch_bytes = 0;
     for (digest, LongResult { outcome, height }) in results {
         let stored = last_height(tables, digest)?;
         if stored.is_none() {
@@ -81,11 +84,13 @@ pub(crate) fn store(tables: &dyn Tables, results: &LongResults) -> Result<(), Ta
         if stored < Some(*height) {
             batch.put(LONG_RESULTS, key(HEIGHT, digest), height.0.to_be_bytes());
         }
+
         if batch_bytes >= COMMIT_BYTES {
             tables.commit(std::mem::replace(&mut batch, Batch::new()))?;
             batch_bytes = 0;
         }
     }
+
     if batch.is_empty() {
         return Ok(());
     }
@@ -119,10 +124,12 @@ pub(crate) fn prune(tables: &dyn Tables, height: Height) -> Result<(), TableErro
                 batch.delete(LONG_RESULTS, key);
             }
         }
+
         if !batch.is_empty() {
             tables.commit(batch)?;
         }
     }
+
     Ok(())
 }
 

@@ -64,6 +64,7 @@ pub fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookupEr
                 found.ok_or_else(|| absent(format!("batch {digest}")))?
             }
         };
+
         let batch: Batch = codec::decode(&bytes, codec::ENCODED_BYTES_MAX).map_err(|error| {
             IndexError::Damaged {
                 what: "a batch".into(),
@@ -72,6 +73,7 @@ pub fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookupEr
         })?;
         groups.extend(batch.groups);
     }
+
     Ok(groups)
 }
 
@@ -103,16 +105,17 @@ pub fn transaction(
     if certified.header.height < executed.height {
         return Err(absent("a certificate that covers the transaction"));
     }
+
     let kept = index.results(executed.height)?;
-    let is_it = |one: &&StoredResult| {
-        one.place.is_some() && (one.client, one.client_sequence) == (client, sequence)
+    let is_wanted = |result: &&StoredResult| {
+        result.place.is_some() && result.client == client && result.client_sequence == sequence
     };
     let kept = kept
         .iter()
-        .find(is_it)
+        .find(is_wanted)
         .ok_or_else(|| absent("its receipt"))?;
-    let receipt = receipt_of(kept);
-    let receipt = receipt.ok_or_else(|| absent("its receipt"))?;
+    let receipt = receipt_of(kept).ok_or_else(|| absent("its receipt"))?;
+
     let size = certified.header.receipts.size;
     let path = index
         .receipt_log()
@@ -120,15 +123,18 @@ pub fn transaction(
             tree.inclusion_proof(receipt.sequence, size)
         })?
         .map_err(|error| absent(format!("its path: {error}")))?;
+
     let block = index.block_at(executed.height)?;
     let block = block.ok_or_else(|| absent("its block"))?;
     // Transaction groups of two clients can have the same digest, as the client is not hashed.
     let mut groups = groups(index, &block)?.into_iter();
     let group = groups.find(|group| group.client == client && group.digest() == receipt.group);
+
     let outcome = whole_result(index, &kept.executed)?;
     if outcome.digest() != receipt.outcome {
         return Err(absent("its whole result"));
     }
+
     Ok(TransactionProof {
         header: certified.header.clone(),
         certificate: certified.certificate.clone(),
@@ -158,6 +164,7 @@ pub fn steps(index: &Index, header: &Header) -> Result<Option<Vec<Step>>, Lookup
     if header.view.0 > STEPS_MAX as u64 {
         return Ok(None);
     }
+
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
     let steps = view_chain::steps(index, ViewId(1), Opened::of(header), most)?;
     Ok((steps.len() as u64 == header.view.0).then_some(steps))

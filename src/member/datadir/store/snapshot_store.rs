@@ -7,9 +7,10 @@
 //! each view after view 0. A step is the certified reconfiguration block that started the view.
 //!
 //! Invariants:
-//! - A snapshot becomes available only after all of its segments are durable.
-//! - A snapshot has a proof only if a quorum has certified it.
-//! - Pruning never deletes a step.
+//! - A snapshot becomes available only after all of its segments are durable. Enforced by `list`.
+//! - A snapshot has a proof only if that proof describes exactly this snapshot. The store relies on
+//!   its caller to have verified the quorum's certificate. Enforced by `proved_by`.
+//! - Pruning never deletes a step. Enforced by `keep`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
@@ -129,6 +130,7 @@ impl SnapshotStore {
             known: RwLock::default(),
             disk_usage: DiskUsage::new(data),
         };
+
         let known = snapshot_store.read_directories()?;
         snapshot_store.known = RwLock::new(known);
         Ok(snapshot_store)
@@ -141,6 +143,7 @@ impl SnapshotStore {
                 known.steps.insert(height, view);
             }
         }
+
         for name in names(&self.snapshots)? {
             let Some(height) = parse_snapshot(&name) else {
                 continue;
@@ -156,6 +159,7 @@ impl SnapshotStore {
                 }
             }
         }
+
         Ok(known)
     }
 
@@ -167,14 +171,18 @@ impl SnapshotStore {
         let Some(bytes) = read_sealed(&self.snapshots, name)? else {
             return Ok(None);
         };
+
         let path = self.snapshots.join(name);
-        let read = read_snapshot(&bytes).filter(|(taken, _)| taken.height == height);
-        let (taken, manifest) = read.ok_or_else(|| {
-            wrong(
-                &path,
-                "the file does not describe a snapshot of this height",
-            )
-        })?;
+        let (taken, manifest) = match read_snapshot(&bytes) {
+            Some((taken, manifest)) if taken.height == height => (taken, manifest),
+            Some(_) | None => {
+                return Err(wrong(
+                    &path,
+                    "the file does not describe a snapshot of this height",
+                ));
+            }
+        };
+
         let proof = self.proof(&taken)?;
         Ok(Some(StoredSnapshot {
             taken,
@@ -188,14 +196,16 @@ impl SnapshotStore {
         let Some(bytes) = read_sealed(&self.snapshots, &name)? else {
             return Ok(None);
         };
+
         let path = self.snapshots.join(&name);
         let proof: Proof = codec::decode(&bytes, ENCODED_BYTES_MAX)
             .map_err(|error| wrong(&path, &error.to_string()))?;
-        if proof.body.taken() == *taken {
-            Ok(Some(proof))
-        } else {
-            Err(wrong(&path, "the proof belongs to a different snapshot"))
+
+        if proof.body.taken() != *taken {
+            return Err(wrong(&path, "the proof belongs to a different snapshot"));
         }
+
+        Ok(Some(proof))
     }
 
     /// Returns the pack files, which contain the segments of all snapshots.
@@ -247,6 +257,7 @@ impl SnapshotStore {
                 let piece: Piece = piece.into();
                 let id = piece.id();
                 ids.push(id);
+
                 let leaf = id.and_then(|id| self.read().pieces.get(&id).copied());
                 match leaf.filter(|leaf| self.packs.has(&leaf.digest)) {
                     Some(leaf) => Segment::Stored(leaf),
@@ -255,31 +266,42 @@ impl SnapshotStore {
             }),
             application: whole.application,
         };
-        let (mut begun, mut cut, mut is_synced) = (Instant::now(), 0, true);
+
+        let mut begun = Instant::now();
+        let mut cut = 0;
+        let mut is_synced = true;
         let mut rests_left = rests.min(RESTS_MAX);
         let (manifest, taken) = whole.cut(segment_bytes, |leaf, segment| {
-            is_synced &= !self.packs.append(&leaf.digest, &segment)?;
+            let is_new = self.packs.append(&leaf.digest, &segment)?;
+            is_synced &= !is_new;
             cut += segment.len();
             if cut >= SLICE_BYTES {
                 if !is_synced {
                     self.packs.sync()?;
                 }
+
                 // Leave processor time and disk bandwidth for votes, especially because all members
                 // take their snapshots at the same time.
                 let rest = (begun.elapsed() * RESTS).min(REST_MAX).min(rests_left);
                 thread::park_timeout(rest);
                 rests_left -= rest;
+
                 if !should_continue() {
                     return Err(PackError::Ended);
                 }
-                (begun, cut, is_synced) = (Instant::now(), 0, true);
+
+                begun = Instant::now();
+                cut = 0;
+                is_synced = true;
             }
             Ok(())
         })?;
+
         // The application's pieces are the last segments.
         let pieces = ids.into_iter().rev().zip(manifest.leaves().iter().rev());
         let pieces = pieces.filter_map(|(id, leaf)| Some((id?, *leaf))).collect();
         self.write().pieces = pieces;
+
         self.list(taken, manifest)?;
         Ok(taken)
     }
@@ -288,8 +310,10 @@ impl SnapshotStore {
     /// first, and then writes the snapshot's manifest.
     pub fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
         self.packs.sync()?;
+
         let bytes = write_snapshot(&taken, &manifest);
         write_sealed(&self.snapshots, &snapshot_name(taken.height), &bytes)?;
+
         self.write().catalog.insert(StoredSnapshot {
             taken,
             manifest,
@@ -350,10 +374,12 @@ impl SnapshotStore {
         let Some(view) = self.read().steps.get(&height).copied() else {
             return Ok(None);
         };
+
         let name = step_name(view, height);
         let Some(bytes) = read_sealed(&self.views, &name)? else {
             return Ok(None);
         };
+
         let step = Step::from_bytes(&bytes).map(Some);
         step.map_err(|error| wrong(&self.views.join(name), &error.to_string()))
     }
@@ -377,8 +403,10 @@ pub fn certify(store: &SnapshotStore, proof: &Proof) -> Result<bool, SnapshotSto
     let Some(proved) = store.catalog().proved_by(proof) else {
         return Ok(false);
     };
+
     let name = checkpoint_name(proved.taken.height);
     write_sealed(&store.snapshots, &name, &codec::encode(proof))?;
+
     store.write().catalog.insert(proved);
     Ok(true)
 }
@@ -400,6 +428,7 @@ pub fn keep(store: &SnapshotStore, keep: &BTreeSet<Height>) -> Result<u64, Snaps
             }
         }
     }
+
     // The deletions must be durable before the segments are removed.
     consortium_util::fs::sync_dir(&store.snapshots).map_err(|source| SnapshotStoreError::Io {
         path: store.snapshots.clone(),
@@ -411,12 +440,14 @@ pub fn keep(store: &SnapshotStore, keep: &BTreeSet<Height>) -> Result<u64, Snaps
 /// Writes each manifest and proof again from memory if its file is damaged or missing.
 pub fn repair_descriptions(store: &SnapshotStore) -> Result<(), SnapshotStoreError> {
     for held in store.held() {
-        let (height, proof) = (held.taken.height, held.proof.as_ref());
+        let height = held.taken.height;
+        let proof = held.proof.as_ref();
         let manifest = (
             snapshot_name(height),
             write_snapshot(&held.taken, &held.manifest),
         );
-        let proof = proof.map(|it| (checkpoint_name(height), codec::encode(it).to_vec()));
+        let proof = proof.map(|proof| (checkpoint_name(height), codec::encode(proof).to_vec()));
+
         for (name, bytes) in std::iter::once(manifest).chain(proof) {
             if !matches!(read_sealed(&store.snapshots, &name), Ok(Some(_))) {
                 tracing::error!(name, "a file of a snapshot is damaged; writing it again");
@@ -441,10 +472,12 @@ pub fn evict_from_cache(store: &SnapshotStore) {
 /// Durably stores a step of the view chain, which is a reconfiguration block with its
 /// certificate.
 pub fn add_step(store: &SnapshotStore, step: &Step) -> Result<(), SnapshotStoreError> {
-    let (height, view) = (step.header.height, step.body.next);
+    let height = step.header.height;
+    let view = step.body.next;
     if store.read().steps.contains_key(&height) {
         return Ok(());
     }
+
     write_sealed(&store.views, &step_name(view, height), &step.to_bytes())?;
     store.write().steps.insert(height, view);
     Ok(())
@@ -456,11 +489,13 @@ pub fn forget_steps(store: &SnapshotStore, first: ViewId) -> Result<(), Snapshot
     let is_earlier = |name: &String| parse_step(name).is_some_and(|(view, _)| view < first);
     let mut names = names(&store.views)?;
     names.retain(|name| !is_earlier(name));
+
     // Delete the newest first, so that a crash leaves no gap.
     for name in names.into_iter().rev() {
         let path = store.views.join(name);
         fs::remove_file(&path).map_err(|source| SnapshotStoreError::Io { path, source })?;
     }
+
     store.write().steps.retain(|_, view| *view < first);
     Ok(())
 }
@@ -483,7 +518,10 @@ impl Stock for SnapshotStore {
             .steps()
             .into_iter()
             .find(|(_, started)| *started == view);
-        found.map_or(Ok(None), |(height, _)| self.step(height))
+        match found {
+            Some((height, _)) => self.step(height),
+            None => Ok(None),
+        }
     }
 
     fn block(&self, _: Height) -> Option<Block> {
@@ -512,10 +550,12 @@ fn names(dir: &Path) -> Result<Vec<String>, SnapshotStoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(source) => return Err(failed(source)),
     };
+
     let mut names = Vec::new();
     for entry in entries {
         names.extend(entry.map_err(failed)?.file_name().into_string());
     }
+
     names.sort_unstable();
     Ok(names)
 }
@@ -558,7 +598,8 @@ pub fn parse_checkpoint(name: &str) -> Option<Height> {
 /// reconfiguration block.
 pub fn parse_step(name: &str) -> Option<(ViewId, Height)> {
     let (view, height) = name.strip_suffix(".step")?.split_once('-')?;
-    let (view, height) = (ViewId(view.parse().ok()?), Height(height.parse().ok()?));
+    let view = ViewId(view.parse().ok()?);
+    let height = Height(height.parse().ok()?);
     (step_name(view, height) == name).then_some((view, height))
 }
 
@@ -573,6 +614,7 @@ fn write_snapshot(taken: &Taken, manifest: &Manifest) -> Vec<u8> {
         bytes.extend_from_slice(&leaf.bytes.to_le_bytes());
         bytes.extend_from_slice(leaf.digest.as_bytes());
     }
+
     bytes
 }
 
@@ -590,12 +632,18 @@ fn read_snapshot(bytes: &[u8]) -> Option<(Taken, Manifest)> {
             digest: Digest(bytes[5..].try_into().ok()?),
         })
     };
+
     // `Taken` has a fixed encoded length.
     let head = codec::encode(&Taken::default()).len();
     let (head, rest) = bytes.split_at_checked(head)?;
     let taken: Taken = codec::decode(head, ENCODED_BYTES_MAX).ok()?;
-    let (leaves, behind) = rest.as_chunks::<LEAF_BYTES>();
-    let leaves: Option<Vec<Leaf>> = leaves.iter().map(leaf).collect();
-    let manifest = Manifest::new(leaves.filter(|_| behind.is_empty())?).ok()?;
+
+    let (leaves, remainder) = rest.as_chunks::<LEAF_BYTES>();
+    if !remainder.is_empty() {
+        return None;
+    }
+
+    let leaves: Vec<Leaf> = leaves.iter().map(leaf).collect::<Option<_>>()?;
+    let manifest = Manifest::new(leaves).ok()?;
     (manifest.root() == taken.manifest).then_some((taken, manifest))
 }

@@ -5,9 +5,11 @@
 //! and the newest run wins if they have the same key. `state_runs` decides which runs exist.
 //!
 //! Invariants:
-//! - A missing row is reported as damage, and never ends a run early.
+//! - A missing row is reported as damage, and never ends a run early. Tested by
+//!   `a_run_that_lost_a_row_or_got_one_is_damaged`.
 //! - A reader has one row of each run in memory, unless an entry is longer. From the table of the
-//!   old database format, it reads a few MiB at a time.
+//!   old database format, it reads a few MiB at a time. Tested by
+//!   `old_rows_that_are_long_are_read_a_few_at_a_time`.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -88,8 +90,10 @@ impl RunWriter {
             let length = u32::try_from(bytes.len()).ok();
             length.expect("an application's key or value must be under 4 GiB")
         };
+
         self.run.entries += 1;
         self.run.removed += u64::from(value.is_none());
+
         let lengths = u64::from(value.map_or(GONE, length)) << 32 | u64::from(length(key));
         self.write(&lengths.to_le_bytes(), batch);
         self.write(key, batch);
@@ -99,11 +103,13 @@ impl RunWriter {
     /// Appends bytes. A row boundary can fall anywhere within an entry.
     fn write(&mut self, mut bytes: &[u8], batch: &mut Batch) {
         self.run.bytes += bytes.len() as u64;
+
         loop {
             let room = ROW_BYTES - self.row.len();
             let Some((now, later)) = bytes.split_at_checked(room) else {
                 return self.row.extend_from_slice(bytes);
             };
+
             self.row.extend_from_slice(now);
             self.put(batch);
             self.row.reserve(ROW_BYTES.next_power_of_two()); // includes the row's checksum
@@ -128,14 +134,14 @@ impl RunWriter {
 
 /// A source of entries in key order.
 #[derive(Clone, Debug)]
-pub(crate) enum Source {
+pub(crate) enum MergeInput {
     /// A run, and the index of the next row to read.
     Run(Run, u32),
     /// The rows of [`STATE`] from this key on, or `None` when all have been read.
     Rows(Option<Vec<u8>>),
 }
 
-impl Source {
+impl MergeInput {
     /// Returns the next bytes in the format of a run, or `None` at the end.
     fn read(&mut self, tables: &dyn Tables) -> Result<Option<Vec<u8>>, TableError> {
         match self {
@@ -156,8 +162,9 @@ impl Source {
                     bytes.extend_from_slice(&key);
                     bytes.extend_from_slice(&value);
                 })?;
+
                 *self = Self::Rows(next);
-                Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
+                Ok((!bytes.is_empty()).then_some(bytes))
             }
         }
     }
@@ -179,27 +186,33 @@ pub(crate) fn old_rows(
     mut take: impl FnMut(Row),
 ) -> Result<Option<Vec<u8>>, TableError> {
     let mut range = Range::starting_at(from);
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     while count < most && bytes < OLD_BYTES_AT_ONCE {
         let rows = tables.scan(STATE, &range, Direction::Forward, OLD_ROWS_TOGETHER)?;
         let Some((last, _)) = rows.last() else {
             return Ok(None);
         };
         range.from = [last, &[0][..]].concat();
+
         count += rows.len();
         let lengths = rows.iter().map(|(key, value)| key.len() + value.len());
         bytes += lengths.sum::<usize>();
         rows.into_iter().for_each(&mut take);
     }
+
     Ok(Some(range.from))
 }
 
 /// Returns row number `before` of `run`, counting from 0, or `None` at the end of the run.
 fn next_row(run: &Run, before: u32, tables: &dyn Tables) -> Result<Option<Vec<u8>>, TableError> {
-    let last = before.checked_sub(1).map(|last| row_key(run.number, last));
-    let from = last.map_or_else(|| run_key(run.number), |last| [&last[..], &[0]].concat());
+    let from = match before.checked_sub(1) {
+        Some(last) => [&row_key(run.number, last)[..], &[0]].concat(),
+        None => run_key(run.number),
+    };
     let range = Range::between(&from, &run_key(run.number + 1));
     let row = tables.scan(RUNS, &range, Direction::Forward, 1)?.pop();
+
     match row {
         None if before == run.rows => Ok(None),
         Some((key, row)) if before < run.rows && key == row_key(run.number, before) => {
@@ -221,7 +234,7 @@ fn damaged(number: u64, what: &str) -> TableError {
 
 /// A cursor over the entries of one source.
 struct Reader {
-    source: Source,
+    source: MergeInput,
     /// The source's rank. A newer source has a higher rank.
     age: usize,
     /// The bytes that have been read and not yet discarded.
@@ -243,13 +256,16 @@ impl Reader {
         if !self.reach(HEAD_BYTES, tables)? {
             return Ok(false);
         }
+
         let length = |from: usize| {
             let bytes = self.bytes[self.at + from..].first_chunk();
             u32::from_le_bytes(*bytes.expect("the entry's header must already be in the buffer"))
         };
-        let (key, value) = (length(0), length(4));
+        let key = length(0);
+        let value = length(4);
         self.is_gone = value == GONE;
         let value = if self.is_gone { 0 } else { value as usize };
+
         let whole = HEAD_BYTES + key as usize + value;
         if !self.reach(whole, tables)? {
             return Err(damaged(
@@ -257,6 +273,7 @@ impl Reader {
                 "its data ends in the middle of an entry",
             ));
         }
+
         self.end = self.at + whole;
         self.value_at = self.end - value;
         self.prefix = prefix(self.key());
@@ -277,6 +294,7 @@ impl Reader {
                     ))
                 };
             };
+
             if self.at == self.bytes.len() {
                 self.bytes = more;
             } else {
@@ -285,6 +303,7 @@ impl Reader {
             }
             self.at = 0;
         }
+
         Ok(true)
     }
 
@@ -336,7 +355,7 @@ pub struct Merged {
 impl Merged {
     /// Starts merging `sources`, which are ordered from oldest to newest.
     pub(crate) fn new(
-        sources: impl IntoIterator<Item = Source>,
+        sources: impl IntoIterator<Item = MergeInput>,
         tables: &dyn Tables,
     ) -> Result<Self, TableError> {
         let mut readers = BinaryHeap::new();
@@ -355,6 +374,7 @@ impl Merged {
                 readers.push(Box::new(reader));
             }
         }
+
         Ok(Self {
             readers,
             entry: Vec::new(),
@@ -372,16 +392,20 @@ impl Merged {
         let Some(newest) = self.readers.peek() else {
             return Ok(None);
         };
-        let (key_bytes, is_gone) = (newest.key().len(), newest.is_gone);
+
+        let key_bytes = newest.key().len();
+        let is_gone = newest.is_gone;
         let prefix = newest.prefix;
         self.entry.clear();
         self.entry.extend_from_slice(newest.key());
         self.entry
             .extend_from_slice(newest.value().unwrap_or_default());
+
         while let Some(mut reader) = self.readers.peek_mut() {
             if reader.prefix != prefix || reader.key() != &self.entry[..key_bytes] {
                 break;
             }
+
             self.passed_bytes += (reader.end - reader.at) as u64;
             let has_more = reader.advance(tables);
             if !matches!(has_more, Ok(true)) {
@@ -389,6 +413,7 @@ impl Merged {
                 has_more?;
             }
         }
+
         let (key, value) = self.entry.split_at(key_bytes);
         Ok(Some((key, (!is_gone).then_some(value))))
     }

@@ -34,30 +34,39 @@ pub fn remembered(
 ) -> Result<Result<(Memory, Height), String>, TableError> {
     let span = u64::from(parameters.expiry_blocks_max);
     let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
-    let (mut entries, mut until) = (Memory::default(), Height(0));
+    let mut entries = Memory::default();
+    let mut until = Height(0);
+
     loop {
         if !should_continue() {
             return Ok(Err(UNREAD.into()));
         }
+
         let range = Range::starting_at(&from);
         let rows = tables.scan(index::RESULTS, &range, Direction::Forward, 64)?;
         let Some((last, _)) = rows.last() else { break };
         from = last.clone();
         from.push(0);
+
         for (_, row) in rows {
             // Most rows contain only expired transactions, so skip them without decoding.
             if expiry(&row).is_some_and(|expiry| expiry < tip) {
                 continue;
             }
+
             let kept = match decode_results(&row) {
                 Ok(kept) => kept,
                 Err(error) => return Ok(Err(error.to_string())),
             };
-            for one in kept.into_iter().filter(|one| one.executed.expiry >= tip) {
-                until = until.max(one.executed.expiry);
-                entries.put(&(one.client, one.client_sequence), &one.executed);
+            for result in kept
+                .into_iter()
+                .filter(|result| result.executed.expiry >= tip)
+            {
+                until = until.max(result.executed.expiry);
+                entries.put(&(result.client, result.client_sequence), &result.executed);
             }
         }
     }
+
     Ok(Ok((entries, until)))
 }

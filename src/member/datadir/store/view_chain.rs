@@ -64,7 +64,9 @@ pub fn steps(
     most: (usize, usize),
 ) -> Result<Vec<Step>, LookupError> {
     let (most_steps, most_bytes) = most;
-    let (mut steps, mut bytes) = (Vec::new(), 0);
+
+    let mut steps = Vec::new();
+    let mut bytes = 0;
     for height in heights(index, first, last, most_steps)? {
         let step = step(index, height)?;
         bytes += step.to_bytes().len();
@@ -73,6 +75,7 @@ pub fn steps(
         }
         steps.push(step);
     }
+
     Ok(steps)
 }
 
@@ -82,9 +85,12 @@ pub fn opened(index: &Index, newest: Opened, view: ViewId) -> Result<Option<Dige
     if view > newest.view || view == ViewId(0) {
         return Ok(None);
     }
-    let at = heights(index, view, newest, 1)?.pop();
-    let opening = at.map(|at| reconfiguration(index, at)).transpose()?;
-    Ok(opening.map(|(header, _)| header.digest()))
+
+    let Some(height) = heights(index, view, newest, 1)?.pop() else {
+        return Ok(None);
+    };
+    let (header, _) = reconfiguration(index, height)?;
+    Ok(Some(header.digest()))
 }
 
 /// Returns the committee of a view other than view 0, ordered by each member's index in it.
@@ -103,15 +109,21 @@ fn heights(
 ) -> Result<Vec<Height>, LookupError> {
     let skipped = usize::try_from(first.0.saturating_sub(1)).unwrap_or(usize::MAX);
     let count = usize::try_from(last.view.0).unwrap_or(usize::MAX);
+
     let trail = index.trail();
     let mut known = trail.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let (mut found, mut at) = (Vec::new(), last.at);
+
+    // Each header refers only to the start of its own view, so walk backwards until the cached
+    // heights are reached.
+    let mut found = Vec::new();
+    let mut at = last.at;
     while known.len() + found.len() < count {
         let (header, _) = reconfiguration(index, at)?;
         found.push(at);
         at = header.reconfiguration.height;
     }
     known.extend(found.into_iter().rev());
+
     let wanted = known[..count].iter().skip(skipped).take(count_max);
     Ok(wanted.copied().collect())
 }
@@ -122,6 +134,7 @@ pub fn step(index: &Index, height: Height) -> Result<Step, LookupError> {
     let certificate = index.certificate_from(height)?;
     let certificate = certificate.filter(|held| held.ballot.height == height);
     let missing = || proofs::absent(format!("the certificate of block {height}"));
+
     Ok(Step {
         header,
         body,

@@ -55,6 +55,7 @@ impl ReceiptLog {
             state.headers.pop_front();
         }
         state.headers.push_back(header.clone());
+
         if let Some(grown) = &mut state.grown
             && grown.height.next() == header.height
         {
@@ -79,6 +80,7 @@ impl ReceiptLog {
         read: impl FnOnce(&ReceiptTree<RecentNodes>) -> T,
     ) -> Result<T, LookupError> {
         let mut state = self.state();
+
         // Move the tree out of the cache while we use it. After a failure it is then gone, and the
         // next call reloads it from the database.
         let near = |grown: &Grown| height.0 <= grown.height.0.saturating_add(BEHIND_MAX);
@@ -86,9 +88,11 @@ impl ReceiptLog {
             Some(grown) => grown,
             None => Grown::resume(index)?,
         };
+
         grown.reach(index, height)?;
         grown.thin(index)?;
         let found = read(&grown.tree);
+
         state.grown = Some(grown);
         Ok(found)
     }
@@ -143,6 +147,7 @@ fn stored(index: &Index) -> Result<(Height, Frontier), LookupError> {
     let Some(row) = row.map_err(IndexError::from)? else {
         return Ok((Height(0), Frontier::new()));
     };
+
     let standing: Standing =
         codec::decode(&row, codec::ENCODED_BYTES_MAX).map_err(|error| IndexError::Damaged {
             what: "the local database's metadata".into(),
@@ -182,6 +187,7 @@ impl RecentNodes {
             let in_tables = (stored >> shift).saturating_sub(level.first);
             let spare = level.nodes.len().saturating_sub(kept);
             let gone = spare.min(usize::try_from(in_tables).unwrap_or(usize::MAX));
+
             level.nodes.drain(..gone);
             level.first += gone as u64;
         }
@@ -204,6 +210,7 @@ impl Nodes for RecentNodes {
         if recent.nodes.is_empty() {
             recent.first = index;
         }
+
         let next = recent.first + recent.nodes.len() as u64;
         assert_eq!(
             index, next,

@@ -55,14 +55,16 @@ impl ReceiptTiles {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
+
         for ((level, index), hashes) in std::mem::take(&mut self.changed) {
             // The extra room is for the row's checksum.
             let mut row = Vec::with_capacity((hashes.len() + 1) * size_of::<Digest>());
-            hashes
-                .iter()
-                .for_each(|hash| row.extend_from_slice(&hash.0));
+            for hash in &hashes {
+                row.extend_from_slice(&hash.0);
+            }
             batch.put(TILES, key(level, index), row);
         }
+
         Ok(())
     }
 
@@ -86,21 +88,29 @@ impl Nodes for ReceiptTiles {
         if let Some(pin) = self.pins.get(&(level, index)) {
             return Some(*pin);
         }
-        let (tile_level, above) = (level / TILE_LEVELS, level % TILE_LEVELS);
+
+        let tile_level = level / TILE_LEVELS;
+        let above = level % TILE_LEVELS;
         let first = index.checked_shl(above.into())?;
         let tile = self.tile(tile_level, first / TILE_HASHES)?;
         let start = usize::try_from(first % TILE_HASHES).ok()?;
         let hashes = tile.get(start..start + (1 << above))?.iter();
         let mut row: Vec<Option<Digest>> = hashes.map(known).collect();
-        let (mut at, mut place) = (tile_level * TILE_LEVELS, first);
+
+        // Only every eighth level is stored, so hash pairs of nodes until the wanted level is
+        // reached.
+        let mut at = tile_level * TILE_LEVELS;
+        let mut place = first;
         while row.len() > 1 {
-            (at, place) = (at + 1, place / 2);
+            at += 1;
+            place /= 2;
             let pair = |(offset, pair): (u64, &[Option<Digest>])| match pair {
                 [Some(left), Some(right)] => Some(node_hash(left, right)),
                 _ => self.pins.get(&(at, place + offset)).copied(),
             };
             row = (0..).zip(row.chunks(2)).map(pair).collect();
         }
+
         row.first().copied().flatten()
     }
 
@@ -108,6 +118,7 @@ impl Nodes for ReceiptTiles {
         if !level.is_multiple_of(TILE_LEVELS) {
             return;
         }
+
         let place = (level / TILE_LEVELS, index / TILE_HASHES);
         let tile = match self.changed.entry(place) {
             Entry::Occupied(tile) => tile.into_mut(),
@@ -119,6 +130,7 @@ impl Nodes for ReceiptTiles {
                 }
             },
         };
+
         let at =
             usize::try_from(index % TILE_HASHES).expect("an index below 256 must fit into usize");
         match tile.get_mut(at) {
@@ -163,12 +175,13 @@ fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> 
         let index = u64::from_be_bytes(index.try_into().ok()?);
         Some(((level & !PIN, index), Digest(row.try_into().ok()?)))
     };
+
     Ok(rows.into_iter().filter_map(pin).collect())
 }
 
 /// Returns `hash` unless it is zero, which marks an unknown node.
 pub fn known(hash: &Digest) -> Option<Digest> {
-    Some(*hash).filter(|hash| *hash != Digest::ZERO)
+    (*hash != Digest::ZERO).then_some(*hash)
 }
 
 /// Splits a row into hashes, ignoring any incomplete one at the end.

@@ -54,23 +54,26 @@ pub fn result_rows(height: Height, kept: &[StoredResult]) -> Vec<Row> {
     let mut piece: u32 = 0;
     let mut rest = kept;
     while !rest.is_empty() {
+        // A row takes at least one result, however long it is.
+        let mut count = 0;
         let mut bytes = 0;
-        let sizes = rest
-            .iter()
-            .map(|one| 256 + one.executed.outcome.bytes.len());
-        let count = sizes
-            .take_while(|size| {
-                let fits = bytes == 0 || bytes + size <= ROW_BYTES;
-                bytes += size;
-                fits
-            })
-            .count();
-        let (now, later) = rest.split_at(count.max(1));
+        for result in rest {
+            bytes += 256 + result.executed.outcome.bytes.len();
+            if count > 0 && bytes > ROW_BYTES {
+                break;
+            }
+            count += 1;
+        }
+
+        let (now, later) = rest.split_at(count);
         let mut key = height.0.to_be_bytes().to_vec();
         key.extend_from_slice(&piece.to_be_bytes());
         rows.push((key, encode(height, now)));
-        (piece, rest) = (piece + 1, later);
+
+        piece += 1;
+        rest = later;
     }
+
     rows
 }
 
@@ -98,32 +101,39 @@ fn none(height: Height) -> StoredResult {
 }
 
 fn encode(height: Height, kept: &[StoredResult]) -> Vec<u8> {
-    let expiry = kept.iter().map(|one| one.executed.expiry).max();
+    let expiry = kept.iter().map(|result| result.executed.expiry).max();
     let mut row = Vec::with_capacity(HEAD_BYTES + 64 * kept.len());
     for number in [SECOND, height.0, expiry.unwrap_or_default().0] {
         row.extend_from_slice(&number.to_le_bytes());
     }
+
     let none = none(height);
     let mut before = &none;
-    for one in kept {
-        put(height, before, one, &mut row);
-        before = one;
+    for result in kept {
+        put(height, before, result, &mut row);
+        before = result;
     }
+
     row
 }
 
-fn put(height: Height, before: &StoredResult, one: &StoredResult, row: &mut Vec<u8>) {
+fn put(height: Height, before: &StoredResult, result: &StoredResult, row: &mut Vec<u8>) {
+    // The flags come first in the row, but are known only at the end.
     let at = row.len();
     row.push(0);
     let mut same = 0;
-    row.extend_from_slice(&one.client_sequence.to_le_bytes());
-    let (now, last) = (&one.executed, &before.executed);
+
+    row.extend_from_slice(&result.client_sequence.to_le_bytes());
+    let now = &result.executed;
+    let last = &before.executed;
     row.extend_from_slice(now.operation.as_bytes());
-    if one.client == before.client {
-        same |= CLIENT
+
+    if result.client == before.client {
+        same |= CLIENT;
     } else {
-        row.extend_from_slice(one.client.as_bytes())
+        row.extend_from_slice(result.client.as_bytes());
     }
+
     if is_next(now, last, height) {
         same |= NEXT;
     } else {
@@ -131,20 +141,23 @@ fn put(height: Height, before: &StoredResult, one: &StoredResult, row: &mut Vec<
         row.extend_from_slice(&now.height.0.to_le_bytes());
         row.extend_from_slice(&now.index.to_le_bytes());
     }
-    if let Some((group, index)) = one.place {
+
+    if let Some((group, index)) = result.place {
         same |= PLACED;
-        if before.place.and_then(next_in_group) == one.place {
+        if before.place.and_then(next_in_group) == result.place {
             same |= GROUP;
         } else {
             row.extend_from_slice(group.as_bytes());
             row.extend_from_slice(&index.to_le_bytes());
         }
     }
+
     if now.expiry == last.expiry {
-        same |= EXPIRY
+        same |= EXPIRY;
     } else {
-        row.extend_from_slice(&now.expiry.0.to_le_bytes())
+        row.extend_from_slice(&now.expiry.0.to_le_bytes());
     }
+
     let Outcome { code, bytes } = &now.outcome;
     if now.outcome == last.outcome && now.outcome_digest == last.outcome_digest {
         same |= OUTCOME;
@@ -154,11 +167,12 @@ fn put(height: Height, before: &StoredResult, one: &StoredResult, row: &mut Vec<
         row.extend_from_slice(&length.to_le_bytes());
         row.extend_from_slice(bytes);
         if now.outcome_digest == outcome_digest(*code, bytes) {
-            same |= WHOLE
+            same |= WHOLE;
         } else {
-            row.extend_from_slice(now.outcome_digest.as_bytes())
+            row.extend_from_slice(now.outcome_digest.as_bytes());
         }
     }
+
     row[at] = same;
 }
 
@@ -176,8 +190,10 @@ fn next_in_group(place: (Digest, u32)) -> Option<(Digest, u32)> {
 /// Returns the highest expiry in a row, or `None` if the row is in the old format.
 pub fn expiry(row: &[u8]) -> Option<Height> {
     let mut reader = Reader::new(row);
-    let [first, _, expiry] = [(); 3].map(|()| reader.u64().ok());
-    (first? == SECOND).then_some(Height(expiry?))
+    let marker = reader.u64().ok()?;
+    let _height = reader.u64().ok()?;
+    let expiry = reader.u64().ok()?;
+    (marker == SECOND).then_some(Height(expiry))
 }
 
 /// Converts a row from the old format to the current one. An unreadable row is left unchanged.
@@ -196,17 +212,17 @@ pub fn decode_results(row: &[u8]) -> Result<Vec<StoredResult>, IndexError> {
         return codec::decode(row, codec::ENCODED_BYTES_MAX)
             .map_err(|error| damaged("a row of results".into(), error));
     }
+
     let none = none(Height(Reader::new(&row[8..]).u64().unwrap_or_default()));
     let mut reader = Reader::new(&row[HEAD_BYTES..]);
     let mut kept = Vec::new();
     while !reader.is_empty() {
-        let one = take(
-            &none.executed.height,
-            kept.last().unwrap_or(&none),
-            &mut reader,
-        );
-        kept.push(one.map_err(|Malformed| damaged("a row of results".into(), "it is malformed"))?);
+        let before = kept.last().unwrap_or(&none);
+        let result = take(&none.executed.height, before, &mut reader)
+            .map_err(|Malformed| damaged("a row of results".into(), "it is malformed"))?;
+        kept.push(result);
     }
+
     Ok(kept)
 }
 
@@ -218,6 +234,7 @@ fn take(
 ) -> Result<StoredResult, Malformed> {
     let same = reader.u8()?;
     let is_same = |what: u8| same & what != 0;
+
     let client_sequence = reader.u64()?;
     let operation = Digest(reader.array()?);
     let client = if is_same(CLIENT) {
@@ -225,6 +242,7 @@ fn take(
     } else {
         PublicKey(Digest(reader.array()?))
     };
+
     let last = &before.executed;
     let (sequence, height, index) = if is_same(NEXT) {
         (
@@ -235,21 +253,25 @@ fn take(
     } else {
         (reader.u64()?, Height(reader.u64()?), reader.u32()?)
     };
+
     let place = match (is_same(PLACED), is_same(GROUP)) {
         (false, _) => None,
         (true, true) => Some(before.place.and_then(next_in_group).ok_or(Malformed)?),
         (true, false) => Some((Digest(reader.array()?), reader.u32()?)),
     };
+
     let expiry = if is_same(EXPIRY) {
         last.expiry
     } else {
         Height(reader.u64()?)
     };
+
     let (outcome, outcome_digest) = if is_same(OUTCOME) {
         (last.outcome.clone(), last.outcome_digest)
     } else {
         take_outcome(is_same(WHOLE), reader)?
     };
+
     Ok(StoredResult {
         client,
         client_sequence,
@@ -275,6 +297,7 @@ fn take_outcome(is_whole: bool, reader: &mut Reader<'_>) -> Result<(Outcome, Dig
     } else {
         Digest(reader.array()?)
     };
+
     let bytes = Bytes::copy_from_slice(bytes);
     Ok((Outcome { code, bytes }, digest))
 }

@@ -7,8 +7,10 @@
 //!
 //! Invariants:
 //! - A page is durable before the commit that makes the entries that refer to it take effect.
+//!   Tested by `a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit`.
 //! - An image is kept until a later one is durable, so that its pages are not overwritten while a
-//!   restart could still need them.
+//!   restart could still need them. Tested by
+//!   `the_pages_of_the_last_flush_are_not_overwritten_even_after_the_writer_has_failed`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,6 +44,7 @@ impl StateChanges {
     pub fn drain(application: &mut dyn Application, watch: impl FnOnce(&[Change])) -> Self {
         let changes = application.drain_changes();
         watch(&changes);
+
         match application.paged().and_then(Paged::image) {
             Some(image) => Self::Image(Box::new(image)),
             None => Self::Entries(changes),
@@ -71,6 +74,7 @@ pub fn open_pages(
     let Some(paged) = application.paged() else {
         return Ok(None);
     };
+
     let pages = PageFile::open(dir)?;
     paged.use_pages(Arc::new(PageStore::new(pages.clone())));
     Ok(Some(pages))
@@ -91,6 +95,7 @@ pub fn reopen(
 ) -> Result<(), RestoreError> {
     let not_paged = || io::Error::other("the database belongs to a different application");
     let paged = application.paged().ok_or_else(not_paged)?;
+
     let entries = ApplicationEntries::new(tables, should_continue);
     paged.reopen(&mut entries.map_err(io::Error::other)?, height.0)
 }
@@ -103,12 +108,16 @@ pub fn save_whole(
     runs: &mut StateRuns,
     tables: &dyn Tables,
 ) -> Result<Image, TableError> {
-    let (mut image, mut batch) = (application.whole_image(), Batch::new());
+    let mut image = application.whole_image();
+    let mut batch = Batch::new();
     let store = PageStore::new(pages.clone());
     runs.replace(tables, &mut batch, |put| {
         image.save(None, &store, put).map_err(not_written)
     })?;
+
+    // The pages must be durable before the commit that refers to them.
     pages.sync()?;
+
     batch.put(META, PAGED, [1]);
     tables.commit(batch)?;
     tables.flush()?;
@@ -211,6 +220,7 @@ impl SavedState {
     /// meanwhile.
     pub(crate) fn begin(&mut self, height: Height) {
         assert!(self.saving.is_none(), "one commit must follow another");
+
         self.join_images(height);
         let mut entries = Vec::new();
         while let Some((_, changes)) = self.waiting.pop_front_if(|(at, _)| *at <= height) {
@@ -223,6 +233,7 @@ impl SavedState {
                 }
             }
         }
+
         self.saving = Some(entries.into());
     }
 
@@ -236,6 +247,7 @@ impl SavedState {
         let Some(pages) = &self.pages else {
             return Ok(());
         };
+
         let store = PageStore::new(pages.clone());
         self.unstored.write(bytes_max, &store).map_err(not_written)
     }
@@ -250,13 +262,16 @@ impl SavedState {
                 return Ok(());
             }
         };
+
         self.unstored = UnstoredPages::default();
         let pages = self.pages.as_ref();
         let pages = pages.expect("a paged application must have been given the page file");
-        let (saved, store) = (self.images.last(), PageStore::new(pages.clone()));
+        let saved = self.images.last();
+        let store = PageStore::new(pages.clone());
         self.runs.add_sorted(tables, batch, |put| {
             image.save(saved, &store, put).map_err(not_written)
         })?;
+
         self.images.push(image);
         pages.sync()
     }

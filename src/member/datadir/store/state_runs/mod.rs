@@ -14,7 +14,7 @@ use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{META, RUNS, STATE};
-use super::sorted_run::{Merged, Run, RunWriter, Source, old_rows, row_key, run_key};
+use super::sorted_run::{MergeInput, Merged, Run, RunWriter, old_rows, row_key, run_key};
 use super::table_writer::STANDING;
 
 /// The key of the row in [`META`] that lists the live runs.
@@ -73,6 +73,7 @@ impl Named {
         if tables.get(META, STANDING)?.is_none() {
             return Ok(Self::default()); // a restore was interrupted
         }
+
         let damaged = |what| TableError::Damaged {
             place: format!("table {META}, runs"),
             what,
@@ -90,15 +91,16 @@ impl Named {
                 Err(damaged("it is missing".into()))
             };
         };
+
         let named = codec::decode(&row, codec::ENCODED_BYTES_MAX);
         named.map_err(|error| damaged(error.to_string()))
     }
 
     /// Returns the parts of the current state, oldest first: the rows in the old format, if they
     /// are still in use, and then the sorted runs.
-    fn sources(&self) -> impl Iterator<Item = Source> {
-        let rows = self.rows.then(|| Source::Rows(Some(Vec::new())));
-        let runs = self.runs.iter().map(|run| Source::Run(*run, 0));
+    fn sources(&self) -> impl Iterator<Item = MergeInput> {
+        let rows = self.rows.then(|| MergeInput::Rows(Some(Vec::new())));
+        let runs = self.runs.iter().map(|run| MergeInput::Run(*run, 0));
         rows.into_iter().chain(runs)
     }
 
@@ -129,12 +131,14 @@ impl Named {
                 bytes: self.bytes(rows_bytes),
             });
         }
+
         let mut bytes = self.runs_bytes();
         let average = self.runs.first().map_or(0, |lowest| {
             lowest.bytes.checked_div(lowest.entries).unwrap_or_default()
         });
         let weight = |run: &Run| run.bytes + run.removed * average * REMOVED_WEIGHT;
         let mut above: u64 = self.runs.iter().map(weight).sum();
+
         for (place, run) in self.runs.iter().enumerate() {
             above -= weight(run);
             let spread = if place == 0 { SPREAD_LOWEST } else { SPREAD };
@@ -144,6 +148,7 @@ impl Named {
             }
             bytes -= run.bytes;
         }
+
         None
     }
 }
@@ -201,7 +206,9 @@ impl StateRuns {
     /// Loads the list of live runs, and finds the leftover runs that have to be deleted.
     pub fn open(tables: &dyn Tables) -> Result<Self, TableError> {
         let named = Named::read(tables)?;
-        let (mut next, mut unused) = (0, Vec::new());
+
+        let mut next = 0;
+        let mut unused = Vec::new();
         let number = |key: &[u8]| key.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
         loop {
             let above = Range::starting_at(&run_key(next));
@@ -209,6 +216,7 @@ impl StateRuns {
             let Some(found) = rows.first().and_then(|(key, _)| number(key)) else {
                 break;
             };
+
             if !named.runs.iter().any(|run| run.number == found) {
                 let of_run = Range::prefix(&run_key(found));
                 let last = tables.scan(RUNS, &of_run, Direction::Reverse, 1)?;
@@ -219,8 +227,10 @@ impl StateRuns {
                     ..Run::default()
                 });
             }
+
             next = found + 1;
         }
+
         Ok(Self {
             has_unused_rows: !named.rows,
             named,
@@ -253,11 +263,13 @@ impl StateRuns {
     /// runs. If a key changed more than once, the last change wins.
     pub fn add(&mut self, mut changes: Vec<Change>, batch: &mut Batch) {
         changes.sort_by(|one, other| one.0.cmp(&other.0)); // the sort is stable
+
         let mut writer = self.writer();
         for same in changes.chunk_by(|one, next| one.0 == next.0) {
             let (key, value) = &same[same.len() - 1];
             writer.add(key, value.as_deref(), batch);
         }
+
         self.append(finished(writer, batch), batch);
     }
 
@@ -275,6 +287,7 @@ impl StateRuns {
         if !rows.is_empty() {
             tables.commit(rows)?;
         }
+
         self.append(finished(writer, batch), batch);
         Ok(())
     }
@@ -294,7 +307,8 @@ impl StateRuns {
         rows: &mut Batch,
         write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
     ) -> Result<RunWriter, TableError> {
-        let (mut writer, mut committed) = (self.writer(), Ok(()));
+        let mut writer = self.writer();
+        let mut committed = Ok(());
         write(&mut |key, value| {
             if committed.is_ok() {
                 writer.add(key, value, rows);
@@ -304,6 +318,7 @@ impl StateRuns {
                 }
             }
         })?;
+
         committed.map(|()| writer)
     }
 
@@ -316,6 +331,7 @@ impl StateRuns {
         write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
     ) -> Result<(), TableError> {
         assert!(self.merge.is_none(), "runs must not be replaced in a merge");
+
         // Reuse the space of an earlier attempt, which may have failed on a full disk.
         if !self.unused.is_empty() {
             while !self.unused.is_empty() {
@@ -323,14 +339,18 @@ impl StateRuns {
             }
             tables.flush()?;
         }
+
         // The list of runs must exist before any run does.
         batch.put(META, NAMED, codec::encode(&self.named));
         let writer = self.write_in_pieces(tables, batch, write)?;
         let runs = Vec::from_iter(finished(writer, batch));
+
         self.note_bytes(runs.iter().map(|run| run.bytes).sum());
         self.unused.append(&mut self.named.runs);
         self.has_unused_rows |= self.named.rows;
-        (self.named.runs, self.named.rows) = (runs, false);
+        self.named.runs = runs;
+        self.named.rows = false;
+
         batch.put(META, NAMED, codec::encode(&self.named));
         Ok(())
     }
@@ -370,9 +390,11 @@ impl StateRuns {
         } else if let Some(wanted) = self.due(u64::MAX) {
             self.begin(wanted, tables, &mut batch)?;
         }
+
         if batch.is_empty() {
             return Ok(());
         }
+
         tables.commit(batch)?;
         self.unflushed += 1;
         if self.unflushed == UNFLUSHED_MAX {
@@ -380,6 +402,7 @@ impl StateRuns {
             tables.flush()?;
             self.heed_room(tables)?;
         }
+
         Ok(())
     }
 
@@ -398,6 +421,7 @@ impl StateRuns {
         } else {
             tables.room(gaps)?.saturating_sub(self.room_left_bytes)
         };
+
         let due = self.due(room);
         let lacks_room = due != Some(wanted);
         if lacks_room && !self.lacked_room {
@@ -408,21 +432,25 @@ impl StateRuns {
             );
         }
         self.lacked_room = lacks_room;
+
         let Some(due) = due else {
             self.is_put_off = true;
             return Ok(());
         };
+
         self.merge = Some(Merge {
             due,
             count: self.named.runs.len() - self.named.run_from(due.first),
             entries: Merged::new(self.named.sources().skip(due.first), tables)?,
             writer: self.writer(),
         });
+
         if self.named.runs.is_empty() {
             // Write the list of sorted runs before writing any run. The list does not exist yet if
             // the database was just upgraded from the old format.
             batch.put(META, NAMED, codec::encode(&self.named));
         }
+
         Ok(())
     }
 
@@ -452,9 +480,14 @@ impl StateRuns {
         let left = run
             .rows
             .saturating_sub(ROWS_REMOVED_AT_ONCE / u32::from(self.slices));
-        (left..run.rows).for_each(|row| batch.delete(RUNS, row_key(run.number, row)));
+        for row in left..run.rows {
+            batch.delete(RUNS, row_key(run.number, row));
+        }
+
         run.rows = left;
-        self.unused.extend((left > 0).then_some(run));
+        if left > 0 {
+            self.unused.push(run);
+        }
     }
 
     /// Deletes some rows of [`STATE`], and returns whether more may remain.
@@ -472,6 +505,7 @@ impl StateRuns {
     ) -> Result<(), TableError> {
         let first = merge.due.first;
         let end = merge.entries.passed_bytes() + MERGED_AT_ONCE / u64::from(self.slices);
+
         while let Some((key, value)) = merge.entries.next(tables)? {
             // A tombstone can be dropped if no older source could contain its key.
             if first > 0 || value.is_some() {
@@ -482,6 +516,7 @@ impl StateRuns {
                 return Ok(());
             }
         }
+
         let merged = finished(merge.writer, batch);
         self.note_bytes(merged.map_or(0, |run| run.bytes));
         let from = self.named.run_from(first);
@@ -491,6 +526,7 @@ impl StateRuns {
             self.has_unused_rows |= self.named.rows;
             self.named.rows = false;
         }
+
         batch.put(META, NAMED, codec::encode(&self.named));
         Ok(())
     }
@@ -498,7 +534,8 @@ impl StateRuns {
 
 /// Finishes a run, and returns it unless it is empty.
 fn finished(writer: RunWriter, batch: &mut Batch) -> Option<Run> {
-    Some(writer.finish(batch)).filter(|run| run.rows > 0)
+    let run = writer.finish(batch);
+    (run.rows > 0).then_some(run)
 }
 
 #[cfg(test)]

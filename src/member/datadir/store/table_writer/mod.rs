@@ -7,8 +7,10 @@
 //! still needed.
 //!
 //! Invariants:
-//! - The database is never ahead of the durable log.
-//! - All tables are at the same height.
+//! - The database is never ahead of the durable log, because it commits only applied blocks, and
+//!   the replica saves a block before it reports it as applied. Enforced by `on_executed`.
+//! - All tables take effect at the same height, in one commit. Long results and the rows of a run
+//!   may be written earlier, but nothing refers to them until then. Enforced by `finish_commit`.
 
 mod prune;
 
@@ -233,11 +235,14 @@ impl TableWriter {
             expiry,
             state_bytes,
         } = files;
+
         let tip = parts.tip.height;
         let expiry = expiry.unwrap_or(Height(tip.0.saturating_add(span)));
         let remembered = (remembered_from(&**index.tables(), tip, span)?, expiry);
+
         let tiles = ReceiptTiles::new(Arc::clone(index.tables()));
         let runs = StateRuns::open(&**index.tables())?.having_read(state_bytes);
+
         Ok(Self {
             receipts: ReceiptTree::resume(parts.frontier.clone(), tiles),
             state: SavedState::new(runs),
@@ -287,12 +292,14 @@ impl TableWriter {
             position >= self.saved,
             "log records must become durable in order"
         );
+
         self.saved = position;
         match name {
             Name::Batch(digest) => drop(self.open.insert(digest, position)),
             Name::Block(height) | Name::Certificate(height) => self.need(position.file, height),
             Name::Nameless => {}
         }
+
         if name != Name::Nameless {
             self.records.push((name, position));
             self.pending += 1;
@@ -337,12 +344,16 @@ impl TableWriter {
     /// Buffers an applied block, whose log record must be durable.
     pub fn applied(&mut self, applied: &Applied, kept: Arc<Vec<StoredResult>>) {
         let header = applied.block.header.clone();
-        let last = self.blocks.back().map_or(&self.parts.tip, |w| &w.header);
+        let last = self
+            .blocks
+            .back()
+            .map_or(&self.parts.tip, |block| &block.header);
         assert_eq!(
             header.height,
             last.height.next(),
             "blocks must be applied in order"
         );
+
         self.pending += kept.len() + 1;
         for (digest, long) in long_results::of_block(applied) {
             let bytes = long.outcome.bytes.len();
@@ -350,6 +361,7 @@ impl TableWriter {
                 self.long_result_bytes += bytes;
             }
         }
+
         self.blocks.push_back(Waiting {
             header,
             digest: applied.digest,
@@ -367,6 +379,7 @@ impl TableWriter {
                 .map(|batch| (batch.digest(), matches!(batch, BatchRef::Named(_))))
                 .collect(),
         });
+
         self.state.join_images(applied.block.header.height);
     }
 
@@ -407,38 +420,40 @@ impl TableWriter {
         let Some(height) = top.and_then(|top| self.state.ready(top)) else {
             return Ok(false);
         };
+
         self.state.begin(height);
         long_results::store(&**self.index.tables(), &self.long_results)?;
-        (self.long_results, self.long_result_bytes) = (LongResults::new(), 0);
+        self.long_results = LongResults::new();
+        self.long_result_bytes = 0;
+
         let mut batch = Batch::new();
         let mut register = None;
         self.put_records(&mut batch);
-        while self
+        while let Some(mut block) = self
             .blocks
-            .front()
-            .is_some_and(|b| b.header.height <= height)
+            .pop_front_if(|block| block.header.height <= height)
         {
-            let mut block = self
-                .blocks
-                .pop_front()
-                .expect("the queue must not be empty here");
             register = block.register.take().or(register);
             self.ids.append(&mut block.ids);
             self.put_block(&mut batch, block)?;
         }
+
         super::ids::put(&mut batch, std::mem::take(&mut self.ids));
         if let Some(register) = register {
             put_register(&mut batch, &register);
         }
         self.index.audit_notes().save(&mut batch);
+
         let is_over = |(_, expiry): &mut (Height, Height)| *expiry < height;
         while self.remembered.pop_front_if(is_over).is_some() {}
         let first = self.remembered.front().map_or(height.next(), |(at, _)| *at);
         batch.put(META, REMEMBERED, first.0.to_be_bytes());
+
         self.parts.frontier = self.receipts.frontier().clone();
         self.receipts.nodes_mut().drain_into(&mut batch)?;
         batch.put(META, STANDING, self.standing());
         self.begun = Some(batch);
+
         let waiting = self.blocks.iter().map(|block| block.kept.len() + 1);
         self.pending = waiting.sum::<usize>() + self.state.pending();
         Ok(true)
@@ -466,9 +481,12 @@ impl TableWriter {
         let Some(mut batch) = self.begun.take() else {
             return Ok(None);
         };
-        let (tables, height) = (&**self.index.tables(), self.parts.tip.height);
+
+        let tables = &**self.index.tables();
+        let height = self.parts.tip.height;
         self.state.put(tables, &mut batch)?;
         tables.commit(batch)?;
+
         self.index.committed(self.covered.saved, height);
         Ok(Some(height))
     }
@@ -478,7 +496,8 @@ impl TableWriter {
         for (name, position) in self.records.drain(..) {
             put_record(batch, name, position);
         }
-        let (saved, settled) = (self.saved, self.settled);
+        let saved = self.saved;
+        let settled = self.settled;
         self.covered = Covered { saved, settled };
     }
 
@@ -508,6 +527,7 @@ impl TableWriter {
         let Covered { saved, settled } = self.covered;
         // A restart finds the later batches in the log.
         let open = self.open.iter().filter(|(_, at)| **at <= saved);
+
         consortium_blocks::codec::encode(&Standing {
             parts: self.parts.clone(),
             saved: (saved.file, saved.offset),
@@ -528,6 +548,7 @@ impl TableWriter {
             batch.put(SEQUENCES, first.to_be_bytes(), height.0.to_be_bytes());
         }
         self.receipts.adopt(&block.nodes);
+
         for (digest, is_named) in &block.batches {
             let position = match self.open.remove(digest) {
                 // This batch is no longer waiting for a block, because an earlier block already
@@ -539,10 +560,13 @@ impl TableWriter {
                 self.need(position.file, height);
             }
         }
+
         put_results(batch, height, &block.kept);
-        let expiry = block.kept.iter().map(|one| one.executed.expiry).max();
-        self.remembered
-            .extend(expiry.map(|expiry| (height, expiry)));
+        let expiries = block.kept.iter().map(|result| result.executed.expiry);
+        if let Some(expiry) = expiries.max() {
+            self.remembered.push_back((height, expiry));
+        }
+
         let link = Link {
             height,
             digest: block.digest,
@@ -556,6 +580,7 @@ impl TableWriter {
             }
             self.parts.views = *views;
         }
+
         self.parts.snapshots = block.snapshots;
         self.parts.marks.push(link);
         self.parts.tip = block.header;
@@ -582,16 +607,20 @@ pub fn thin_out<'a>(
             if rows.len() < THINNED_AT_ONCE {
                 break;
             }
+
             let mut batch = Batch::new();
-            rows.into_iter()
-                .for_each(|(key, _)| batch.delete(table, key));
+            for (key, _) in rows {
+                batch.delete(table, key);
+            }
             tables.commit(batch)?;
+
             pieces += 1;
             if pieces.is_multiple_of(PIECES_UNFLUSHED_MAX) {
                 tables.flush()?;
             }
         }
     }
+
     Ok(())
 }
 

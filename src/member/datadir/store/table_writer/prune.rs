@@ -23,6 +23,7 @@ impl TableWriter {
         if self.parts.tip.height < pruning.floor {
             return Ok(None);
         }
+
         let mut batch = Batch::new();
         self.put_records(&mut batch);
         self.prune_with(pruning, batch).map(Some)
@@ -35,21 +36,29 @@ impl TableWriter {
         if self.parts.tip.height < pruning.floor {
             return Ok(None);
         }
+
         self.prune_with(pruning, Batch::new()).map(Some)
     }
 
     fn prune_with(&mut self, pruning: &Pruning, mut batch: Batch) -> Result<u64, TableError> {
         assert!(self.begun.is_none(), "a commit must finish before pruning");
-        let (floor, before, held) = (pruning.floor, pruning.before, &pruning.held);
-        let waiting: BTreeSet<Digest> = { self.blocks.iter() }
+
+        let floor = pruning.floor;
+        let before = pruning.before;
+        let held = &pruning.held;
+        let waiting: BTreeSet<Digest> = self
+            .blocks
+            .iter()
             .flat_map(|block| block.batches.iter().map(|(digest, _)| *digest))
             .collect();
+
         // Some batches in old log files are not in any block. Keep those that the transaction pool
         // still holds. The others will never be ordered.
         let is_wanted = |digest: &Digest, at: &mut Position| {
             at.file >= before || held.contains(digest) || waiting.contains(digest)
         };
         self.open.retain(is_wanted);
+
         // An uncommitted block may refer to a batch that a pruned block also referred to.
         let named = self.blocks.iter().flat_map(|block| {
             let named = block.batches.iter().filter(|(_, is_named)| *is_named);
@@ -61,12 +70,16 @@ impl TableWriter {
                 self.need(position.file, height);
             }
         }
+
         let used = self.needed.iter().filter(|(_, height)| **height > floor);
         let open = self.open.values().map(|position| position.file);
         let files = used.map(|(file, _)| *file).chain(open);
         // Never delete a file that startup reads.
         let first = files.fold(before.min(self.covered.settled), u64::min);
         self.needed.retain(|file, _| *file >= first);
+
+        // Commit the boundary before deleting any row, so that a crash can leave extra rows but no
+        // missing ones.
         self.pruned = self.pruned.max(Boundary {
             height: floor,
             receipts: pruning.receipts,
@@ -75,6 +88,7 @@ impl TableWriter {
         self.index.tables().commit(batch)?;
         self.index
             .committed(self.covered.saved, self.parts.tip.height);
+
         self.thin(pruning)?;
         let mut rest = Batch::new();
         self.forget(pruning, first, &mut rest)?;
@@ -91,6 +105,7 @@ impl TableWriter {
         let above = pruning.floor.next().0;
         let remembered = pruning.floor.minus(self.span).0;
         let below = |end: u64| Range::between(&[], &end.to_be_bytes());
+
         let ranges = [
             (SEQUENCES, below(pruning.receipts)),
             (BLOCKS, below(above)),
@@ -109,11 +124,13 @@ impl TableWriter {
         batch.delete_range(CERTIFICATES, Range::between(&[], &above));
         let receipts = pruning.receipts.to_be_bytes();
         batch.delete_range(SEQUENCES, Range::between(&[], &receipts));
+
         assert!(
             pruning.receipts <= self.parts.frontier.size(),
             "receipts must be committed before they are pruned"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
+
         // Keep the results of the last `span` pruned blocks. Their transactions may not have
         // expired yet, and future snapshots must include the results of all unexpired transactions.
         let remembered = pruning.floor.minus(self.span);
@@ -127,15 +144,18 @@ impl TableWriter {
     fn forget_batches(&self, first: u64) -> Result<(), TableError> {
         let tables = self.index.tables();
         for page in pages(&**tables, BATCHES, Range::all(), BATCHES_AT_ONCE) {
-            let gone = page?
-                .into_iter()
-                .filter(|(_, row)| place(row).is_none_or(|position| position.file < first));
             let mut batch = Batch::new();
-            gone.for_each(|(digest, _)| batch.delete(BATCHES, digest));
+            for (digest, row) in page? {
+                if place(&row).is_none_or(|position| position.file < first) {
+                    batch.delete(BATCHES, digest);
+                }
+            }
+
             if !batch.is_empty() {
                 tables.commit(batch)?;
             }
         }
+
         Ok(())
     }
 }
