@@ -51,6 +51,7 @@ impl LedgerOptions {
     pub fn create(&self, dir: &Path) -> Result<Genesis, AdminError> {
         let count = usize::from(self.members + self.observers);
         let mut addresses = ports::free_pairs(count, &ports::of_siblings(dir))?;
+
         let cluster = init::Cluster {
             name: self.name.clone(),
             observers: addresses.split_off(self.members.into()),
@@ -96,6 +97,7 @@ impl Cluster {
         if !path.exists() {
             return Ok(None);
         }
+
         serde_json::from_str(&read_text(&path)?)
             .map(Some)
             .map_err(|source| AdminError::ClusterFile {
@@ -110,14 +112,17 @@ impl Cluster {
             // If the directory is a copy, its `cluster.json` still lists the original members'
             // directories. We must not start those members.
             let dir = dir.canonicalize().map_err(FileError::at(dir))?;
-            let is_here = |it: &ClusterMember| it.dir.parent() == Some(&dir) && it.dir.is_dir();
+            let is_here =
+                |member: &ClusterMember| member.dir.parent() == Some(&dir) && member.dir.is_dir();
             if cluster.all().all(is_here) {
                 return Ok(Some(cluster));
             }
         }
+
         if dir.join(GENESIS_FILE).exists() {
             return Self::scan(dir).map(Some);
         }
+
         match fs::read_dir(dir).map(|mut entries| entries.next()) {
             Ok(None) => Ok(None),
             Ok(Some(_)) => Err(AdminError::NotEmpty { dir: dir.into() }),
@@ -140,6 +145,7 @@ impl Cluster {
         let members = member_dir::founder_dirs(&dir, &member_dir::read_genesis(&genesis)?);
         let observers = (0..).map(|number| init::observer_dir(&dir, number));
         let observers = observers.take_while(|dir| dir.is_dir());
+
         let describe = |dir: PathBuf| {
             member_dir::identify(&dir).map(|info| ClusterMember {
                 id: info.member,
@@ -151,6 +157,7 @@ impl Cluster {
                 api: info.api,
             })
         };
+
         Ok(Self {
             members: members
                 .into_iter()
@@ -174,6 +181,7 @@ impl Cluster {
     pub(crate) fn write(&self, folder: &Path) -> Result<(), AdminError> {
         let text = serde_json::to_string_pretty(self);
         let text = text.expect("the list of members should serialize to JSON") + "\n";
+
         let path = folder.join(CLUSTER_FILE);
         // The process id keeps concurrent writers from sharing a temporary file.
         let draft = folder.join(format!("{CLUSTER_FILE}.{}", std::process::id()));
@@ -190,16 +198,20 @@ impl Cluster {
         // Members that start together would otherwise overwrite each other's change. The ids are
         // only informative, so a directory that cannot be locked is not an error.
         let _lock = std::fs::File::open(folder).and_then(|dir| dir.lock().map(|()| dir));
+
         let Some(mut cluster) = Self::read(folder)? else {
             return Ok(());
         };
         let Some(member) = cluster.all_mut().find(|member| member.dir == dir) else {
             return Ok(());
         };
+
         let pid = change(member.pid);
-        if std::mem::replace(&mut member.pid, pid) == pid {
+        if pid == member.pid {
             return Ok(());
         }
+
+        member.pid = pid;
         cluster.write(folder)
     }
 }

@@ -29,9 +29,12 @@ impl LocalAccess {
     pub fn new(dir: &Path, address: &str) -> Self {
         // Settings that cannot be read are reported by the commands that depend on them.
         let settings = Settings::load(dir).ok();
+
         // The address may come from a `cluster.json` that is stale or that another user wrote.
-        let is_own = |it: &Settings| without_scheme(address).parse() == Ok(it.config.listen_api);
+        let is_own =
+            |settings: &Settings| without_scheme(address).parse() == Ok(settings.config.listen_api);
         let is_own = settings.as_ref().is_some_and(is_own);
+
         let files = settings.as_ref().and_then(Settings::api_tls_files);
         let certificate = files.map(|[certificate, _]| dir.join(certificate));
         let scheme = if certificate.is_some() {
@@ -39,10 +42,11 @@ impl LocalAccess {
         } else {
             "http"
         };
+
         Self {
             url: format!("{scheme}://{}", without_scheme(address)),
             certificate,
-            is_automatic: settings.is_some_and(|it| it.has_automatic_certificate()),
+            is_automatic: settings.is_some_and(|settings| settings.has_automatic_certificate()),
             served: dir.join(SERVED_FILE),
             token: is_own.then(|| dir.join(OPERATOR_FILE)),
         }
@@ -57,6 +61,7 @@ impl LocalAccess {
             // There is no other source, so say why this one cannot be read.
             Roots::pinned(file)?;
         }
+
         Ok(Credentials::default().with_roots(Roots::pinned_or_served(file, &self.served)))
     }
 
@@ -76,6 +81,7 @@ impl LocalAccess {
         if !path.exists() {
             return Ok(());
         }
+
         let mut secret = random_secret()?;
         secret.push('\n');
         replace_private(&path, &secret).map_err(io::Error::other)

@@ -13,6 +13,7 @@ pub fn reap_orphans() {
     if std::process::id() != 1 {
         return;
     }
+
     let mut ends = match signal(SignalKind::child()) {
         Ok(ends) => ends,
         Err(error) => {
@@ -21,6 +22,7 @@ pub fn reap_orphans() {
             );
         }
     };
+
     tokio::spawn(async move {
         while ends.recv().await.is_some() {
             // Signals coalesce, so several processes may have exited.

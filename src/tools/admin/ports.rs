@@ -37,10 +37,12 @@ pub fn free_pairs(
     count: usize,
     reserved: &BTreeSet<u16>,
 ) -> Result<Vec<(SocketAddr, SocketAddr)>, AdminError> {
-    let (first, end) = (u64::from(LOWEST), u64::from(ephemeral_start()));
+    let first = u64::from(LOWEST);
+    let end = u64::from(ephemeral_start());
     let span = end.saturating_sub(first).max(1);
     let start = u64::from_le_bytes(crate::random()?) % span;
     let ports = (0..span).filter_map(|step| u16::try_from(first + (start + step) % span).ok());
+
     let addresses: Vec<SocketAddr> = ports
         .filter(|port| !reserved.contains(port) && take(*port))
         .map(|port| (Ipv4Addr::LOCALHOST, port).into())
@@ -49,6 +51,7 @@ pub fn free_pairs(
     if addresses.len() < 2 * count {
         return Err(AdminError::NoPorts { count: 2 * count });
     }
+
     let pairs = addresses.chunks_exact(2).map(|pair| (pair[0], pair[1]));
     Ok(pairs.collect())
 }
@@ -59,6 +62,7 @@ fn take(port: u16) -> bool {
     if claim(port).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
         return false;
     }
+
     let address = (Ipv4Addr::LOCALHOST, port).into();
     // An overlay may use the same port number for UDP.
     bind_exclusively(address).is_ok() && UdpSocket::bind(address).is_ok()
@@ -68,9 +72,11 @@ fn claim(port: u16) -> io::Result<()> {
     let address = (CLAIMS, port).into();
     let socket = bind_exclusively(address)?;
     net::listen(&socket, 1)?;
+
     // The connection inherits this option, so that a member can still listen on all addresses.
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(CLAIM_LIMIT))?;
+
     let _client = TcpStream::connect_timeout(&address, CLAIM_LIMIT)?;
     // The side that closes first is the one that stays in TIME_WAIT.
     drop(TcpListener::from(socket).accept()?);
@@ -92,6 +98,7 @@ pub fn of_siblings(dir: &Path) -> BTreeSet<u16> {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     };
+
     let folders = fs::read_dir(parent).into_iter().flatten().flatten();
     // Skip directories that are not a member's or cannot be read.
     let settings = folders.filter_map(|folder| Config::load(&folder.path()).ok());

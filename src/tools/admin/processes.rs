@@ -98,6 +98,7 @@ impl Processes {
                         found,
                     });
                 }
+
                 let count = cluster.observers.len();
                 if count != usize::from(options.observers) {
                     notify(format!(
@@ -108,6 +109,7 @@ impl Processes {
             }
             None => Cluster::create(dir, options)?,
         };
+
         for member in cluster.all() {
             for address in [&member.p2p, without_scheme(&member.api)] {
                 if address.parse().is_ok_and(|parsed| !ports::is_free(parsed)) {
@@ -118,6 +120,7 @@ impl Processes {
                 }
             }
         }
+
         let mut processes = Self {
             dir: dir.to_owned(),
             cluster,
@@ -131,10 +134,12 @@ impl Processes {
 
     /// Starts the next member, and returns whether there was one.
     fn start_next(&mut self) -> Result<bool, AdminError> {
-        let (number, seats) = (self.running.len(), self.cluster.members.len());
+        let number = self.running.len();
+        let seats = self.cluster.members.len();
         let Some(member) = self.cluster.all_mut().nth(number) else {
             return Ok(false);
         };
+
         let process = spawn(self.program.as_deref(), member, number < seats)?;
         member.pid = process.pid;
         self.running.push(process);
@@ -146,24 +151,33 @@ impl Processes {
         while self.start_next()? {
             sleep(HANDSHAKE_PAUSE * self.count()).await;
         }
+
         let start = Instant::now();
         let apis = self.cluster.all().map(|member| {
             let access = LocalAccess::new(&member.dir, &member.api);
             Api::with_credentials(&access.url, &access.trust()?)
         });
         let apis: Vec<Api> = apis.collect::<Result<_, _>>()?;
+
         let seats = self.cluster.members.len();
         let quorum = Sizes::of(seats.max(1)).q;
         let mut since_quorum = None;
         let count = self.count();
+
         loop {
             let asks = apis.iter().map(|api| api.is_ready(Duration::from_secs(1)));
             let answers = join_all(asks).await;
-            let ready = answers.iter().filter(|is| **is).count();
+            let ready = answers.iter().filter(|is_ready| **is_ready).count();
             if ready == apis.len() {
                 return Ok(());
             }
-            if answers.iter().take(seats).filter(|is| **is).count() >= quorum {
+
+            let seats_ready = answers
+                .iter()
+                .take(seats)
+                .filter(|is_ready| **is_ready)
+                .count();
+            if seats_ready >= quorum {
                 let since = *since_quorum.get_or_insert_with(Instant::now);
                 if since.elapsed() > LATE_LIMIT {
                     (self.notify)(format!(
@@ -173,8 +187,12 @@ impl Processes {
                     return Ok(());
                 }
             }
+
             self.report_exits();
-            let alive = self.running.iter().filter(|p| p.has_seat && !p.has_exited);
+            let alive = self
+                .running
+                .iter()
+                .filter(|process| process.has_seat && !process.has_exited);
             let alive = alive.count();
             if alive < quorum {
                 let exited = self.running.iter().find(|process| process.has_exited);
@@ -186,6 +204,7 @@ impl Processes {
                     logged: logged.unwrap_or_default(),
                 });
             }
+
             if start.elapsed() > READY_LIMIT + PROCESS_LIMIT * count {
                 return Err(AdminError::NotReady {
                     dir: self.dir.clone(),
@@ -193,6 +212,7 @@ impl Processes {
                     count: apis.len(),
                 });
             }
+
             sleep(READY_PAUSE * count.div_ceil(4)).await;
         }
     }
@@ -203,11 +223,11 @@ impl Processes {
 
     /// Reports the members that have exited since the last call.
     pub fn report_exits(&mut self) {
-        for process in self
-            .running
-            .iter_mut()
-            .filter(|process| !process.has_exited)
-        {
+        for process in &mut self.running {
+            if process.has_exited {
+                continue;
+            }
+
             if let Ok(Some(status)) = process.child.try_wait() {
                 process.has_exited = true;
                 process.clear_pid(&self.dir, self.notify);
@@ -222,37 +242,48 @@ impl Processes {
 
     /// Waits until any running member exits.
     pub async fn wait_for_exit(&mut self) {
-        let running = self.running.iter_mut().filter(|p| !p.has_exited);
+        let running = self
+            .running
+            .iter_mut()
+            .filter(|process| !process.has_exited);
         let waits: Vec<_> = running
             .map(|process| Box::pin(process.child.wait()))
             .collect();
         if waits.is_empty() {
             return std::future::pending().await;
         }
+
         let _which = futures_util::future::select_all(waits).await;
     }
 
     /// Writes `cluster.json`, with the process ids of the members that are still running.
     pub fn write(&mut self) -> Result<(), AdminError> {
         for (member, process) in self.cluster.all_mut().zip(&self.running) {
-            member.pid = process.pid.filter(|_| !process.has_exited);
+            member.pid = if process.has_exited {
+                None
+            } else {
+                process.pid
+            };
         }
         self.cluster.write(&self.dir)
     }
 
     /// Stops every member, and kills those that do not stop in time.
     pub async fn stop(mut self) {
-        self.running
-            .iter_mut()
-            .for_each(|process| process.input = None);
+        for process in &mut self.running {
+            process.input = None;
+        }
+
         let limit = STOP_LIMIT + PROCESS_LIMIT * self.count();
         let waits = self.running.iter_mut().map(|process| process.child.wait());
         let has_timed_out = timeout(limit, join_all(waits)).await.is_err();
+
         for process in &mut self.running {
             process.clear_pid(&self.dir, self.notify);
             if !has_timed_out {
                 continue;
             }
+
             if let Ok(None) = process.child.try_wait() {
                 (self.notify)(format!(
                     "warning: {} did not stop in time and is being killed",
@@ -270,7 +301,7 @@ impl Process {
     /// Removes this process id from `cluster.json`, unless the member was restarted and has a new
     /// one.
     fn clear_pid(&self, folder: &Path, notify: fn(String)) {
-        let ended = |pid: Option<u32>| pid.filter(|_| pid != self.pid);
+        let ended = |pid: Option<u32>| if pid == self.pid { None } else { pid };
         if let Err(error) = Cluster::update_pid(folder, &self.dir, ended) {
             notify(format!("note: {error}"));
         }
@@ -283,6 +314,7 @@ fn spawn(
     has_seat: bool,
 ) -> Result<Process, AdminError> {
     let log = open_log(&member.dir)?;
+
     let mut command = command_for(program)?;
     command
         .args(["start", "--until-input-ends", "--dir"])
@@ -290,10 +322,12 @@ fn spawn(
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(log);
+
     let mut child = command.spawn().map_err(|source| AdminError::Spawn {
         member: member.name.clone(),
         source,
     })?;
+
     Ok(Process {
         name: member.name.clone(),
         dir: member.dir.clone(),
@@ -316,12 +350,14 @@ pub async fn require_tls_and_token(member: &ClusterMember) -> Result<String, Adm
         let mut command = command_for(None)?;
         command.args(arguments.split(' ')).arg("--dir");
         let output = command.arg(&member.dir).output().await.map_err(failed)?;
+
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
             return Err(failed(std::io::Error::other(said.trim().to_owned())));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
+
     run("certificate create --host 127.0.0.1").await?;
     run("token add bench --may read,submit --for 1day").await
 }
@@ -333,6 +369,7 @@ fn command_for(program: Option<&Path>) -> Result<Command, AdminError> {
         None => Command::new(std::env::current_exe().map_err(AdminError::NoExecutable)?),
     };
     command.kill_on_drop(true);
+
     // Do not pass on our `CONSORTIUM_*` variables, because they would override each member's
     // settings.
     for (name, _) in std::env::vars_os() {
@@ -341,6 +378,7 @@ fn command_for(program: Option<&Path>) -> Result<Command, AdminError> {
             command.env_remove(name);
         }
     }
+
     Ok(command)
 }
 

@@ -101,12 +101,15 @@ pub async fn compare(
         is_alone: ids.len() < 2,
         ..Comparison::default()
     };
+
     let faulty_max = faulty_max(listings);
     let shared = shared(listings);
+
     let entries = shared.values().flatten();
     let total = entries.map(|(_, entry)| u64::from(entry.segments)).sum();
     let mut done = 0;
     progress(done, total);
+
     let mut paired = BTreeSet::new();
     for holders in shared.values() {
         let mut copies = Vec::new();
@@ -118,6 +121,7 @@ pub async fn compare(
             let leaves = leaves(&listing.api, entry, limit, &mut on_page).await;
             copies.extend(compared.admit(listing, entry, leaves));
         }
+
         if count_members(&copies) > 1 {
             paired.extend(copies.iter().map(|copy| copy.id));
         }
@@ -130,6 +134,7 @@ pub async fn compare(
             None => {}
         }
     }
+
     compared.note_uncompared(listings, &paired);
     compared.ok = compared.verdict().is_ok();
     compared
@@ -159,6 +164,7 @@ fn shared(listings: &[Listing]) -> BTreeMap<Height, Vec<(&Listing, &CheckpointEn
                 .push((listing, entry));
         }
     }
+
     by_height.retain(|_, holders| {
         let ids: BTreeSet<MemberId> = holders.iter().map(|(listing, _)| listing.id).collect();
         ids.len() > 1
@@ -182,6 +188,7 @@ async fn leaves(
             "the member reports more segments than a snapshot can have".into(),
         ));
     }
+
     let mut leaves: Vec<Leaf> = Vec::new();
     while leaves.len() < entry.segments as usize {
         let first = u32::try_from(leaves.len()).unwrap_or(u32::MAX);
@@ -192,6 +199,7 @@ async fn leaves(
                     .into(),
             ));
         }
+
         on_page(found.page.len());
         let page = found.page.into_iter();
         leaves.extend(page.map(|segment| Leaf {
@@ -204,16 +212,17 @@ async fn leaves(
             digest: segment.digest,
         }));
     }
+
     let manifest = match Manifest::new(leaves) {
         Ok(manifest) => manifest,
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let is_it = manifest.root() == entry.manifest && manifest.bytes() == entry.bytes;
-    Ok(if is_it {
-        Ok(manifest.leaves().to_vec())
-    } else {
-        Err("the member's snapshot segments do not match the manifest that it reports".into())
-    })
+    if manifest.root() != entry.manifest || manifest.bytes() != entry.bytes {
+        let what = "the member's snapshot segments do not match the manifest that it reports";
+        return Ok(Err(what.into()));
+    }
+
+    Ok(Ok(manifest.leaves().to_vec()))
 }
 
 impl Comparison {
@@ -224,7 +233,9 @@ impl Comparison {
         entry: &CheckpointEntry,
         leaves: Result<Segments, AskError>,
     ) -> Option<Snapshot> {
-        let (member, height) = (listing.name.clone(), entry.height);
+        let member = listing.name.clone();
+        let height = entry.height;
+
         match leaves {
             Ok(Ok(leaves)) => {
                 return Some(Snapshot {
@@ -254,6 +265,7 @@ impl Comparison {
                 });
             }
         }
+
         None
     }
 
@@ -263,20 +275,26 @@ impl Comparison {
         if listings.iter().all(|listing| listing.snapshots.is_empty()) {
             return; // The ledger has no snapshot yet.
         }
+
         for listing in listings
             .iter()
             .filter(|listing| !paired.contains(&listing.id))
         {
             let is_named = self.faults.iter().any(|fault| fault.member == listing.name)
-                || self.uncompared.iter().any(|one| one.member == listing.name);
+                || self
+                    .uncompared
+                    .iter()
+                    .any(|entry| entry.member == listing.name);
             if is_named {
                 continue;
             }
+
             let heights = listing
                 .snapshots
                 .iter()
                 .map(|entry| entry.height.to_string());
             let heights: Vec<String> = heights.collect();
+
             self.uncompared.push(Uncompared {
                 member: listing.name.clone(),
                 height: None,
@@ -308,6 +326,7 @@ impl Comparison {
         let Some(first) = self.uncompared.first() else {
             return Ok(());
         };
+
         let reasons: Vec<String> = self.uncompared.iter().map(ToString::to_string).collect();
         Err(Mismatch::Incomplete {
             reasons: reasons.join("; "),

@@ -80,6 +80,7 @@ pub(super) fn judge(copies: &[Snapshot], faulty_max: usize) -> Option<Judged> {
     if count_members(copies) < 2 {
         return None;
     }
+
     let mut groups: BTreeMap<_, Alike<'_>> = BTreeMap::new();
     for copy in copies {
         let entry = &copy.entry;
@@ -87,15 +88,16 @@ pub(super) fn judge(copies: &[Snapshot], faulty_max: usize) -> Option<Judged> {
         groups.entry(digests).or_default().push(copy);
     }
     let groups: Vec<Alike<'_>> = groups.into_values().collect();
+
     let Some(common) = common(&groups, faulty_max) else {
-        return Some(Judged::Disputed(Dispute::of(
-            copies.first()?.entry.height,
-            &groups,
-        )));
+        let height = copies.first()?.entry.height;
+        return Some(Judged::Disputed(Dispute::of(height, &groups)));
     };
+
     let first = *common.first()?;
     let others = groups.iter().flatten();
     let others = others.filter(|copy| !common.iter().any(|same| std::ptr::eq(*same, **copy)));
+
     let entry = &first.entry;
     let agreed = Agreed {
         height: entry.height,
@@ -104,10 +106,8 @@ pub(super) fn judge(copies: &[Snapshot], faulty_max: usize) -> Option<Judged> {
         segments: entry.segments,
         members: names(common),
     };
-    Some(Judged::Agreed(
-        agreed,
-        others.map(|other| differs(other, first)).collect(),
-    ))
+    let differences = others.map(|other| differs(other, first)).collect();
+    Some(Judged::Agreed(agreed, differences))
 }
 
 /// Picks the correct snapshot. Each element of `groups` is a set of members with identical
@@ -120,6 +120,7 @@ fn common<'a, 'b>(groups: &'a [Alike<'b>], faulty_max: usize) -> Option<&'a Alik
     if let [all] = groups {
         return Some(all);
     }
+
     // Require at least two matching members, even if f = 0.
     let outweighs = |count: usize| count > faulty_max.max(1);
     let is_backed = |group: &&Alike<'_>| outweighs(count_members(group.iter().copied()));
@@ -127,13 +128,15 @@ fn common<'a, 'b>(groups: &'a [Alike<'b>], faulty_max: usize) -> Option<&'a Alik
         let certified = group.iter().copied().filter(|copy| copy.entry.certified);
         outweighs(count_members(certified))
     };
+
     let backed = groups.iter().filter(is_backed);
     only(backed.clone()).or_else(|| only(backed.filter(is_certified)))
 }
 
 /// Returns the item if there is exactly one.
 fn only<T>(mut things: impl Iterator<Item = T>) -> Option<T> {
-    things.next().filter(|_| things.next().is_none())
+    let first = things.next()?;
+    things.next().is_none().then_some(first)
 }
 
 /// Counts distinct members. A member that the user gave under two addresses counts once.
@@ -151,6 +154,7 @@ fn differs(copy: &Snapshot, common: &Snapshot) -> Difference {
     let most = copy.leaves.len().max(common.leaves.len());
     let mut places = 0..most;
     let place = places.find(|at| copy.leaves.get(*at) != common.leaves.get(*at));
+
     let what = match place.map(|at| (copy.leaves.get(at), common.leaves.get(at))) {
         Some((Some(got), Some(want))) => format!(
             "its digest is {} ({} bytes), but the other members have {} ({} bytes)",
@@ -159,14 +163,17 @@ fn differs(copy: &Snapshot, common: &Snapshot) -> Difference {
         Some((None, _)) => "it is missing".into(),
         Some((_, None)) => "the other members do not have this segment".into(),
         None if copy.entry.digest != common.entry.digest => {
-            let (got, want) = (copy.entry.digest, common.entry.digest);
+            let got = copy.entry.digest;
+            let want = common.entry.digest;
             format!("the header digest is {got}, but the other members have {want}")
         }
         None => {
-            let (got, want) = (copy.entry.state_digest, common.entry.state_digest);
+            let got = copy.entry.state_digest;
+            let want = common.entry.state_digest;
             format!("the state digest is {got}, but the other members have {want}")
         }
     };
+
     Difference {
         member: copy.member.clone(),
         height: copy.entry.height,
@@ -197,6 +204,7 @@ impl Dispute {
             certified: group.iter().any(|copy| copy.entry.certified),
             members: names(group),
         });
+
         Self {
             height,
             copies: copies.collect(),
@@ -217,6 +225,7 @@ impl fmt::Display for Dispute {
                 claim.state_digest.to_string()
             )
         });
+
         let claims: Vec<String> = claims.collect();
         write!(f, "snapshot {}: {}", self.height, claims.join("; "))
     }
