@@ -41,7 +41,8 @@ impl TlsFiles {
     /// Returns `None` if the member serves plain HTTP.
     fn of(dir: &Path, settings: &Settings) -> Option<Self> {
         let given = |path: &PathBuf| (!path.as_os_str().is_empty()).then(|| dir.join(path));
-        let [certificate, key] = settings.api_tls_files()?.map(|it| dir.join(it));
+        let [certificate, key] = settings.api_tls_files()?.map(|path| dir.join(path));
+
         Some(Self {
             certificate,
             key,
@@ -58,8 +59,10 @@ impl TlsFiles {
 
     fn load(&self) -> Result<Tls, AccessError> {
         let read = |path: &Path| fs::read(path).map_err(|why| unreadable_file(path, why));
-        let (chain, key) = (read(&self.certificate)?, Zeroizing::new(read(&self.key)?));
+        let chain = read(&self.certificate)?;
+        let key = Zeroizing::new(read(&self.key)?);
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
+
         Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| self.explain(&error))
     }
 
@@ -83,6 +86,7 @@ impl TlsFiles {
                 (&self.certificate, renew.into())
             }
         };
+
         access_error(path, error, help)
     }
 
@@ -97,7 +101,9 @@ impl TlsFiles {
             let help = &error.help;
             return Some(format!("{error}, so clients cannot use the API; {help}"));
         }
-        let (path, at) = (self.certificate.display(), show_time(info.expires));
+
+        let path = self.certificate.display();
+        let at = show_time(info.expires);
         (info.renewal_time() <= SystemTime::now())
             .then(|| format!("the certificate in {path} expires at {at}. Renew it before then"))
     }
@@ -107,11 +113,13 @@ impl TlsFiles {
 fn first_host(dir: &Path, settings: &Settings) -> Option<String> {
     let genesis = consortium_datadir::read_genesis(dir, &settings.config).ok()?;
     let me = consortium_datadir::keys::member(dir).ok()?;
+
     let founder = genesis
         .founders
         .iter()
-        .find(|it| MemberId::of(&it.identity) == me);
-    let url = settings.api_url_for(founder.map_or("", |it| &it.address));
+        .find(|founder| MemberId::of(&founder.identity) == me);
+
+    let url = settings.api_url_for(founder.map_or("", |founder| &founder.address));
     host_of(&url).map(str::to_owned)
 }
 
@@ -125,6 +133,7 @@ fn requires_credentials(dir: &Path, tls: Option<&TlsFiles>) -> bool {
         let found = fs::symlink_metadata(dir.join(name));
         found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
     };
+
     tls.is_some_and(|tls| tls.client_ca.is_some())
         || !is_absent(TOKENS_FILE)
         || !is_absent(OPERATOR_FILE)
@@ -161,6 +170,7 @@ impl Exposure {
         if let (Some(files), Some(info)) = (TlsFiles::of(dir, settings), &exposure.certificate) {
             files.check_usable(info)?;
         }
+
         Ok(exposure)
     }
 
@@ -180,16 +190,20 @@ impl Exposure {
                 files.load().map(|tls| tls.info().clone())
             }
         };
+
         let accepts_ledger_keys = Vouched::of(dir, settings)?.is_some();
         let mut exposure = Self {
             address: settings.config.listen_api,
             certificate: files.as_ref().map(describe).transpose()?,
             accepts_ledger_keys,
-            accepts_client_certificates: files.as_ref().is_some_and(|it| it.client_ca.is_some()),
+            accepts_client_certificates: files
+                .as_ref()
+                .is_some_and(|files| files.client_ca.is_some()),
             requires_credentials: accepts_ledger_keys || requires_credentials(dir, files.as_ref()),
             tokens: tokens::list(dir)?,
             warnings: Vec::new(),
         };
+
         let mut warnings = Vec::from_iter(exposure.check_protection(dir, settings.api_open)?);
         if !exposure.requires_credentials {
             warnings.extend(settings.config.exposure());
@@ -197,8 +211,10 @@ impl Exposure {
         if let Some((files, info)) = files.zip(exposure.certificate.as_ref()) {
             warnings.extend(files.warning(info));
         }
+
         let keys = exposure.tokens.iter().map(|token| token.signer(dir));
         warnings.extend(keys.filter_map(Result::err));
+
         exposure.warnings = warnings;
         Ok(exposure)
     }
@@ -224,6 +240,7 @@ impl Exposure {
         let quoted = word(dir);
         let certificate = format!("`consortium certificate create --dir {quoted} --host NAME`");
         let token = format!("`consortium token add NAME --may SCOPES --dir {quoted}`");
+
         let (lack, commands) = match (self.certificate.is_some(), self.requires_credentials) {
             _ if self.is_local() || api_open == Some(true) => return Ok(None),
             (true, true) => return Ok(None),
@@ -234,6 +251,7 @@ impl Exposure {
                 format!("{certificate} and {token}"),
             ),
         };
+
         let reason = format!(
             "other machines can reach the API at listen_api = \"{}\", but it {lack}",
             self.address
@@ -241,6 +259,7 @@ impl Exposure {
         let help = format!(
             "run {commands}. If a proxy or a private network protects the API, set api_open = true"
         );
+
         match api_open {
             None => Ok(Some(format!("{reason}. To protect it, {help}"))),
             Some(_) => Err(access_error(&dir.join(CONFIG_FILE), reason, help)),

@@ -36,22 +36,28 @@ pub fn create(
         let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
         rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default()
     };
+
     let create = || {
         // A handshake with P-384, which is the library's default, takes several times as long.
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+
         let mut params = CertificateParams::new(hosts)?;
         // Clients look up a trusted certificate by its subject, so members must not share one.
         let unique = sha256(&[key.public_key_raw()]);
         let subject = format!("consortium member {}", hex::encode(&unique.0[..8]));
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, subject);
+
         params.is_ca = IsCa::ExplicitNoCa;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        (params.not_before, params.not_after) = (date(starts), date(expires));
+        params.not_before = date(starts);
+        params.not_after = date(expires);
+
         let certificate = params.self_signed(&key)?;
         Ok((certificate.pem(), Zeroizing::new(key.serialize_pem())))
     };
+
     create().map_err(|error: rcgen::Error| format!("cannot create the certificate: {error}"))
 }
 
@@ -65,6 +71,7 @@ pub(super) fn needed_hosts(
         hosts.extend(info.names.iter().cloned());
         hosts.extend(info.addresses.iter().map(IpAddr::to_string));
     }
+
     let count = hosts.len();
     hosts.extend(LOCAL_HOSTS.into_iter().chain(host).map(|host| {
         let ip = host.parse::<IpAddr>();
@@ -73,6 +80,7 @@ pub(super) fn needed_hosts(
             |ip| ip.to_string(),
         )
     }));
+
     (hosts.len() > count).then(|| Vec::from_iter(hosts))
 }
 
@@ -98,6 +106,7 @@ impl TlsFiles {
             replace_private(&self.key, &key)?;
             replace_with_mode(&self.certificate, &certificate, 0o644)?;
         }
+
         Ok(())
     }
 
@@ -106,6 +115,7 @@ impl TlsFiles {
         if let Some(current) = self.current() {
             return Ok(current);
         }
+
         let (certificate, key) = self.generate(&needed_hosts(None, host).unwrap_or_default())?;
         let tls = super::Tls::from_pem(certificate.as_bytes(), key.as_bytes(), None);
         Ok(tls.map_err(|error| self.explain(&error))?.info().clone())

@@ -144,21 +144,30 @@ impl Token {
 
     /// Reads the client key of a valid token with the scope `sign-as`. The error is a warning.
     pub(super) fn signer(&self, dir: &Path) -> Result<Option<SecretKey>, String> {
-        let name = self.may.sign_as().filter(|_| self.state() == State::Valid);
-        let key = name.map(|name| keys::read_client(&signer_path(dir, name)));
+        let Some(name) = self.may.sign_as() else {
+            return Ok(None);
+        };
+        if self.state() != State::Valid {
+            return Ok(None);
+        }
+
         let warning = |error| format!("the token '{}' cannot sign operations: {error}", self.name);
-        key.transpose().map_err(warning)
+        keys::read_client(&signer_path(dir, name))
+            .map(Some)
+            .map_err(warning)
     }
 
     /// Converts a checked entry to the form that the server uses.
     pub(super) fn credential(&self, signer: Option<SecretKey>) -> Credential {
         let identity = self.identity().expect("a checked entry has an identity");
+
         let mut credential = Credential::new(self.name.clone(), identity, self.may.clone());
         credential.issued = self.issued.as_deref().and_then(read_time);
         credential.expires = self.expiry();
         credential.rate = self.rate;
         credential.is_revoked = self.revoked;
         credential.signer = signer;
+
         credential
     }
 }
@@ -180,12 +189,15 @@ fn check(tokens: &[Token]) -> Result<(), String> {
     if tokens.len() > TOKENS_MAX {
         return Err(format!("a member can have at most {TOKENS_MAX} tokens"));
     }
-    let (mut names, mut identities) = (HashSet::new(), HashSet::new());
+
+    let mut names = HashSet::new();
+    let mut identities = HashSet::new();
     for (number, token) in (1..).zip(tokens) {
         let name = &token.name;
         if !is_token_name(name) {
             return Err(format!("token number {number} has an invalid name"));
         }
+
         let fault = match token.identity() {
             None => "must have either sha256 or client_certificate",
             Some(_) if !names.insert(name) => "is listed twice",
@@ -199,6 +211,7 @@ fn check(tokens: &[Token]) -> Result<(), String> {
         };
         return Err(format!("the token '{name}' {fault}"));
     }
+
     Ok(())
 }
 
@@ -216,14 +229,17 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
     let unreadable = |error| unreadable_file(&path, error);
     let mut handle = match File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let (tokens, handle) = (None, File::open(dir).map_err(unreadable)?);
+            let tokens = None;
+            let handle = File::open(dir).map_err(unreadable)?;
             return Ok(Version { tokens, handle });
         }
         opened => opened.map_err(unreadable)?,
     };
+
     let mut bytes = Vec::new();
     handle.read_to_end(&mut bytes).map_err(unreadable)?;
     let text = saved_text(&bytes).map_err(|error| unreadable(error.into()))?;
+
     let help = "correct the file, or restore it from a backup";
     let invalid = |reason: String| access_error(&path, reason, help);
     if text.trim().is_empty() {
@@ -231,6 +247,7 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
         let help = "restore the file from a backup, or delete it and run `consortium token add`";
         return Err(access_error(&path, "the file is empty", help));
     }
+
     let file: TokenFile = toml::from_str(&text).map_err(|error| {
         // Do not quote the line, because somebody may have pasted a secret into it.
         let before = text.get(..error.span().map_or(0, |span| span.start));
@@ -238,6 +255,7 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
         invalid(format!("line {line}: {}", without_secret(error.message())))
     })?;
     check(&file.token).map_err(invalid)?;
+
     let tokens = Some(file.token);
     Ok(Version { tokens, handle })
 }
@@ -283,10 +301,12 @@ pub enum Applied {
 /// another key, or if a file cannot be used.
 pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Applied, AccessError> {
     change(dir, |tokens| {
-        let is_same = |it: &Token| it.name == token.name || it.identity() == token.identity();
+        let is_same =
+            |other: &Token| other.name == token.name || other.identity() == token.identity();
         let is_full = tokens.len() >= TOKENS_MAX;
-        tokens.retain(|it| it.state() == State::Valid || !(is_full || is_same(it)));
-        if let Some(Token { name, .. }) = tokens.iter().find(|it| is_same(it)) {
+        tokens.retain(|other| other.state() == State::Valid || !(is_full || is_same(other)));
+
+        if let Some(Token { name, .. }) = tokens.iter().find(|other| is_same(other)) {
             let reason = if *name == token.name {
                 format!("there is already a token called '{name}'")
             } else {
@@ -296,10 +316,12 @@ pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Appli
                 format!("choose another name, or first run `consortium token revoke {name}`");
             return Err(access_error(&dir.join(TOKENS_FILE), reason, help));
         }
+
         if let Some((name, key)) = token.may.sign_as().zip(signer) {
             check_signer(dir, name, key, tokens)?;
             store_signer(dir, name, key)?;
         }
+
         tokens.push(token);
         Ok(())
     })
@@ -322,6 +344,7 @@ pub fn revoke(dir: &Path, name: &str) -> Result<Applied, AccessError> {
             let reason = format!("there is no token called '{}'", without_secret(name));
             return Err(access_error(&dir.join(TOKENS_FILE), reason, help));
         };
+
         token.revoked = true;
         Ok(())
     })
@@ -331,7 +354,8 @@ fn change(
     dir: &Path,
     edit: impl FnOnce(&mut Vec<Token>) -> Result<(), AccessError>,
 ) -> Result<Applied, AccessError> {
-    let (path, lock_path) = (dir.join(TOKENS_FILE), dir.join(LOCK_FILE));
+    let path = dir.join(TOKENS_FILE);
+    let lock_path = dir.join(LOCK_FILE);
     let lock = match create_new(&lock_path, 0o600) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             OpenOptions::new().write(true).open(&lock_path)
@@ -340,13 +364,17 @@ fn change(
     };
     let lock = lock.map_err(unwritable(&lock_path))?;
     lock.lock().map_err(unwritable(&lock_path))?;
+
     let old = read(dir)?;
     let mut token = old.tokens.unwrap_or_default();
     edit(&mut token)?;
+
     let help = "revoke tokens that are no longer needed";
     check(&token).map_err(|reason| access_error(&path, reason, help))?;
+
     let text = toml::to_string(&TokenFile { token }).expect("tokens must be serializable as TOML");
     replace_private(&path, &format!("{HEADING}{text}"))?;
+
     let new = File::open(&path).map_err(|error| unreadable_file(&path, error))?;
     Ok(wait_for_member(dir, &old.handle, &new, APPLY_WAIT_MAX))
 }
@@ -363,9 +391,11 @@ fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Appli
             .and_then(|()| file.unlock().map_err(TryLockError::Error));
         matches!(locked, Err(TryLockError::WouldBlock))
     };
+
     // A mistake in the settings must not prevent a revocation.
     let data = dir.join(Settings::load(dir).unwrap_or_default().config.data);
     let deadline = Instant::now() + limit;
+
     // A starting member has locked only its tokens, and one that ignores tokens only its data.
     while !is_locked(new) && (is_locked(old) || Store::is_owned(&data)) {
         if Instant::now() >= deadline {
@@ -373,6 +403,7 @@ fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Appli
         }
         std::thread::sleep(APPLY_PAUSE);
     }
+
     Applied::Yes
 }
 
@@ -394,14 +425,17 @@ pub(super) fn operator(dir: &Path) -> Result<Credential, AccessError> {
         let (secret, _) = new_secret().map_err(unwritable(&path))?;
         replace_private(&path, &Zeroizing::new([&secret, "\n"].concat()))?;
     }
+
     let help = "delete the file, and the member will write a new one";
     let text = keys::read_secret(&path);
     let text = text.map_err(|why| access_error(&path, format!("it is ignored: {why}"), help))?;
     let secret = text.trim().as_bytes();
+
     if secret.len() < SECRET_BYTES_MIN {
         let reason = "it is ignored, because the secret is too short";
         return Err(access_error(&path, reason, help));
     }
+
     Ok(Credential::operator(OPERATOR.into(), token_digest(secret)))
 }
 
@@ -419,10 +453,15 @@ fn check_signer(
 ) -> Result<(), AccessError> {
     let path = signer_path(dir, name);
     let differs = keys::read_client(&path).is_ok_and(|stored| stored.public() != key.public());
-    let uses_it = |it: &&Token| it.state() == State::Valid && it.may.sign_as() == Some(name);
-    let Some(user) = tokens.iter().find(uses_it).filter(|_| differs) else {
+    let uses_key =
+        |token: &&Token| token.state() == State::Valid && token.may.sign_as() == Some(name);
+    let Some(user) = tokens.iter().find(uses_key) else {
         return Ok(());
     };
+    if !differs {
+        return Ok(());
+    }
+
     let reason = format!(
         "the token '{}' signs with this key, but your own key called '{name}' is a different one",
         user.name
@@ -442,11 +481,13 @@ fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessErr
             .custom_flags(flags)
             .open(&clients)
     };
+
     let created = match fs::DirBuilder::new().mode(0o700).create(&clients) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open().map(drop),
         created => created.and_then(|()| give_to_member(&open()?, &clients)),
     };
     created.map_err(unwritable(&clients))?;
+
     let path = signer_path(dir, name);
     replace_private(&path, &keys::client_text(key).map_err(unwritable(&path))?)
 }

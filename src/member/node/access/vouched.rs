@@ -28,8 +28,11 @@ pub(super) enum Vouched {
 impl Vouched {
     /// Returns `None` if the member does not admit the ledger's keys.
     pub(super) fn of(dir: &Path, settings: &Settings) -> Result<Option<Self>, AccessError> {
+        if !settings.api_ledger_keys {
+            return Ok(None);
+        }
+
         Ok(Some(match settings.api_proxy_certificate.as_str() {
-            _ if !settings.api_ledger_keys => return Ok(None),
             "" => Self::Own,
             BY_CA => Self::ByCa,
             file => Self::Proxy {
@@ -55,10 +58,12 @@ impl Vouched {
                     *previous = Some((std::mem::replace(current, new), Instant::now()));
                 }
                 previous.take_if(|(_, since)| since.elapsed() > OVERLAP);
-                let previous = previous.iter().map(|(it, _)| &it[..]);
+
+                let previous = previous.iter().map(|(certificate, _)| &certificate[..]);
                 gate.vouch_for([&current[..]].into_iter().chain(previous));
             }
         }
+
         Ok(())
     }
 }

@@ -44,6 +44,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 )]
 pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
     Exposure::at_start(dir, settings).map_err(ConfigError::from)?;
+
     let gate = Arc::<Gate>::default();
     let mut watcher = Watcher {
         dir: dir.into(),
@@ -63,9 +64,11 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
         token_warnings: Vec::new(),
         warnings: Vec::new(),
     };
+
     watcher.load_tls(&gate).map_err(ConfigError::from)?;
     watcher.update_vouched(&gate).map_err(ConfigError::from)?;
     watcher.load_tokens(&gate).map_err(ConfigError::from)?;
+
     let weak = Arc::downgrade(&gate);
     let watch = move || {
         while let Some(gate) = weak.upgrade() {
@@ -75,6 +78,7 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
             thread::sleep(INTERVAL);
         }
     };
+
     let builder = thread::Builder::new().name("access".into());
     builder.spawn(watch).map_err(no_thread)?;
     Ok(gate)
@@ -109,9 +113,10 @@ struct Watcher {
 impl Watcher {
     fn check(&mut self, gate: &Gate) {
         let failed = |kept: &str, result: Result<(), AccessError>| {
-            let warning = |it: AccessError| format!("{it}; {}. {kept} in force", it.help);
+            let warning = |error: AccessError| format!("{error}; {}. {kept} in force", error.help);
             result.err().map(warning)
         };
+
         let mut warnings = Vec::new();
         warnings.extend(failed(
             "The previous certificate stays",
@@ -121,23 +126,30 @@ impl Watcher {
             "The previous certificate stays",
             self.update_vouched(gate),
         ));
+
         let kept = match self.tokens {
             Some(_) => "The previous tokens stay",
             None => "Only the operator's token is",
         };
         warnings.extend(failed(kept, self.load_tokens(gate)));
+
         // The lock tells commands that this version is in force. Take it in every round, because an
         // attempt fails while a command is testing it. A file system may also lack locks.
         if let Some(loaded) = &self.loaded {
             loaded.try_lock_shared().ok();
         }
+
         warnings.extend(gate.expiry_warnings(SystemTime::now()));
         warnings.extend(self.token_warnings.iter().cloned());
         if let Some((files, info)) = self.tls_files.as_ref().zip(self.certificate.as_ref()) {
             warnings.extend(files.warning(info));
         }
+
         if warnings != self.warnings {
-            for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+            for warning in warnings
+                .iter()
+                .filter(|warning| !self.warnings.contains(warning))
+            {
                 warn!("{warning}");
             }
             gate.set_warnings(warnings.clone());
@@ -146,7 +158,9 @@ impl Watcher {
     }
 
     fn update_vouched(&mut self, gate: &Gate) -> Result<(), AccessError> {
-        self.vouched.as_mut().map_or(Ok(()), |it| it.update(gate))
+        self.vouched
+            .as_mut()
+            .map_or(Ok(()), |vouched| vouched.update(gate))
     }
 
     /// Loads the TLS files, unless they are as they were when they were last loaded.
@@ -154,6 +168,7 @@ impl Watcher {
         let Some(files) = &self.tls_files else {
             return Ok(());
         };
+
         let stamps = || Vec::from_iter(files.paths().map(|path| stamp(path)));
         if files.is_automatic {
             let url = gate.key_url();
@@ -166,10 +181,12 @@ impl Watcher {
                 files.renew(host)?;
             }
         }
+
         let stamps = stamps();
         if stamps == self.tls_stamps {
             return Ok(());
         }
+
         let tls = files.load()?;
         let new = tls.info().clone();
         // An expired certificate is better than none, but it does not replace another one. One
@@ -180,17 +197,22 @@ impl Watcher {
                 files.check_usable(&new)?;
             }
         }
+
         self.record_served(tls.fingerprint());
         gate.set_tls(tls);
         info!(expires = %show_time(new.expires), "loaded the API's certificate");
-        (self.tls_stamps, self.certificate) = (stamps, Some(new));
+
+        self.tls_stamps = stamps;
+        self.certificate = Some(new);
         Ok(())
     }
 
     /// Writes the [`SERVED_FILE`]. A handshake with the previous certificate may be in progress.
     fn record_served(&mut self, new: Digest) {
         let both = self.fingerprint.replace(new).into_iter().chain([new]);
-        let lines: String = both.map(|it| it.to_string() + "\n").collect();
+        let lines: String = both
+            .map(|fingerprint| fingerprint.to_string() + "\n")
+            .collect();
         if let Err(error) = replace_with_mode(&self.dir.join(SERVED_FILE), &lines, 0o644) {
             warn!("{error}");
         }
@@ -203,21 +225,28 @@ impl Watcher {
         if stamps[..] == self.token_stamps && self.token_warnings.is_empty() {
             return Ok(());
         }
+
         self.is_required |= requires_credentials(&self.dir, self.tls_files.as_ref());
         let version = tokens::read(&self.dir).inspect_err(|_| {
             if self.is_required {
                 self.require(gate, false);
             }
         })?;
+
         let is_missing = version.tokens.is_none();
-        if let Some(tokens) = version.tokens.filter(|it| self.tokens.as_ref() != Some(it)) {
+        if let Some(tokens) = version
+            .tokens
+            .filter(|tokens| self.tokens.as_ref() != Some(tokens))
+        {
             info!(count = tokens.len(), "loaded the API's tokens");
             self.tokens = Some(tokens);
         }
+
         self.is_required |= !is_missing;
         if self.is_required {
             self.require(gate, is_missing);
         }
+
         // Move the lock to the new version only now that it is in force.
         version.handle.try_lock_shared().ok();
         self.loaded = Some(version.handle);
@@ -228,15 +257,24 @@ impl Watcher {
     /// Passes the credentials to the gate. A problem with one of them does not hold back the
     /// others, because that could delay a revocation.
     fn require(&mut self, gate: &Gate, is_file_missing: bool) {
-        let (mut credentials, mut warnings) = (Vec::new(), Vec::new());
+        let mut credentials = Vec::new();
+        let mut warnings = Vec::new();
         for token in self.tokens.iter().flatten() {
-            let signer = token.signer(&self.dir).map_err(|it| warnings.push(it));
-            credentials.push(token.credential(signer.unwrap_or_default()));
+            let signer = match token.signer(&self.dir) {
+                Ok(signer) => signer,
+                Err(warning) => {
+                    warnings.push(warning);
+                    None
+                }
+            };
+            credentials.push(token.credential(signer));
         }
+
         match tokens::operator(&self.dir) {
             Ok(operator) => credentials.push(operator),
             Err(error) => warnings.push(format!("{error}; {}", error.help)),
         }
+
         // A member that admits the ledger's keys may never have had a token.
         if is_file_missing && (self.tokens.is_some() || self.vouched.is_none()) {
             let accepted = match self.tokens {
@@ -249,6 +287,7 @@ impl Watcher {
                 path.display()
             ));
         }
+
         gate.require(credentials);
         self.token_warnings = warnings;
     }

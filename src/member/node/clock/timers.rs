@@ -25,6 +25,7 @@ impl<T: Ord + Clone> Timers<T> {
     /// Arms `timer` to fire at `now + after`.
     pub(crate) fn arm(&mut self, now: Time, timer: T, after: Span) {
         self.cancel(&timer);
+
         let deadline = now + after;
         self.order.insert((deadline, timer.clone()));
         self.deadlines.insert(timer, deadline);
@@ -44,7 +45,10 @@ impl<T: Ord + Clone> Timers<T> {
 
     /// Removes and returns one timer that has expired at `now`.
     pub(crate) fn due(&mut self, now: Time) -> Option<T> {
-        self.next().filter(|deadline| *deadline <= now)?;
+        if self.next()? > now {
+            return None;
+        }
+
         let (_, timer) = self.order.pop_first()?;
         self.deadlines.remove(&timer);
         Some(timer)

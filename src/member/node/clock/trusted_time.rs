@@ -90,16 +90,21 @@ impl TrustedTime {
             return self.trusted;
         }
         self.looked_at = Some(now.monotonic);
+
         if let Some(saved) = self.sync_file(now) {
             status
                 .findings
                 .set_failure("clock_file", "write clock.txt", saved.err());
         }
+
         let problem = self.problem(now);
-        if let Some(problem) = problem.as_ref().filter(|_| !self.has_warned) {
+        if let Some(problem) = &problem
+            && !self.has_warned
+        {
             tracing::error!("{}", status.with_dir(problem));
         }
         self.has_warned = problem.is_some();
+
         status.findings.set("time", problem);
         self.trusted
     }
@@ -107,10 +112,12 @@ impl TrustedTime {
     fn advance(&mut self, now: Readings) {
         let elapsed = now.monotonic - std::mem::replace(&mut self.advanced_at, now.monotonic);
         let expected = (self.trusted + elapsed).max(now.newest_block);
+
         // Follow small steps back as well, because the jitter of the readings would add up.
         let follows = now.wall - expected <= JUMP_MAX && expected - now.wall <= SKEW_MAX;
         // A block that agrees with the clock shows that a later trusted time was a mistake.
         let is_confirmed = now.wall.0.abs_diff(now.newest_block.0) <= SKEW_MAX.0;
+
         self.trusted = if follows || is_confirmed {
             now.wall
         } else {
@@ -125,14 +132,18 @@ impl TrustedTime {
             self.trusted = self.trusted.max(load(&self.dir)?);
             self.advance(now);
         }
-        (self.trusted.0.abs_diff(self.saved.0) >= DAY.0).then(|| {
-            self.saved = self.trusted;
-            save(&self.dir, self.trusted)
-        })
+
+        if self.trusted.0.abs_diff(self.saved.0) < DAY.0 {
+            return None;
+        }
+
+        self.saved = self.trusted;
+        Some(save(&self.dir, self.trusted))
     }
 
     fn problem(&self, now: Readings) -> Option<String> {
         let minute = |at: Time| format!("{}Z", &time::write(at.0)[.."2026-12-25T18:30".len()]);
+
         let jump = now.wall - self.trusted;
         if jump > JUMP_MAX {
             return Some(format!(
@@ -144,6 +155,7 @@ impl TrustedTime {
                 jump.0 / DAY.0,
             ));
         }
+
         (now.newest_block - now.wall > SKEW_MAX).then(|| {
             format!(
                 "the ledger's time, {}, is ahead of this machine's clock, which shows {}. If the \

@@ -80,14 +80,16 @@ impl Book {
         fn valid<T: Statement>(text: &str, chain: &Digest) -> Option<Signed<T>> {
             Signed::of(Unverified::parse(text, chain).ok()?, text).ok()
         }
-        let addresses = texts.iter().filter_map(|it| valid(it, &chain));
+
+        let addresses = texts.iter().filter_map(|text| valid(text, &chain));
         let grants = texts
             .iter()
-            .filter_map(|it| valid::<ClientGrant>(it, &chain));
+            .filter_map(|text| valid::<ClientGrant>(text, &chain));
+
         Self {
             chain,
-            addresses: addresses.map(|it| (it.issuer, it)).collect(),
-            grants: grants.map(|it| (it.claims.sub, it)).collect(),
+            addresses: addresses.map(|address| (address.issuer, address)).collect(),
+            grants: grants.map(|grant| (grant.claims.sub, grant)).collect(),
             version: 0,
         }
     }
@@ -98,8 +100,15 @@ impl Book {
 
     /// Returns each statement with its issuer.
     pub(super) fn texts(&self) -> impl Iterator<Item = (&PublicKey, &str)> {
-        let grants = self.grants.values().map(|it| (&it.issuer, &*it.text));
-        grants.chain(self.addresses.values().map(|it| (&it.issuer, &*it.text)))
+        let grants = self
+            .grants
+            .values()
+            .map(|grant| (&grant.issuer, &*grant.text));
+        grants.chain(
+            self.addresses
+                .values()
+                .map(|address| (&address.issuer, &*address.text)),
+        )
     }
 
     pub(super) fn address(&self, identity: &PublicKey) -> Option<&Signed<ApiAddress>> {
@@ -108,8 +117,8 @@ impl Book {
 
     /// Returns the grant of the client that was named at the height `since`.
     pub(super) fn grant(&self, key: &PublicKey, since: Height) -> Option<&ClientGrant> {
-        let grant = self.grants.get(key).map(|it| &it.claims);
-        grant.filter(|it| it.since == since)
+        let grant = self.grants.get(key).map(|grant| &grant.claims);
+        grant.filter(|grant| grant.since == since)
     }
 
     /// Adds a statement from any source. Adding the current statement again succeeds.
@@ -122,27 +131,32 @@ impl Book {
                 .claims
                 .url
                 .as_ref()
-                .is_some_and(|it| host_of(it).is_none())
+                .is_some_and(|url| host_of(url).is_none())
             {
                 return Err(StatementError::Malformed.into());
             }
+
             let old = self.addresses.get(&new.issuer);
-            let old = old.map(|it| (it.claims.serial, &*it.text));
+            let old = old.map(|old| (old.claims.serial, &*old.text));
             if replaces(&(new.claims.serial, text), old.as_ref(), roster)? {
                 self.addresses.insert(new.issuer, Signed::of(new, text)?);
                 self.version += 1;
             }
             return Ok(());
         }
+
         let new = Unverified::<ClientGrant>::parse(text, &self.chain)?;
         if roster.issuer_of(&new.claims) != Some(new.issuer) {
             return Err(Rejected::Unauthorized);
         }
+
         // No serial number that a thief of the previous identity chose can outrank the current one.
         let old = self.grants.get(&new.claims.sub);
-        let old = old.filter(|it| (it.issuer, it.claims.since) == (new.issuer, new.claims.since));
-        let old = old.map(|it| (it.claims.serial, (narrowness(&it.claims), &*it.text)));
+        let old =
+            old.filter(|old| (old.issuer, old.claims.since) == (new.issuer, new.claims.since));
+        let old = old.map(|old| (old.claims.serial, (narrowness(&old.claims), &*old.text)));
         let rank = (new.claims.serial, (narrowness(&new.claims), text));
+
         if replaces(&rank, old.as_ref(), roster)? {
             self.grants.insert(new.claims.sub, Signed::of(new, text)?);
             self.version += 1;
@@ -152,9 +166,12 @@ impl Book {
 
     /// Signs a new address for the member with `identity`, if `url` differs from its current one.
     pub(super) fn publish(&mut self, url: Option<String>, identity: &SecretKey, height: Height) {
-        let old = self.addresses.get(&identity.public()).map(|it| &it.claims);
-        if old.and_then(|it| it.url.as_ref()) != url.as_ref() {
-            let serial = next_serial(old.map_or(0, |it| it.serial), height);
+        let old = self
+            .addresses
+            .get(&identity.public())
+            .map(|old| &old.claims);
+        if old.and_then(|old| old.url.as_ref()) != url.as_ref() {
+            let serial = next_serial(old.map_or(0, |old| old.serial), height);
             let signed = Signed::new(ApiAddress::new(url, serial), identity, &self.chain);
             self.addresses.insert(identity.public(), signed);
             self.version += 1;
@@ -169,7 +186,8 @@ impl Book {
         identity: &SecretKey,
         roster: &Roster,
     ) -> Vec<(String, String)> {
-        let (me, mut kept) = (identity.public(), Vec::new());
+        let me = identity.public();
+        let mut kept = Vec::new();
         for grant in self.grants.values_mut() {
             if grant.issuer != me && roster.issuer_of(&grant.claims) == Some(me) {
                 let mut claims = grant.claims.clone();
@@ -182,6 +200,7 @@ impl Book {
                 self.version += 1;
             }
         }
+
         kept
     }
 
@@ -190,13 +209,15 @@ impl Book {
     pub(super) fn prune(&mut self, roster: &Roster) {
         let count = self.texts().count();
         self.addresses.retain(|key, _| roster.is_voter(key));
-        let issuers: BTreeSet<_> = self.texts().map(|(it, _)| *it).collect();
+
+        let issuers: BTreeSet<_> = self.texts().map(|(issuer, _)| *issuer).collect();
         self.grants
-            .retain(|_, it| match roster.issuer_of(&it.claims) {
-                Some(current) => current == it.issuer || !issuers.contains(&current),
+            .retain(|_, grant| match roster.issuer_of(&grant.claims) {
+                Some(current) => current == grant.issuer || !issuers.contains(&current),
                 // A member that executes its blocks again may not have reached the naming yet.
-                None => it.claims.since > roster.height,
+                None => grant.claims.since > roster.height,
             });
+
         self.version += u64::from(count != self.texts().count());
     }
 
@@ -211,6 +232,7 @@ impl Book {
             let scopes = self.grant(key, client.since).and_then(ClientGrant::scopes);
             LedgerKey::new(*key, client.name.clone(), company, scopes)
         });
+
         clients.chain(members).collect()
     }
 }
@@ -218,7 +240,7 @@ impl Book {
 /// Ranks a grant without the scope `read` above one with it, and then fewer scopes above more.
 fn narrowness(grant: &ClientGrant) -> Reverse<Option<(bool, usize)>> {
     let count = grant.scope.split(',').count();
-    Reverse(grant.scopes().map(|it| (it.reads(b""), count)))
+    Reverse(grant.scopes().map(|scopes| (scopes.reads(b""), count)))
 }
 
 /// Compares serial numbers, each with a value that breaks a tie in the same way at every member.
@@ -234,5 +256,6 @@ fn replaces<T: Ord>(
     if Some(new) < old {
         return Err(Rejected::Superseded);
     }
+
     Ok(Some(new) > old)
 }

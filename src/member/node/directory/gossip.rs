@@ -69,11 +69,16 @@ pub(super) struct Offer(BTreeMap<Digest, String>);
 impl Offer {
     pub(super) fn of(book: &Book, roster: &Roster) -> Self {
         let mut companies = BTreeMap::<&PublicKey, String>::new();
-        for (issuer, text) in book.texts().filter(|(it, _)| roster.is_voter(it)) {
+        for (issuer, text) in book.texts().filter(|(issuer, _)| roster.is_voter(issuer)) {
             companies.entry(issuer).or_default().extend([text, "\n"]);
         }
+
         let lines = companies.into_values();
-        Self(lines.map(|it| (sha256(&[it.as_bytes()]), it)).collect())
+        Self(
+            lines
+                .map(|text| (sha256(&[text.as_bytes()]), text))
+                .collect(),
+        )
     }
 
     pub(super) fn summary(&self) -> Vec<u8> {
@@ -91,10 +96,12 @@ impl Offer {
         let lacking = self
             .0
             .iter()
-            .filter(|(it, _)| theirs.binary_search(&it.0).is_err());
+            .filter(|(digest, _)| theirs.binary_search(&digest.0).is_err());
         let mut lacking: Vec<&String> = lacking.map(|(_, lines)| lines).collect();
+
         let first = turn.checked_rem(lacking.len())?;
         lacking.rotate_left(first);
+
         let mut frame = [&MARK[..], &[STATEMENTS]].concat();
         for lines in lacking {
             if frame.len() < FULL_BYTES {
@@ -117,9 +124,12 @@ pub fn fuzz_statement_frame(frame: &[u8], identity: PublicKey) -> Vec<String> {
         members: [(identity, company)].into(),
         ..Roster::default()
     };
-    let (mut mail, mut book) = (Mail::default(), Book::load(Digest::ZERO, &[]));
+
+    let mut mail = Mail::default();
+    let mut book = Book::load(Digest::ZERO, &[]);
     mail.put(&[&MARK, frame].concat());
     mail.deliver(&mut book, &roster);
+
     Offer::of(&book, &roster).respond(frame, frame.len());
     book.texts().map(|(_, text)| text.into()).collect()
 }

@@ -80,8 +80,9 @@ impl Directory {
         let mut state = self.current();
         let added = state.add(text);
         state.update(&self.shared_status);
-        added.map_err(|it| Refusal::Invalid {
-            reason: it.to_string(),
+
+        added.map_err(|rejected| Refusal::Invalid {
+            reason: rejected.to_string(),
         })
     }
 
@@ -98,44 +99,53 @@ impl Directory {
 
     /// Follows the ledger and exchanges statements until the member stops.
     pub(crate) fn run(&self, net: &Net) {
-        let (mut announced, mut informed) = (Vec::new(), BTreeSet::new());
+        let mut announced = Vec::new();
+        let mut informed = BTreeSet::new();
         for round in (0_usize..).take_while(|_| !self.shared_status.is_ending()) {
             let peers = capable_peers(net);
             let mut state = self.current();
             let mail = std::mem::take(&mut *lock(&self.mail));
-            mail.values().for_each(|it| state.receive(it));
+            for received in mail.values() {
+                state.receive(received);
+            }
             state.update(&self.shared_status);
-            for (peer, summary) in mail
-                .into_iter()
-                .filter_map(|(id, it)| Some((id, it.summary?)))
-            {
+
+            for (peer, received) in mail {
+                let Some(summary) = received.summary else {
+                    continue;
+                };
                 if let Some(frame) = state.respond(peer, &summary) {
                     let _took = net.broadcast(&[peer], Lane::Bulk, frame);
                 }
             }
             state.retain_peers(|peer| net.is_up(peer));
+
             let summary = state.offer().summary();
             // A ledger on which nobody has published anything needs no traffic.
             let is_due = round % SUMMARY_ROUNDS == 0 && !summary.is_empty();
             if is_due || summary != announced {
                 informed.clear();
             }
+
             let mut due = &peers - &informed;
             due.extend(state.take_differing());
             let frame = state.offer().summary_frame();
             let _took = net.broadcast(&Vec::from_iter(due), Lane::Bulk, frame);
-            (announced, informed) = (summary, peers);
+            announced = summary;
+            informed = peers;
+
             drop(state);
             std::thread::park_timeout(ROUND);
         }
+
         lock(&self.state).detach();
     }
 }
 
 fn capable_peers(net: &Net) -> BTreeSet<PeerId> {
-    let peers = net.presence().into_iter().filter(|(_, it)| {
-        let report = it.report.as_deref().and_then(Report::from_bytes);
-        it.reach == Reach::Up && report.is_some_and(|it| it.has_directory)
+    let peers = net.presence().into_iter().filter(|(_, presence)| {
+        let report = presence.report.as_deref().and_then(Report::from_bytes);
+        presence.reach == Reach::Up && report.is_some_and(|report| report.has_directory)
     });
     peers.map(|(id, _)| id).collect()
 }

@@ -35,8 +35,10 @@ pub(super) struct Roster {
 
 impl Roster {
     pub(super) fn of(height: Height, register: &Register) -> Self {
-        let (mut members, mut clients) = (BTreeMap::new(), BTreeMap::new());
+        let mut members = BTreeMap::new();
+        let mut clients = BTreeMap::new();
         let mut identities = BTreeMap::new();
+
         // The list has each member before its clients.
         for named in register.named() {
             let name = named.signer.name().unwrap_or_default();
@@ -44,7 +46,8 @@ impl Roster {
                 && let Some(entry) = register.get(&MemberId::of(key))
             {
                 identities.insert(member.clone(), *key);
-                let (number, has_vote) = (entry.number, true);
+                let number = entry.number;
+                let has_vote = true;
                 members.insert(
                     *key,
                     Company {
@@ -68,9 +71,10 @@ impl Roster {
                 );
             }
         }
+
         for (_, invited) in register
             .members()
-            .filter(|(_, it)| it.status == Status::Invited)
+            .filter(|(_, member)| member.status == Status::Invited)
         {
             let company = Company {
                 name: format!("member#{}", invited.number),
@@ -79,6 +83,7 @@ impl Roster {
             };
             members.insert(invited.identity, company);
         }
+
         Self {
             height,
             members,
@@ -87,7 +92,9 @@ impl Roster {
     }
 
     pub(super) fn is_voter(&self, identity: &PublicKey) -> bool {
-        self.members.get(identity).is_some_and(|it| it.has_vote)
+        self.members
+            .get(identity)
+            .is_some_and(|member| member.has_vote)
     }
 
     /// Returns the identity that may sign `grant`, if the naming that it refers to is in force.

@@ -68,9 +68,11 @@ pub(super) struct State {
 impl State {
     /// Reads the file. If it is missing or damaged, the peers supply the statements again.
     pub(super) fn load(dir: &Path, who: &MemberIdentity) -> Self {
-        let (path, chain) = (dir.join(STATEMENTS_FILE), who.genesis.chain());
+        let path = dir.join(STATEMENTS_FILE);
+        let chain = who.genesis.chain();
         let json = std::fs::read(&path).unwrap_or_default();
         let texts: Vec<String> = serde_json::from_slice(&json).unwrap_or_default();
+
         Self {
             identity: who.identity.clone(),
             chain,
@@ -94,7 +96,9 @@ impl State {
     }
 
     pub(super) fn attach(&mut self, admission: Option<Admission>) {
-        (self.is_attached, self.admission, self.applied) = (true, admission, None);
+        self.is_attached = true;
+        self.admission = admission;
+        self.applied = None;
     }
 
     pub(super) fn detach(&mut self) {
@@ -119,14 +123,18 @@ impl State {
 
     /// Records the summary of `peer`, and returns the frame with the statements that it lacks.
     pub(super) fn respond(&mut self, peer: PeerId, summary: &[u8]) -> Option<Bytes> {
-        let (digest, old) = (sha256(&[summary]), self.peers.get(&peer).copied());
+        let digest = sha256(&[summary]);
+        let old = self.peers.get(&peer).copied();
         let turn = old.map_or(0, |(_, turn)| turn.wrapping_add(1));
         self.peers.insert(peer, (digest, turn));
+
         // If every differing summary got one in return, two members could keep each other busy.
-        let (ours, is_new) = (self.offer.summary(), old.is_none_or(|(it, _)| it != digest));
+        let ours = self.offer.summary();
+        let is_new = old.is_none_or(|(previous, _)| previous != digest);
         if ours != summary && (is_new || ours.is_empty()) {
             self.differing.insert(peer);
         }
+
         self.offer.respond(summary, turn)
     }
 
@@ -141,32 +149,38 @@ impl State {
     /// Applies the changes of the ledger and of the statements since the previous call.
     pub(super) fn update(&mut self, status: &SharedStatus) {
         let (height, register) = status.register();
-        if !self
+        let is_same_register = self
             .register
             .as_ref()
-            .is_some_and(|it| Arc::ptr_eq(it, &register))
-        {
-            (self.roster, self.applied) = (Roster::of(height, &register), None);
+            .is_some_and(|known| Arc::ptr_eq(known, &register));
+        if !is_same_register {
+            self.roster = Roster::of(height, &register);
+            self.applied = None;
             self.register = Some(Arc::clone(&register));
         }
         self.roster.height = height;
-        let (key, view) = (self.identity.public(), status.view().id());
+
+        let key = self.identity.public();
+        let view = status.view().id();
         let me = MemberId::of(&key);
         let is_member = self.roster.is_voter(&key) && status.removal().is_none();
-        let own = self
-            .admission
-            .as_ref()
-            .zip(register.get(&me))
-            .filter(|_| is_member);
-        let url = own.map(|(it, member)| it.settings.api_url_for(&member.address));
-        let url = url.filter(|url| host_of(url).is_some());
+        let own = if is_member {
+            self.admission.as_ref().zip(register.get(&me))
+        } else {
+            None
+        };
+        let url = own
+            .map(|(admission, member)| admission.settings.api_url_for(&member.address))
+            .filter(|url| host_of(url).is_some());
         self.lacks_url = own.is_some() && url.is_none();
+
         let takes_part = url.is_some() || self.book.address(&key).is_some();
         let is_current = takes_part && self.is_current(status, me);
-        let url = url.filter(|_| is_current);
+        let url = if is_current { url } else { None };
         if self.is_attached && is_member && is_current {
             self.book.publish(url.clone(), &self.identity, height);
         }
+
         if self.applied != Some((self.book.version(), view, url.clone())) {
             for (client, scopes) in self.book.inherit(&self.identity, &self.roster) {
                 tracing::warn!(
@@ -175,16 +189,20 @@ impl State {
                     "kept the scopes that the previous identity granted"
                 );
             }
+
             self.book.prune(&self.roster);
             self.offer = Offer::of(&self.book, &self.roster);
             self.admit(view, url.clone());
             self.applied = Some((self.book.version(), view, url));
+
             let own = self.book.texts().filter(|(issuer, _)| **issuer == key);
             let own: String = own.map(|(_, text)| text).collect();
             if own != self.own_texts {
-                (self.own_texts, self.next_save) = (own, Instant::now());
+                self.own_texts = own;
+                self.next_save = Instant::now();
             }
         }
+
         if self.next_save <= Instant::now() {
             self.save();
         }
@@ -196,6 +214,7 @@ impl State {
         if self.has_caught_up {
             return true;
         }
+
         let is_live = status.condition().0 == Condition::Live;
         let is_level = status.behind(me).is_none();
         self.has_caught_up = is_live && is_level;
@@ -209,6 +228,7 @@ impl State {
         let Some(url) = url else {
             return gate.suspend_keys();
         };
+
         let host = KeyHost::new(self.identity.clone(), self.chain, view, url);
         let rate = NonZeroU32::new(settings.api_company_rate);
         gate.admit_keys(host, self.book.keys(&self.roster), rate);
@@ -218,9 +238,11 @@ impl State {
         if self.saved_version == self.book.version() {
             return;
         }
+
         let texts: Vec<&str> = self.book.texts().map(|(_, text)| text).collect();
         let json = serde_json::to_vec_pretty(&texts).expect("texts should serialize to JSON");
         let saved = consortium_util::fs::replace_file(&self.path, &json);
+
         self.next_save = Instant::now() + SAVE_EVERY;
         self.save_error = saved.err().map(|error| error.to_string());
         if self.save_error.is_none() {
@@ -235,6 +257,7 @@ impl State {
         });
         let no_url = "the API admits no keys, because this member has no address on the ledger. \
                       Set api_url in member.toml";
+
         unsaved
             .chain(self.lacks_url.then(|| no_url.into()))
             .collect()
@@ -242,26 +265,36 @@ impl State {
 
     pub(super) fn list(&self) -> Directory {
         let ours = sha256(&[&self.offer.summary()]);
-        let voters = self.roster.members.iter().filter(|(_, it)| it.has_vote);
+        let voters = self
+            .roster
+            .members
+            .iter()
+            .filter(|(_, member)| member.has_vote);
         let members = voters.map(|(identity, member)| {
             let address = self.book.address(identity);
             let theirs = self.peers.get(&MemberId::of(identity).0);
             let is_me = *identity == self.identity.public();
+
             let mut entry = DirectoryMember::new(member.name.clone(), *identity);
-            entry.url = address.and_then(|it| it.claims.url.clone());
-            entry.statement = address.map(|it| it.text.clone());
-            entry.is_in_sync = theirs.map(|(it, _)| *it == ours).or(is_me.then_some(true));
+            entry.url = address.and_then(|address| address.claims.url.clone());
+            entry.statement = address.map(|address| address.text.clone());
+            entry.is_in_sync = theirs
+                .map(|(digest, _)| *digest == ours)
+                .or(is_me.then_some(true));
             entry
         });
+
         let clients = self.roster.clients.iter().map(|(key, client)| {
             let grant = self.book.grant(key, client.since);
             let mut entry = DirectoryClient::new(client.name.clone(), *key, client.since);
             entry.may = grant.and_then(ClientGrant::scopes);
             entry.writes.clone_from(&client.writes);
-            entry.serial = grant.map_or(0, |it| it.serial);
+            entry.serial = grant.map_or(0, |grant| grant.serial);
             entry
         });
-        let (mut members, mut clients) = (Vec::from_iter(members), Vec::from_iter(clients));
+
+        let mut members = Vec::from_iter(members);
+        let mut clients = Vec::from_iter(clients);
         members.sort_by(|a, b| a.name.cmp(&b.name));
         clients.sort_by(|a, b| a.name.cmp(&b.name));
         Directory::new(self.roster.height, members, clients)

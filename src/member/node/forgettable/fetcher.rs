@@ -121,6 +121,7 @@ impl Fetcher {
     ) -> Vec<(PeerId, Lacking)> {
         let late = self.open.extract_if(.., |_, (_, until)| *until <= now);
         self.due.extend(late.map(|(digest, _)| (now, digest)));
+
         let mut questions = Vec::new();
         while self.open.len() < OPEN_MAX
             && let Some((at, digest)) = self.due.first().copied().filter(|(at, _)| *at <= now)
@@ -130,6 +131,7 @@ impl Fetcher {
                 .sought
                 .get_mut(&digest)
                 .expect("every scheduled request must have an entry in `sought`");
+
             if !is_lacking(&sought.lacking) {
                 self.sought.remove(&digest);
             } else if sought.asked < peers.len() {
@@ -139,7 +141,8 @@ impl Fetcher {
                 self.open.insert(digest, (peer, now + ANSWER_LIMIT));
                 questions.push((peer, sought.lacking.clone()));
             } else if sought.round + 1 < ROUNDS_MAX {
-                (sought.round, sought.asked) = (sought.round + 1, 0);
+                sought.round += 1;
+                sought.asked = 0;
                 let pause = FIRST_PAUSE * (1 << sought.round);
                 self.due.insert((now + pause, digest));
             } else {
@@ -151,6 +154,7 @@ impl Fetcher {
                 self.sought.remove(&digest);
             }
         }
+
         questions
     }
 }

@@ -107,13 +107,17 @@ impl Holdings {
         if is_unsealed(&*self.state(), &salted.key, &salted.salt, &salted.value) {
             return Ok(Found::Absent);
         }
-        let (place, digest) = (Place::of(&salted.key), salted.digest());
-        let admits = |it: &StandIns<'_>, number| it.admits(number, salted.value.len() as u64);
+
+        let place = Place::of(&salted.key);
+        let digest = salted.digest();
+        let admits =
+            |stand_ins: &StandIns<'_>, number| stand_ins.admits(number, salted.value.len() as u64);
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest, admits) {
             Ok(Some(locked)) => locked,
             Ok(None) => return Ok(Found::TooLong),
             Err(found) => return Ok(found),
         };
+
         if self.checked(&place, number, digest)?.is_none() {
             self.files.write(number, salted)?;
             self.note_change(&place);
@@ -130,6 +134,7 @@ impl Holdings {
             Ok(None) => return Ok(Found::Lacking),
             Err(found) => return Ok(found),
         };
+
         let found = self.checked(&place, number, *digest)?;
         if found.is_none() {
             self.long_histories().remove(&place);
@@ -150,16 +155,18 @@ impl Holdings {
     pub(crate) fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
+
         let state = self.state();
-        let forgotten = StandIns::of(&*state, key).map_or(0, |it| it.forgotten());
+        let forgotten = StandIns::of(&*state, key).map_or(0, |stand_ins| stand_ins.forgotten());
         let settled = self.long_histories().get(&place).copied();
-        if forgotten < settled.map_or(1, |it| it.floor) {
+        if forgotten < settled.map_or(1, |settled| settled.floor) {
             return Ok(());
         }
+
         let names = self.files.names(&place)?;
         if names
             .iter()
-            .any(|name| matches!(name, Name::Value(it, _) if *it <= forgotten))
+            .any(|name| matches!(name, Name::Value(number, _) if *number <= forgotten))
         {
             self.raise(key, forgotten + 1, &names)?;
         }
@@ -169,21 +176,29 @@ impl Holdings {
     /// Like [`Holdings::settle`], but if a long history has only grown since the key was last
     /// settled, this looks only at the new versions.
     pub(crate) fn settle_changes(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
-        let (place, state) = (Place::of(key), self.state());
+        let place = Place::of(key);
+        let state = self.state();
         let settled = self.long_histories().get(&place).copied();
-        let both = settled.and_then(|settled| Some((settled, StandIns::of(&*state, key)?)));
-        let has_only_grown = |(then, now): &(Settled, StandIns<'_>)| {
-            then.floor == now.floor() && then.newest <= now.newest()
-        };
-        let Some((settled, stand_ins)) = both.filter(has_only_grown) else {
+        let Some(settled) = settled else {
             return self.settle(key);
         };
+        let Some(stand_ins) = StandIns::of(&*state, key) else {
+            return self.settle(key);
+        };
+        let has_only_grown =
+            settled.floor == stand_ins.floor() && settled.newest <= stand_ins.newest();
+        if !has_only_grown {
+            return self.settle(key);
+        }
+
         let newest = stand_ins.newest();
         let added = stand_ins.digests(settled.newest + 1..=newest);
         let lacking = added.filter(|(number, digest)| !self.has(key, *number, *digest));
         let lacking = lacking.take(LACKING_MAX).collect();
+
         let mut all = self.long_histories();
-        all.entry(place).and_modify(|it| it.newest = newest);
+        all.entry(place)
+            .and_modify(|settled| settled.newest = newest);
         Ok(lacking)
     }
 
@@ -196,6 +211,7 @@ impl Holdings {
         let place = Place::of(key);
         let _lock = self.lock(&place);
         self.long_histories().remove(&place);
+
         let state = self.state();
         if is_released(&*state, key) && !files::release(&self.files, &place)? {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
@@ -203,6 +219,7 @@ impl Holdings {
         let Some(stand_ins) = StandIns::of(&*state, key) else {
             return Ok(Vec::new());
         };
+
         let names = self.files.names(&place)?;
         let floor = stand_ins.floor().max(Name::floor(&names));
         let values = names.iter().filter_map(|name| match name {
@@ -216,7 +233,8 @@ impl Holdings {
         let held: BTreeMap<Digest, u64> = values.into_iter().collect();
 
         // For each digest, find the newest version that has no file of its own.
-        let (mut unfiled, mut lacking_count) = (BTreeMap::new(), 0);
+        let mut unfiled = BTreeMap::new();
+        let mut lacking_count = 0;
         for (number, digest) in stand_ins.digests(floor..=stand_ins.newest()) {
             if numbers.contains(&number) || unfiled.contains_key(&digest) {
                 continue;
@@ -230,12 +248,14 @@ impl Holdings {
             {
                 continue;
             }
+
             let is_lacking = !held.contains_key(&digest);
             if !is_lacking || lacking_count < LACKING_MAX {
                 lacking_count += usize::from(is_lacking);
                 unfiled.insert(digest, number);
             }
         }
+
         if !unfiled.is_empty() {
             for (_, digest) in stand_ins.digests(1..=stand_ins.forgotten()) {
                 unfiled.remove(&digest);
@@ -257,6 +277,7 @@ impl Holdings {
             }
         }
         lacking.sort_unstable_by_key(|(number, _)| Reverse(*number));
+
         let newest = stand_ins.newest();
         if self.raise(key, floor, &names)? && newest.saturating_sub(floor) >= SHORT_HISTORY_MAX {
             let mut all = self.long_histories();
@@ -265,6 +286,7 @@ impl Holdings {
             }
             all.insert(place, Settled { floor, newest });
         }
+
         Ok(lacking)
     }
 
@@ -284,6 +306,7 @@ impl Holdings {
                 return Ok(());
             }
         }
+
         // An interrupted release can leave a temporary file or an empty directory.
         files::release(&self.files, place).map(drop)
     }
@@ -300,6 +323,7 @@ impl Holdings {
         if floor > Name::floor(names) {
             self.note_change(&place);
         }
+
         let is_done = is_done?;
         if !is_done {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
@@ -309,7 +333,9 @@ impl Holdings {
 
     fn note_change(&self, place: &Place) {
         // An archive also finds the change without the journal, only later.
-        if let Some(Err(error)) = self.journal.as_ref().map(|it| it.note(place)) {
+        if let Some(journal) = &self.journal
+            && let Err(error) = journal.note(place)
+        {
             tracing::debug!(%error, "cannot write the journal of forgettable values");
         }
     }
@@ -339,12 +365,14 @@ impl Holdings {
             let same = all.filter(|(_, other)| other == digest);
             let mut numbers = same.map(|(number, _)| number).peekable();
             let newest = *numbers.peek().ok_or(Found::Absent)?;
+
             if newest < searched.floor() || searched.was_forgotten(digest) {
                 return Err(Found::Forgotten);
             }
             let Some(number) = numbers.find(|number| is_suitable(&searched, *number)) else {
                 return Ok(None);
             };
+
             let lock = self.lock(place);
             let state = self.state();
             let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;

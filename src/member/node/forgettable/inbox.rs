@@ -30,6 +30,7 @@ impl KeyQueue {
         if self.order.len() >= FORGETTABLE_KEYS_MAX {
             return self.queued.contains(&key);
         }
+
         if self.queued.insert(key.clone()) {
             self.order.push_back(key);
         }
@@ -73,6 +74,7 @@ impl Inbox {
         let Some(frame) = Frame::from_bytes(payload) else {
             return false; // The caller then treats the frame as malformed.
         };
+
         let mut mail = self.mail();
         let frames = mail.frames.entry(from).or_default();
         if frames.len() < FORGETTABLE_FRAMES_OF_ONE_MAX {

@@ -43,6 +43,7 @@ impl Holdings {
         let is_open = is_proposed(&*self.state(), key, digest);
         let proposed = self.proposed.read(key, digest)?;
         let found = self.read(key, digest)?;
+
         if found == Found::Lacking || is_open && found == Found::Absent {
             return Ok(proposed.map_or(Found::Lacking, Found::Held));
         }
@@ -61,10 +62,12 @@ impl Proposed {
 
     /// Durably stores `salted` if an open agreement has it, and returns whether one has.
     pub(super) fn take(&self, state: &dyn Reader, salted: &Salted) -> io::Result<bool> {
-        let (Salted { key, salt, value }, digest) = (salted, salted.digest());
+        let Salted { key, salt, value } = salted;
+        let digest = salted.digest();
         if !is_proposed(state, key, &digest) || is_unsealed(state, key, salt, value) {
             return Ok(false);
         }
+
         let _lock = self.lock();
         if self.number_of(key, &digest)?.is_none() {
             self.files.write(state.height(), salted)?;
@@ -77,6 +80,7 @@ impl Proposed {
         let Some(number) = self.number_of(key, digest)? else {
             return Ok(None);
         };
+
         match self.files.read(&Place::of(key), number, *digest) {
             // `strays` erases a damaged file, which is then fetched again.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
@@ -94,9 +98,11 @@ impl Proposed {
         if page.is_empty() && !from.is_empty() {
             page = envelopes::proposed(state, &[]);
         }
+
         let mut requests = Vec::new();
         for value in page {
-            let (key, digest) = (value.key, value.digest);
+            let key = value.key;
+            let digest = value.digest;
             *from = value.next;
             if self.number_of(&key, &digest)?.is_none() && is_proposed(state, &key, &digest) {
                 requests.push(Frame::Want(digest, key));
@@ -105,6 +111,7 @@ impl Proposed {
                 break;
             }
         }
+
         Ok(requests)
     }
 

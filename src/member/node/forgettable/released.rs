@@ -39,6 +39,7 @@ impl ReleaseScan {
             };
             self.places = holdings.files().places_in(shard)?;
         }
+
         let batch = std::iter::from_fn(|| self.places.pop());
         for place in batch.take(PLACES_AT_ONCE) {
             holdings.release_place(&place)?;

@@ -70,6 +70,7 @@ impl Strays {
             all.push((aside.join(FOLDER), versions));
             all.push((aside.join(PROPOSED_FOLDER), Kind::Proposed));
         }
+
         let sweep = |(path, kind)| Sweep {
             files: Files(path),
             kind,
@@ -87,11 +88,14 @@ impl Strays {
     /// Continues the sweep of one directory, and looks for missing values of open agreements.
     pub(super) fn step(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
         self.ask(holdings, net)?;
+
         self.sweeps.rotate_left(1);
         let now = Instant::now();
         let mut sweeps = self.sweeps.iter_mut();
-        let due = sweeps.find(|it| !it.left.is_empty() || it.next <= now);
-        due.map_or(Ok(()), |sweep| sweep.advance(holdings))
+        match sweeps.find(|sweep| !sweep.left.is_empty() || sweep.next <= now) {
+            Some(sweep) => sweep.advance(holdings),
+            None => Ok(()),
+        }
     }
 
     /// Asks a peer for missing values of open agreements, if it is time for that.
@@ -100,14 +104,17 @@ impl Strays {
             return Ok(());
         }
         self.asked = Instant::now();
+
         let requests = holdings
             .proposed
             .requests(&*holdings.state(), &mut self.sought)?;
         if requests.is_empty() {
             return Ok(());
         }
+
         // A fixed order of peers could coincide with the order of the pages.
-        let (peers, random) = (net.connected(), RandomState::new().hash_one(()) as usize);
+        let peers = net.connected();
+        let random = RandomState::new().hash_one(()) as usize;
         if let Some(peer) = peers.get(random % peers.len().max(1)) {
             for request in requests {
                 net.send(*peer, Lane::Bulk, request.to_bytes());
@@ -121,16 +128,18 @@ impl Sweep {
     fn advance(&mut self, holdings: &Holdings) -> io::Result<()> {
         let began = Instant::now();
         if self.left.is_empty() {
-            (self.idle, self.next) = (Duration::ZERO, began + PAUSE);
+            self.idle = Duration::ZERO;
+            self.next = began + PAUSE;
             if is_directory(&self.files.0) {
                 let places = self
                     .files
                     .places()
-                    .filter_map(|it| it.map(Result::ok).transpose());
+                    .filter_map(|place| place.map(Result::ok).transpose());
                 self.left = places.collect::<io::Result<_>>()?;
             }
             self.idle = began.elapsed();
         }
+
         while let Some(place) = self.left.pop() {
             let visited = Instant::now();
             if !self.visit(holdings, &place)? {
@@ -140,6 +149,7 @@ impl Sweep {
                 break;
             }
         }
+
         self.next = Instant::now() + PAUSE.max(self.idle * IDLE_FACTOR);
         Ok(())
     }
@@ -151,11 +161,12 @@ impl Sweep {
         if !folders().all(is_directory) {
             return Ok(false);
         }
+
         let mut is_empty = true;
         for name in self.files.names(place)? {
-            let is_file = fs::symlink_metadata(self.files.path(place, name));
+            let metadata = fs::symlink_metadata(self.files.path(place, name));
             let is_obsolete = match name {
-                _ if !is_file.is_ok_and(|it| it.is_file()) => false,
+                _ if !metadata.is_ok_and(|metadata| metadata.is_file()) => false,
                 Name::Value(number, digest) => match self.files.read(place, number, digest) {
                     Ok(Some(salted)) => self.is_obsolete(holdings, number, &salted)?,
                     Ok(None) => true,
@@ -165,15 +176,19 @@ impl Sweep {
                 },
                 Name::Floor(_) | Name::Work => true,
             };
+
             if is_obsolete && !work.is_symlink() {
                 let _lock = holdings.proposed.lock();
                 self.files.erase(place, name)?;
             }
             is_empty &= is_obsolete;
         }
+
         let _lock = holdings.proposed.lock();
         // This fails for a directory that still has a file.
-        folders().for_each(|folder| drop(fs::remove_dir(folder)));
+        for folder in folders() {
+            fs::remove_dir(folder).ok();
+        }
         Ok(is_empty)
     }
 
@@ -185,21 +200,22 @@ impl Sweep {
         if self.kind == Kind::Proposed && is_proposed(&*state, &salted.key, &salted.digest()) {
             return Ok(false);
         }
+
         if matches!(holdings.take(salted)?, Found::Held(()) | Found::Forgotten) {
             return Ok(true);
         }
+
         Ok(match self.kind {
             Kind::Proposed => state.height() >= number,
-            Kind::Versions => {
-                StandIns::of(&*state, &salted.key).is_some_and(|it| number < it.floor())
-            }
+            Kind::Versions => StandIns::of(&*state, &salted.key)
+                .is_some_and(|stand_ins| number < stand_ins.floor()),
             Kind::Foreign => false,
         })
     }
 }
 
 fn is_directory(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok_and(|it| it.is_dir())
+    fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir())
 }
 
 /// Returns the directories `DATA.replaced-N`. If `data` is a link, they are next to its target.
@@ -212,9 +228,14 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
     let is_aside = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_prefix(&start));
-        number.is_some_and(|it| it.parse::<u32>().is_ok()) && is_directory(path)
+        number.is_some_and(|number| number.parse::<u32>().is_ok()) && is_directory(path)
     };
+
     let entries = data.parent().and_then(|parent| fs::read_dir(parent).ok());
-    let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
+    let paths = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     paths.filter(is_aside).collect()
 }

@@ -19,6 +19,7 @@ pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> 
         let Ok(place) = place? else {
             continue;
         };
+
         for name in carried.names(&place)? {
             if let Name::Value(number, digest) = name {
                 match carried.read(&place, number, digest) {
@@ -29,10 +30,12 @@ pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> 
             }
             carried.erase(&place, name)?;
         }
+
         // Remove the directories that are now empty. Unrecognised files are left alone.
         for folder in carried.path(&place, Name::Work).ancestors().skip(1).take(3) {
             fs::remove_dir(folder).ok();
         }
     }
+
     Ok(())
 }

@@ -110,6 +110,7 @@ impl Worker {
             let findings = &self.shared_status.findings;
             findings.set_failure("forgettable_import", &action, Some(error));
         }
+
         let mut running = Running {
             worker: self,
             fetcher: Fetcher::default(),
@@ -125,6 +126,7 @@ impl Worker {
             served_bytes: BTreeMap::new(),
             served_since: Instant::now(),
         };
+
         while !running.worker.shared_status.is_ending() {
             running.step();
         }
@@ -137,27 +139,31 @@ impl Running {
         let is_busy = self.sweep_on() || is_releasing || !self.unsettled.is_empty();
         let limit = if is_busy { Duration::ZERO } else { TICK };
         let mut mail = self.worker.holdings.inbox.next(limit);
+
         self.has_lost_keys |= mail.has_lost_keys;
         while let Some(key) = mail.keys.pop() {
             let erased = self.worker.holdings.erase_forgotten(&key);
             self.unless_failed(erased);
             self.has_lost_keys |= !self.unsettled.push(key);
         }
+
         let began = Instant::now();
         while began.elapsed() < SETTLE_SLICE
             && let Some(key) = self.unsettled.pop()
         {
             self.seek(&key, self.worker.holdings.settle_changes(&key));
         }
+
         if self.served_since.elapsed() >= Duration::from_secs(1) {
             self.served_bytes.clear();
             self.served_since = Instant::now();
         }
         for (from, frames) in mail.frames {
-            frames
-                .into_iter()
-                .for_each(|frame| self.on_frame(from, frame));
+            for frame in frames {
+                self.on_frame(from, frame);
+            }
         }
+
         self.ask();
         let Worker {
             strays,
@@ -174,6 +180,7 @@ impl Running {
         let Some(scan) = &mut self.release_scan else {
             return false;
         };
+
         let advanced = scan.advance(&self.worker.holdings);
         if self.unless_failed(advanced) == Some(false) {
             self.release_scan = None;
@@ -190,12 +197,14 @@ impl Running {
             Some(sweep) => is_urgent && !sweep.is_urgent,
             None => is_urgent || self.fetcher.has_left_out && is_late,
         };
+
         let holdings = &self.worker.holdings;
         if begins && is_urgent {
             self.release_scan = ReleaseScan::start(holdings);
         }
         if begins {
-            (self.has_lost_keys, self.has_failed) = (false, false);
+            self.has_lost_keys = false;
+            self.has_failed = false;
             self.fetcher.has_left_out = false;
             self.sweep = Some(Sweep {
                 prefixes: Prefixes::of(&*holdings.state()),
@@ -203,21 +212,29 @@ impl Running {
                 is_urgent,
             });
         }
+
         let has_room = self.fetcher.count() < SOUGHT_MAX / 2;
-        let Some(sweep) = self.sweep.as_mut().filter(|it| it.is_urgent || has_room) else {
+        let Some(sweep) = self
+            .sweep
+            .as_mut()
+            .filter(|sweep| sweep.is_urgent || has_room)
+        else {
             return false;
         };
+
         let keys = sweep.prefixes.keys(&*holdings.state(), &sweep.from);
         if keys.is_empty() {
             // A scan for values to erase does not pause when the fetch queue is full, so it may
             // have skipped missing values. In that case, immediately start a normal scan, which
             // does pause.
             let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
-            (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
+            self.sweep = None;
+            self.swept = if goes_on { None } else { Some(Instant::now()) };
             if !self.has_failed {
                 self.worker.shared_status.findings.set("forgettable", None);
             }
         }
+
         let began = Instant::now();
         for key in keys {
             self.seek(&key, self.worker.holdings.settle(&key));
@@ -251,12 +268,14 @@ impl Running {
                 if self.served_bytes.get(&from) >= Some(&SERVED_BYTES_MAX) {
                     return;
                 }
+
                 let found = self.worker.holdings.read_any(&key, &digest);
                 let answer = match self.unless_failed(found) {
                     Some(Found::Held(salted)) => Frame::Have(salted).to_bytes(),
                     Some(Found::Lacking | Found::Forgotten | Found::Absent | Found::TooLong)
                     | None => Frame::Lack(digest).to_bytes(),
                 };
+
                 let time_charge = now.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
                 let charge = answer.len() + time_charge.max(ANSWER_CHARGE_BYTES);
                 *self.served_bytes.entry(from).or_default() += charge;
@@ -287,6 +306,7 @@ impl Running {
         if self.fetcher.is_idle() {
             return;
         }
+
         let peers = net.connected();
         // A new peer may have values that the others lacked.
         let has_new_peer = peers.iter().any(|peer| !self.met.contains(peer));
@@ -297,17 +317,21 @@ impl Running {
             self.resumed = Instant::now();
             self.fetcher.resume(self.resumed);
         }
+
         self.met = &self.met & &net.unlinked();
         self.met.extend(&peers);
         self.peers = peers;
+
         if self.worker.shared_status.behind(self.worker.me).is_some() {
             return;
         }
-        let is_lacking = |it: &Lacking| {
-            let is_kept = |stand_ins: StandIns<'_>| it.number >= stand_ins.floor();
-            !holdings.has(&it.key, it.number, it.digest)
-                && StandIns::of(&*holdings.state(), &it.key).is_some_and(is_kept)
+
+        let is_lacking = |lacking: &Lacking| {
+            let is_kept = |stand_ins: StandIns<'_>| lacking.number >= stand_ins.floor();
+            !holdings.has(&lacking.key, lacking.number, lacking.digest)
+                && StandIns::of(&*holdings.state(), &lacking.key).is_some_and(is_kept)
         };
+
         let now = Instant::now();
         for (peer, lacking) in self.fetcher.questions(now, &self.peers, is_lacking) {
             let frame = Frame::Want(lacking.digest, lacking.key);

@@ -43,7 +43,9 @@ impl HeldStates {
     /// Drops the expired states and returns the remaining states.
     fn held(&self) -> MutexGuard<'_, BTreeMap<Height, Held>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        held.retain(|_, it| it.newest.elapsed() < HELD_FOR && it.first.elapsed() < HELD_MOST);
+        held.retain(|_, state| {
+            state.newest.elapsed() < HELD_FOR && state.first.elapsed() < HELD_MOST
+        });
         held
     }
 
@@ -57,6 +59,7 @@ impl HeldStates {
         let height = state.certified.header.height;
         let now = Instant::now();
         let mut held = self.held();
+
         if let Some(known) = held.get_mut(&height) {
             known.newest = now;
             return false;
@@ -64,15 +67,13 @@ impl HeldStates {
         if held.len() >= HELD_MAX {
             return false;
         }
-        let (first, newest) = (now, now);
-        held.insert(
-            height,
-            Held {
-                state,
-                first,
-                newest,
-            },
-        );
+
+        let entry = Held {
+            state,
+            first: now,
+            newest: now,
+        };
+        held.insert(height, entry);
         true
     }
 }

@@ -153,6 +153,7 @@ impl Handle {
             register.rules_in_effect().has(Feature::Postponement)
         };
         let is_held = promise == Promise::Ordered && may_postpone();
+
         let received = Instant::now();
         let (reply, answer) = oneshot::channel();
         self.parts.submission_queue.submit(Submission {
@@ -160,6 +161,7 @@ impl Handle {
             promise: if is_held { Promise::Executed } else { promise },
             reply,
         });
+
         let mut response = answer.await.unwrap_or(Err(Refused::Ending))?;
         self.parts.counts.commit_latency.record(received.elapsed());
         if is_held {

@@ -22,13 +22,17 @@ pub(crate) struct ServedBooks {
 impl ServedBooks {
     /// Returns `None` if `url` is empty. A path is relative to the member's directory `dir`.
     pub(crate) fn new(url: &str, dir: &Path) -> Option<Self> {
-        let path = || dir.join(url).to_string_lossy().into_owned();
-        (!url.is_empty()).then(|| Self {
-            url: if url.contains(":/") {
-                url.into()
-            } else {
-                path()
-            },
+        if url.is_empty() {
+            return None;
+        }
+
+        let url = if url.contains(":/") {
+            url.into()
+        } else {
+            dir.join(url).to_string_lossy().into_owned()
+        };
+        Some(Self {
+            url,
             books: OnceLock::new(),
             readers: Semaphore::new(READERS_MAX),
         })
@@ -47,6 +51,7 @@ impl ServedBooks {
         if let Some(books) = self.books.get() {
             return Ok(books);
         }
+
         let opened = Books::new(Objects::open(&self.url, Access::Read)?);
         Ok(self.books.get_or_init(|| opened))
     }

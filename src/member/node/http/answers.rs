@@ -33,11 +33,13 @@ pub(crate) fn proved(
     let parts = &*handle.parts;
     late_retries::add_first_results(parts, &mut settlement);
     let proof = group_proof::bind(parts, origins, &mut settlement);
+
     let signed_replies = match wait {
         Wait::Durable => signed_replies(parts, &settlement, proof.as_ref()),
         // If the client did not wait for durability, `answers` already signs every result.
         Wait::Ordered | Wait::Executed => Vec::new(),
     };
+
     let results = defer_long_results(handle, &mut settlement);
     let mut answers = answers(parts, settlement, wait);
     for (at, signed) in signed_replies {
@@ -45,6 +47,7 @@ pub(crate) fn proved(
             submitted.reply = Some(signed);
         }
     }
+
     let answers = ProvedAnswers {
         proof,
         ..answers.into()
@@ -65,7 +68,8 @@ fn defer_long_results(
             && (is_long(&executed.outcome) || is_truncated(executed))
         {
             *executed = remembered(executed);
-            let (handle, executed) = (handle.clone(), executed.clone());
+            let handle = handle.clone();
+            let executed = executed.clone();
             let load = move |parts: &Parts| {
                 let whole = parts.index.whole_result(&executed);
                 let whole = whole.map_err(|error| not_found(error.into()))?;
@@ -88,6 +92,7 @@ fn signed_replies(
         let others = proof.map(|proof| proof.others.iter());
         others.is_some_and(|mut others| others.all(|other| *other as usize != at))
     };
+
     let places = settlement.transactions.iter().enumerate();
     let unbound = places.filter(|(at, _)| !is_bound(*at));
     let signed = |(at, (sequence, settled)): (usize, &(u64, Settled))| match settled {
@@ -118,7 +123,9 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
         certificate,
         client,
     } = settlement;
-    let (is_alone, mut busy) = (transactions.len() == 1, None);
+
+    let is_alone = transactions.len() == 1;
+    let mut busy = None;
     let settled = transactions.into_iter().map(|(sequence, settled)| {
         let refused = |refusal: Refusal| {
             api::Settled::Refused(api::Refused {
@@ -128,10 +135,11 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
             })
         };
         let answer = |executed: &Executed, block| {
-            let alone = certificate.as_ref().filter(|_| is_alone).cloned();
+            let alone = if is_alone { certificate.clone() } else { None };
             let done = done(parts, client, sequence, executed, block, wait, alone);
             api::Settled::Done(Box::new(done))
         };
+
         match settled {
             Settled::Ordered(height) => {
                 api::Settled::Done(Box::new(ordered(client, sequence, height)))
@@ -164,6 +172,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
             }),
         }
     });
+
     let transactions = settled.collect();
     Answers {
         certificate,
@@ -187,6 +196,7 @@ fn why_busy(parts: &Parts, client: &PublicKey) -> api::Problem {
             ..Refusal::Busy { retry_after_ms: 50 }.into()
         };
     }
+
     let help = "The request had no effect. Room returns as transactions expire, so send it again \
                 later, with an earlier expiry if you can. GET /v1/usage shows who uses the room.";
     api::Problem {
@@ -252,12 +262,14 @@ pub(crate) fn transaction(
         executed.height
     );
     let missing = |error: LookupError| retention::missing(parts, &what, executed.height, error);
+
     // The result can be returned even if its block was pruned. Only the proof needs the block.
     let block = match proofs::header_digest(&parts.index, executed.height).map_err(missing) {
         Ok(digest) => Some(digest),
         Err(Refusal::Pruned { .. }) if !with_proof => None,
         Err(refusal) => return Err(refusal),
     };
+
     let newest = parts.shared_status.newest_certified();
     let covering = newest.filter(|newest| newest.header.height >= executed.height);
     let persistence = match covering {
@@ -265,6 +277,7 @@ pub(crate) fn transaction(
         None => Wait::Executed,
     };
     let certificate = covering.as_ref().map(|newest| newest.certificate.clone());
+
     let proof = match (&covering, with_proof) {
         (_, false) => None,
         (None, true) => {
@@ -276,6 +289,7 @@ pub(crate) fn transaction(
             Some(Proof::Transaction(proof.map_err(missing)?))
         }
     };
+
     Ok(api::Transaction {
         submitted: done(
             parts,

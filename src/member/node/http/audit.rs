@@ -24,9 +24,11 @@ const CLIENT_CHANGES_MAX: usize = 1024;
 /// Returns the open ballots as of the newest block, with the audit trail if `history` is set.
 pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
     let (height, register) = parts.shared_status.register();
-    let (application, notes) = (&*parts.application, parts.index.audit_notes().get());
+    let application = &*parts.application;
+    let notes = parts.index.audit_notes().get();
     let list = membership_at(application, height, &register, history);
     let time_us = |height| block_time_us(parts, height);
+
     described(
         &parts.who.genesis,
         application,
@@ -52,12 +54,14 @@ pub(super) fn described(
     let names = names(&genesis.founders, register, &notes);
     let name_of = &|id: &MemberId| names.get(id).cloned();
     let label = |id: &MemberId| name_of(id).unwrap_or_else(|| NamedMember::label(id, "", false));
+
     let proposal = |id: &Digest| {
         Some(match notes.proposals.get(id)? {
             Proposal::Motion(motion, name) => words::motion(motion, name.as_deref(), name_of),
             Proposal::Operation(operation) => describe_moved(genesis, application, operation),
         })
     };
+
     let mut times = BTreeMap::new();
     let mut time_of = |height: Height| {
         let noted = notes.times_us.get(&height).copied();
@@ -70,7 +74,8 @@ pub(super) fn described(
         if let Some(description) = proposal(&ballot.id) {
             ballot.description = description;
         }
-        let about = ballot.member.as_ref().map(|it| it.id);
+
+        let about = ballot.member.as_ref().map(|member| member.id);
         let asked = register.requests().find(|(id, ..)| Some(**id) == about);
         let asked = asked.map(|(_, _, request, _)| request.address.as_str());
         if let Some(address) = register.invited_address(&ballot.id).or(asked) {
@@ -80,12 +85,14 @@ pub(super) fn described(
         {
             ballot.description += ", at an address that it announces when it joins";
         }
+
         ballot.proposer = proposer(register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
         ballot.opened_time = time_of(ballot.opened);
         let is_timed = register.rules_in_effect().has(Feature::TimedBallots);
         ballot.expires = (!is_timed).then(|| ballot.opened.plus(BALLOT_BLOCKS_MAX));
         ballot.expires_time = register.deadline_us(&ballot.id).map(time::write);
     }
+
     let mut logged = BTreeMap::new();
     for (shown, (_, entry)) in found.history.iter_mut().zip(register.audit().entries()) {
         if let Deed::Ballot(id, _) = entry.deed {
@@ -95,13 +102,17 @@ pub(super) fn described(
             let describe = || proposal(&id).map(abbreviate);
             logged.entry(id).or_insert_with(describe).clone()
         });
+
         shown.description = words::entry(entry, proposal, name_of);
-        let moved = entry.member.filter(|_| sets_address(&entry.deed));
-        if let Some(address) = moved.and_then(|id| notes.addresses.get(&(entry.height, id))) {
+        if sets_address(&entry.deed)
+            && let Some(id) = entry.member
+            && let Some(address) = notes.addresses.get(&(entry.height, id))
+        {
             shown.description = format!("{}, {address:?}", shown.description);
         }
         shown.time = time_of(entry.height);
     }
+
     if history {
         add_clients(&mut found, register, label, time_of);
     }
@@ -122,16 +133,22 @@ fn add_clients(
         .collect();
     let mut changes = Vec::from_iter(register.name_changes());
     changes.sort_unstable();
+
     let current = register.voters_names();
-    for change in newest_of_each(changes, |it| it.member, CLIENT_CHANGES_MAX) {
+    for change in newest_of_each(changes, |change| change.member, CLIENT_CHANGES_MAX) {
         let name = format!("{}/{}", change.member, change.client);
         let entry = found.add_client(change.height, change.key, &name, change.is_named);
         entry.member = ids
             .get(change.member)
             .map(|id| NamedMember::new(*id, label(id)));
+
         // The client of a former member may have lost its name without anyone revoking it.
         let is_by_member = change.is_named || current.contains(change.member);
-        entry.by = entry.member.clone().filter(|_| is_by_member);
+        entry.by = if is_by_member {
+            entry.member.clone()
+        } else {
+            None
+        };
         entry.time = time_of(change.height);
     }
 }
@@ -146,6 +163,7 @@ fn newest_of_each<T, O: Ord>(items: Vec<T>, owner: impl Fn(&T) -> O, count: usiz
         (*rank, age, item)
     });
     let mut ranked = Vec::from_iter(ranked);
+
     ranked.sort_by_key(|(rank, ..)| *rank);
     ranked.truncate(count);
     ranked.sort_by_key(|(_, age, _)| Reverse(*age));
@@ -159,26 +177,34 @@ fn newest_of_each<T, O: Ord>(items: Vec<T>, owner: impl Fn(&T) -> O, count: usiz
 /// neither does a newcomer's that merely looks like another name, or could in another alphabet.
 fn names(founders: &[Founder], register: &Register, notes: &Notes) -> BTreeMap<MemberId, String> {
     let assigned: BTreeSet<(MemberId, &str)> = register.assigned_names().collect();
-    let original: BTreeSet<&str> = founders.iter().map(|it| it.name.as_str()).collect();
+    let original: BTreeSet<&str> = founders
+        .iter()
+        .map(|founder| founder.name.as_str())
+        .collect();
     let founders = founders
         .iter()
-        .map(|it| (MemberId::of(&it.identity), it.name.as_str()));
+        .map(|founder| (MemberId::of(&founder.identity), founder.name.as_str()));
     let known = assigned.iter().copied().chain(founders);
     let mut chosen: BTreeMap<_, _> = known.map(|(id, name)| (id, (name, true))).collect();
+
     for (id, (name, was_member)) in &notes.names {
         if *was_member || !chosen.contains_key(id) {
             chosen.insert(*id, (name.as_str(), *was_member));
         }
     }
+
     let mut counts = BTreeMap::<String, usize>::new();
     let mut spellings = BTreeMap::<String, BTreeSet<&str>>::new();
     for (name, _) in chosen.values().filter(|(_, was_member)| *was_member) {
         spellings.entry(outline(name)).or_default().insert(name);
         *counts.entry(name.to_lowercase()).or_default() += 1;
     }
+
     let label = |(id, (name, was_member)): (MemberId, (&str, bool))| {
         let is_unique = was_member && counts.get(&name.to_lowercase()) == Some(&1);
-        let has_lookalike = spellings.get(&outline(name)).is_some_and(|it| it.len() > 1);
+        let has_lookalike = spellings
+            .get(&outline(name))
+            .is_some_and(|names| names.len() > 1);
         let is_distinct = original.contains(name) || name.is_ascii() && !has_lookalike;
         let is_own = is_distinct && (is_unique || assigned.contains(&(id, name)));
         (id, NamedMember::label(&id, name, is_own))
@@ -194,15 +220,18 @@ fn outline(name: &str) -> String {
 
 /// Returns the member that opened the ballot `id`, if it is still on the list.
 fn proposer(register: &Register, id: &Digest) -> Option<MemberId> {
-    let own = register.ballots().map(|(id, it)| (id, it.by));
+    let own = register.ballots().map(|(id, ballot)| (id, ballot.by));
     let moved = register
         .application_ballots()
-        .map(|(id, it)| (id, Some(it.by)));
+        .map(|(id, ballot)| (id, Some(ballot.by)));
     let number = own.chain(moved).find(|(other, _)| *other == id)?.1?;
-    let members = register.members().filter(|(_, it)| it.number == number);
+
+    let members = register
+        .members()
+        .filter(|(_, member)| member.number == number);
     // A member that has changed its identity key has two entries until the next view.
     members
-        .max_by_key(|(_, it)| it.status.has_vote())
+        .max_by_key(|(_, member)| member.status.has_vote())
         .map(|(id, _)| *id)
 }
 
@@ -210,6 +239,7 @@ fn describe_moved(genesis: &Genesis, application: &dyn Application, operation: &
     if let Ok(Act::MoveShares(change)) = Act::from_bytes(operation) {
         return format!("set the {}", words::shares(&change));
     }
+
     let name = genesis.parameters.application_name();
     describe(name, &readable_json(application, operation), usize::MAX)
 }

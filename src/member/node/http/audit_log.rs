@@ -39,10 +39,14 @@ impl AuditLog {
             .entries()
             .next_back()
             .map(|(place, _)| place);
-        let newest = (place, register.name_changes().map(|it| it.height).max());
+        let newest = (
+            place,
+            register.name_changes().map(|change| change.height).max(),
+        );
         if std::mem::replace(&mut self.newest, newest) == newest {
             return;
         }
+
         self.notes.applied(header, register);
         let list = membership_at(application, header.height, register, true);
         let found = described(
@@ -54,8 +58,9 @@ impl AuditLog {
             true,
             |_| None,
         );
+
         self.history
-            .extend(found.history.into_iter().map(|it| (it.place, it)));
+            .extend(found.history.into_iter().map(|entry| (entry.place, entry)));
         for block in found.clients.chunk_by(|a, b| a.height == b.height) {
             self.clients
                 .entry(block[0].height)
@@ -77,6 +82,7 @@ impl AuditLog {
         for (place, entry) in (0..).zip(&mut found.clients) {
             entry.place = place;
         }
+
         (list, found)
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn of_application(
     height: Height,
 ) -> Vec<BallotEntry> {
     let ballots = register.application_ballots();
-    let open = ballots.filter(|(id, it)| is_open(register, id, it.opened, height));
+    let open = ballots.filter(|(id, ballot)| is_open(register, id, ballot.opened, height));
     let entries = open.map(|(id, ballot)| {
         let (approvals, rejections) = register.votes_on(ballot);
         BallotEntry {
@@ -52,10 +52,10 @@ pub(super) fn of_shares(register: &Register, height: Height) -> Vec<ShareBallot>
         {
             let mut entry = ShareBallot::default();
             entry.id = *id;
-            entry.member = Some(change.account).filter(|it| it != UNNAMED);
+            entry.member = Some(change.account).filter(|account| account != UNNAMED);
             let shares = change.shares.into_iter();
             entry.shares = shares
-                .map(|(it, share)| (it.name().into(), share))
+                .map(|(resource, share)| (resource.name().into(), share))
                 .collect();
             found.push(entry);
         }

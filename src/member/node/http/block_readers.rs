@@ -51,6 +51,7 @@ impl BlockReaders {
             };
             spawn_blocking(work).await
         });
+
         task.join_next().await.expect("a task must be running")?
     }
 }

@@ -6,13 +6,15 @@ use crate::handle::Parts;
 /// a caller may read the status without being allowed to list the spaces.
 pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     let (height, register) = parts.shared_status.register();
-    let (state, name_of) = (parts.latest.get(), register.name_lookup());
+    let state = parts.latest.get();
+    let name_of = register.name_lookup();
     let own = register
         .get(&parts.who.me)
-        .map(|it| register.signer(&it.identity, height.next()));
-    let Some(member) = own.as_ref().and_then(|it| it.member()) else {
+        .map(|member| register.signer(&member.identity, height.next()));
+    let Some(member) = own.as_ref().and_then(|signer| signer.member()) else {
         return Vec::new();
     };
+
     let spaces = match state.count_blocked_spaces(member, &name_of) {
         0 => return Vec::new(),
         1 => "1 confidential space of this member rejects".to_owned(),

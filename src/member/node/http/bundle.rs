@@ -24,22 +24,28 @@ pub(super) async fn submit(
         let reason = "the bundle is empty".into();
         return Err(Refusal::Malformed { reason });
     };
+
     let submissions = stream::iter(bundle).map(|(sequence, group)| async move {
         (sequence, handle.submit_group(group, promise(wait)).await)
     });
     let responses: Vec<_> = submissions.buffered(at_once).collect().await;
+
     let mut all = Settlement {
         transactions: Vec::new(),
         certificate: None,
         client,
     };
-    let (mut origins, mut rejected) = (Vec::new(), Vec::new());
+    let mut origins = Vec::new();
+    let mut rejected = Vec::new();
     for (position, (sequence, response)) in responses.into_iter().enumerate() {
         let group = match response {
             Ok(response) => {
                 all.transactions.extend(response.settlement.transactions);
                 let both = [all.certificate, response.settlement.certificate];
-                all.certificate = both.into_iter().flatten().max_by_key(|it| it.ballot.height);
+                all.certificate = both
+                    .into_iter()
+                    .flatten()
+                    .max_by_key(|certificate| certificate.ballot.height);
                 response.group
             }
             Err(refused) => {
@@ -52,6 +58,7 @@ pub(super) async fn submit(
         };
         origins.push(Origin { group, index: 0 });
     }
+
     let mut deferred = handle.prove_results(origins, all, wait).await?;
     for (position, sequence, refusal) in rejected {
         let error = if matches!(refusal, Refusal::NotListed) {

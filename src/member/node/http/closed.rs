@@ -52,7 +52,7 @@ impl Dropped {
     pub(super) fn value(&self, parts: &Parts, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         let mut answer = self.read(parts, |fetch| self.source.answer(&query, fetch))?;
-        let value = answer.entries.pop().and_then(|it| it.version?.value);
+        let value = answer.entries.pop().and_then(|entry| entry.version?.value);
         Ok(value.map(Vec::from))
     }
 
@@ -67,12 +67,14 @@ impl Dropped {
         if !self.closing.is_forgettable {
             return Ok(Found::Absent);
         }
+
         let answer = |query: Query| self.source.answer(&query.limited(1), &|_| None);
         let erasures = answer(Query::Erasures(Range::of(key.clone()))).map_err(malformed)?;
         let spaces = answer(Query::Spaces(Range::of(key.clone()))).map_err(malformed)?;
-        if spaces.spaces.is_empty() || erasures.erasures.iter().any(|it| it.key == key) {
+        if spaces.spaces.is_empty() || erasures.erasures.iter().any(|erasure| erasure.key == key) {
             return Ok(Found::Forgotten);
         }
+
         let value = |books: &Books, content: &Digest| {
             books.value(content, key, digest)?.ok_or(BookError::Absent)
         };
@@ -101,12 +103,14 @@ impl Dropped {
         let Some((served, content)) = parts.books.as_ref().zip(self.closing.content) else {
             return Ok(None);
         };
+
         let busy = || Refusal::NotReady {
             state: "waiting for its archive of closed books".into(),
         };
         let found = served
             .read(|books| read(books, &content))
             .ok_or_else(busy)?;
+
         let findings = &parts.shared_status.findings;
         match &found {
             Ok(_) => findings.set("closed_books", None),
@@ -132,8 +136,9 @@ fn malformed(reason: impl ToString) -> Refusal {
 pub(super) fn problem(parts: &Parts, key: &[u8]) -> Option<Problem> {
     let Dropped { closing, .. } = Dropped::at(&*parts.latest.get(), key)?;
     let copies = closing.confirmations.iter();
-    let copies = copies.filter_map(|it| it.location.as_deref());
+    let copies = copies.filter_map(|confirmation| confirmation.location.as_deref());
     let copies = Vec::from_iter(copies.take(LOCATIONS_MAX));
+
     let message = format!(
         "the keys under {:?} are closed, and have moved to archives: {}",
         String::from_utf8_lossy(&closing.prefix),
@@ -153,26 +158,34 @@ pub(super) fn book(
         let bytes = parameters.remove(name).map(hex::decode).transpose();
         bytes.map_err(|why| malformed(format!("{name}: {why}")))
     };
-    let (prefix, from) = (take("prefix")?.unwrap_or_default(), take("from")?);
+    let prefix = take("prefix")?.unwrap_or_default();
+    let from = take("from")?;
     if let Some(name) = parameters.keys().next() {
         return Err(malformed(format!("unknown parameter {name:?}")));
     }
+
     let unsealed = || Refusal::Invalid {
         reason: "no closing with this prefix is ready to be copied".into(),
     };
     let source = Source::of(&*state.reader).ok_or_else(unsealed)?;
     let closing = source.closing_of(&prefix);
-    let closing = closing.filter(|it| it.prefix == prefix && it.content.is_some());
-    let (closing, mut page) = (closing.ok_or_else(unsealed)?, Map::new());
+    let closing = closing.filter(|closing| closing.prefix == prefix && closing.content.is_some());
+    let closing = closing.ok_or_else(unsealed)?;
+
+    let mut page = Map::new();
     if let Some(from) = from {
         let pages = |fetch: Fetch<'_>| source.pages(&prefix, &from, BATCH_BYTES, fetch);
         let batch = match Dropped::at(&*state.reader, &prefix) {
             Some(dropped) => dropped.read(parts, pages)?,
             None => pages(&|_| None).map_err(malformed)?,
         };
-        let pages = batch.pages.iter().map(|it| const_hex::encode(&it.bytes));
+        let pages = batch
+            .pages
+            .iter()
+            .map(|page| const_hex::encode(&page.bytes));
         page.insert("pages".into(), pages.collect());
     }
+
     let anchor = asked.is_certified.then(|| source.anchor(&closing.prefix));
     let anchor = anchor.transpose().map_err(malformed)?;
     let header = &state.certified.header;
@@ -181,20 +194,21 @@ pub(super) fn book(
         time: time::write(header.timestamp_us),
         sequence: header.receipts.size,
         page,
-        proof: anchor.map(|it| Proof::State(proofs::state(&state.certified, &[], it))),
+        proof: anchor.map(|anchor| Proof::State(proofs::state(&state.certified, &[], anchor))),
     })
 }
 
 /// Returns a warning if closings wait for this member. It has no prefixes, because a caller may
 /// read the status without being allowed to list the spaces.
 pub(super) fn warnings(parts: &Parts) -> Vec<String> {
-    let unfinished = Source::of(&*parts.latest.get()).map(|it| it.unfinished());
+    let unfinished = Source::of(&*parts.latest.get()).map(|source| source.unfinished());
     let (height, register) = parts.shared_status.register();
     let own = register.get(&parts.who.me);
-    let own = own.map(|it| register.signer(&it.identity, height.next()));
-    let Some(member) = own.as_ref().and_then(|it| it.member()) else {
+    let own = own.map(|member| register.signer(&member.identity, height.next()));
+    let Some(member) = own.as_ref().and_then(|signer| signer.member()) else {
         return Vec::new();
     };
+
     let now_us = parts.shared_status.tip().header.timestamp_us;
     let is_waiting = |closing: &&Closing| {
         let mut confirmations = closing.confirmations.iter();
@@ -203,8 +217,9 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
         let age_seconds = now_us.saturating_sub(closing.closed_by.time_us) / 1_000_000;
         closing.phase <= Phase::Copying
             && (age_seconds < CLOSING_WAIT_SECONDS || closing.ready_us.is_some())
-            && confirmations.all(|it| it.member != member)
+            && confirmations.all(|confirmation| confirmation.member != member)
     };
+
     let prefixes = match unfinished.iter().flatten().filter(is_waiting).count() {
         0 => return Vec::new(),
         1 => "1 closed prefix waits".to_owned(),

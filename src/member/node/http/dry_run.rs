@@ -16,11 +16,16 @@ use crate::handle::Parts;
 pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, Refusal> {
     let (height, register) = parts.shared_status.register();
     let signer = signer(&register, height.next(), &request.signer)?;
+
     let operation = match request.operation.as_str() {
         Some(digits) => hex::decode(digits).map_err(|why| format!("the operation: {why}")),
-        None => (parts.application.operation_from_json(&request.operation)).map_err(|it| it.reason),
+        None => parts
+            .application
+            .operation_from_json(&request.operation)
+            .map_err(|error| error.reason),
     };
     let operation = operation.map_err(invalid)?;
+
     let bytes_max = parts.who.genesis.parameters.transaction_bytes_max as usize;
     if operation.len() > bytes_max {
         let bytes = operation.len();
@@ -28,6 +33,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
             "the operation has {bytes} bytes, but at most {bytes_max} are allowed"
         )));
     }
+
     let rules = register.rules_in_effect();
     let checked = parts.application.check_under(rules, &operation);
     checked.map_err(|error| invalid(error.reason))?;
@@ -37,6 +43,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
         .with_shares(Arc::new(register.shares()))
         .with_limits(Arc::new(register.write_limits()))
         .with_names(register.name_lookup());
+
     let reader = parts.latest.get();
     let clock = SystemTime::now().duration_since(UNIX_EPOCH);
     let clock_us = clock.map_or(0, |since| since.as_micros() as u64);
@@ -47,18 +54,21 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
         operations: &[&operation],
         sealed: false,
     };
+
     let unsupported = "a dry run needs the records application, and one of the operations put, \
                        del, cas and transact";
     let tried = reader.try_write(&block, &signers);
     let mut tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
     if consortium_host::exceeds_limit(&*parts.application, &signers, 0, &operation) {
-        (tried.outcome, tried.failed_key) = (LimitRefusal::Limited.with(""), None);
+        tried.outcome = LimitRefusal::Limited.with("");
+        tried.failed_key = None;
     }
+
     let result = Outcome::new(tried.outcome.code, &tried.outcome.bytes);
     let mut response = DryRun::new(Height(block.height - 1), result, tried.keys);
     if let Some(key) = tried.failed_key {
         // The keys begin with those of the conditions and the changes, in their order.
-        let index = response.keys.iter().position(|it| *it == key);
+        let index = response.keys.iter().position(|touched| *touched == key);
         response.failed = index.map(|index| FailedKey::new(index, &key));
     }
     Ok(response)
@@ -69,13 +79,14 @@ fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Ref
     if let Ok(key) = text.parse::<PublicKey>() {
         return Ok(register.signer(&key, height));
     }
+
     let named = register.named();
     let found = named
         .iter()
-        .find(|it| it.signer.name().as_deref() == Some(text));
+        .find(|entry| entry.signer.name().as_deref() == Some(text));
     let unknown = "the signer is neither a public key nor the name of a member or client";
     found
-        .map(|it| it.signer.clone())
+        .map(|entry| entry.signer.clone())
         .ok_or_else(|| invalid(unknown.into()))
 }
 

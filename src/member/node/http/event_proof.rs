@@ -47,6 +47,7 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
     let first = *sequences.first().ok_or_else(|| Refusal::Malformed {
         reason: "no sequence was given".into(),
     })?;
+
     let deadline = Instant::now() + CERTIFICATE_WAIT;
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let certified = loop {
@@ -61,10 +62,12 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
         }
         sleep(backoff.next_delay()).await;
     };
+
     sequences.retain(|sequence| *sequence < certified);
     let mut gaps = (1..sequences.len()).filter(|at| sequences[*at] != sequences[*at - 1] + 1);
     let count = gaps.nth(GAPS_MAX).unwrap_or(sequences.len());
     sequences.truncate(count);
+
     let look = move |parts: &Parts| {
         build(parts, &sequences).map_err(|error| retention::missing_event(parts, first, error))
     };
@@ -74,12 +77,15 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
 fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookupError> {
     let index = &parts.index;
     let Collected { receipts, groups } = collect(parts, sequences)?;
-    let (Some(first), Some(last)) = (receipts.first(), receipts.last()) else {
+    let Some((first, last)) = receipts.first().zip(receipts.last()) else {
         return Err(proofs::absent("the receipt of that event"));
     };
+
     let certificate = index.certificate_from(Height(last.height))?;
     let certificate = certificate
-        .filter(|it| it.ballot.height.0.saturating_sub(first.height) < HEADERS_MAX)
+        .filter(|certificate| {
+            certificate.ballot.height.0.saturating_sub(first.height) < HEADERS_MAX
+        })
         .ok_or_else(|| {
             proofs::absent("a certificate for a block at or shortly after that event")
         })?;
@@ -93,13 +99,17 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookupError> {
     for height in first.height..=top.0 {
         headers.push(header(parts, Height(height))?);
     }
+
     let size = headers.last().map_or(0, |header| header.receipts.size);
     let proved = &sequences[..receipts.len()];
     let path = index
         .receipt_log()
         .read(index, top, |tree| tree.inclusion_of(proved, size))?
         .map_err(|error| proofs::absent(format!("the Merkle path of that event ({error})")))?;
-    let receipts = receipts.iter().map(|it| it.to_bytes().to_vec().into());
+
+    let receipts = receipts
+        .iter()
+        .map(|receipt| receipt.to_bytes().to_vec().into());
     let groups = groups.into_values();
     Ok(EventProof::new(
         headers,
@@ -119,7 +129,9 @@ struct Collected {
 }
 
 fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookupError> {
-    let (index, mut found, mut read_bytes) = (&parts.index, Collected::default(), 0);
+    let index = &parts.index;
+    let mut found = Collected::default();
+    let mut read_bytes = 0;
     while let Some(next) = sequences.get(found.receipts.len()) {
         let missing = || proofs::absent(format!("event {next}"));
         let height = index.height_of(*next)?.ok_or_else(missing)?;
@@ -127,6 +139,7 @@ fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookupError> {
         if found.receipts.first().is_some_and(is_far) || read_bytes > READ_BYTES_MAX {
             break;
         }
+
         let mut named = BTreeSet::new();
         for receipt in index.results(height)?.iter().filter_map(receipt_of) {
             if sequences.get(found.receipts.len()) == Some(&receipt.sequence) {
@@ -137,6 +150,7 @@ fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookupError> {
         if named.is_empty() {
             return Err(missing());
         }
+
         let block = index.block_at(height)?.ok_or_else(missing)?;
         for group in proofs::groups(index, &block)? {
             read_bytes += group.bytes.len();
@@ -146,5 +160,6 @@ fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookupError> {
             }
         }
     }
+
     Ok(found)
 }

@@ -66,6 +66,7 @@ pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> Chose
         ending: parts.shared_status.ending(),
         handle: Handle { parts },
     };
+
     Box::pin(stream::unfold(Some(tail), |tail| async {
         match tail?.next().await? {
             Ok((step, tail)) => Some((Ok(step), Some(tail))),
@@ -83,12 +84,14 @@ impl Tail {
             if let Some(step) = self.cursor.ready.pop_front() {
                 return Some(Ok((step, self)));
             }
+
             let mut cursor = self.cursor;
             let next = cursor.unread - cursor.pending.len() as u64;
             tokio::select! {
                 grown = self.executed.wait_for(|count| *count > next) => drop(grown.ok()?),
                 _ = self.ending.wait_for(|ends| *ends) => return None,
             }
+
             let needs_block = cursor.pending.is_empty();
             let advance = move |parts: &Parts| match cursor.advance(parts) {
                 Ok(()) => Ok(cursor),
@@ -114,17 +117,20 @@ impl Cursor {
         if self.pending.is_empty() {
             self.read_block(parts)?;
         }
+
         let (_, register) = parts.shared_status.register();
         let mut ready_bytes = 0;
         while ready_bytes < READY_BYTES
             && let Some(pending) = self.pending.pop_front()
         {
-            let (kept, operation) = (&pending.kept, &pending.operation);
+            let kept = &pending.kept;
+            let operation = &pending.operation;
             let executed = &kept.executed;
             let (client, client_sequence) = client_and_sequence(kept);
             let keys = operation_keys(operation, |bytes| ordered_keys(&*parts.application, bytes));
             let signer = register.signer_at(&client, executed.height, executed.index);
             let signer = signer.name();
+
             let scopes = self.filter.scopes.as_ref();
             let is_hidden = scopes.is_some_and(|scopes| {
                 let application = &*parts.application;
@@ -142,6 +148,7 @@ impl Cursor {
                 self.ready.push_back(Chosen::Passed { last });
                 continue;
             }
+
             let result = proofs::whole_result(&parts.index, executed)?;
             ready_bytes += EVENT_BYTES + operation.len() + result.bytes.len();
             let event = Event {
@@ -160,6 +167,7 @@ impl Cursor {
             let event = DetailedEvent::new(event, pending.timestamp_us, signer, &keys);
             self.ready.push_back(Chosen::Event(Box::new(event)));
         }
+
         Ok(())
     }
 
@@ -169,6 +177,7 @@ impl Cursor {
         let missing = || proofs::absent(format!("event {from}"));
         let height = parts.index.height_of(from)?.ok_or_else(missing)?;
         let block = parts.index.block_at(height)?.ok_or_else(missing)?;
+
         let bounds = parts.who.genesis.parameters.bounds();
         let mut operations = HashMap::new();
         for group in proofs::groups(&parts.index, &block)? {
@@ -178,6 +187,7 @@ impl Cursor {
                 operations.insert((digest, index), transaction.operation);
             }
         }
+
         let results = parts.index.results(height)?;
         let unread = results.iter().filter(|kept| kept.executed.sequence >= from);
         let unread = unread.filter_map(|kept| Some((kept, kept.place?)));
@@ -185,8 +195,12 @@ impl Cursor {
             // Fail if a sequence number is missing, because the client would otherwise assume that
             // the filter skipped that event.
             let is_next = kept.executed.sequence == self.unread;
+            if !is_next {
+                return Err(missing());
+            }
+
             // Several clients may have signed identical transactions, which share one entry.
-            let operation = operations.get(&place).filter(|_| is_next).cloned();
+            let operation = operations.get(&place).cloned();
             self.pending.push_back(Pending {
                 kept: kept.clone(),
                 operation: operation.ok_or_else(missing)?,
@@ -194,6 +208,7 @@ impl Cursor {
             });
             self.unread += 1;
         }
+
         if self.pending.is_empty() {
             return Err(missing());
         }

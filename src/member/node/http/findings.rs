@@ -14,9 +14,9 @@ use super::{peer_warnings, usage};
 use crate::handle::Parts;
 
 /// Returns one sentence for each current problem. It runs for every status request.
-type Source = fn(&Parts) -> Vec<String>;
+type ProblemCheck = fn(&Parts) -> Vec<String>;
 
-const SOURCES: &[(&str, Source)] = &[
+const SOURCES: &[(&str, ProblemCheck)] = &[
     ("access", |parts| parts.directory.warnings()),
     ("identity", of_identity),
     ("machine", of_machine),
@@ -57,5 +57,6 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
         let labels = vec![("kind", kind.to_owned())];
         counts.get_or_create(&labels).inc_by(count);
     }
+
     registry.register("warnings", "problems that need the operator", counts);
 }

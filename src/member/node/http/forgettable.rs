@@ -27,6 +27,7 @@ impl ForgettableHost for Handle {
                     reason: reason.into(),
                 });
             }
+
             to_response(holdings.take_any(&salted), |()| salted.digest())
         })
     }

@@ -55,6 +55,7 @@ pub(crate) fn bind(
     let highest = leaves.iter().map(|leaf| leaf.height).max()?;
     let certificate = near(parts, held, highest)?;
     leaves.retain(|leaf| leaf.height.0 + NEAR > highest.0);
+
     match prove(parts, &certificate, leaves) {
         Ok(None) => None,
         Ok(Some((bound, headers, path))) => {
@@ -64,6 +65,7 @@ pub(crate) fn bind(
                 .map(|(at, _)| at)
                 .filter(|at| bound.binary_search(at).is_err());
             let others = others.collect();
+
             settlement.certificate = Some(certificate);
             Some(GroupProof {
                 headers,
@@ -89,6 +91,7 @@ fn leaves(parts: &Parts, origins: &[Origin], settlement: &Settlement) -> Vec<Lea
         if !parts.index.has_whole_result(executed).ok()? {
             return None;
         }
+
         let origin = origins.get(at as usize)?;
         let receipt = Receipt {
             sequence: executed.sequence,
@@ -106,6 +109,7 @@ fn leaves(parts: &Parts, origins: &[Origin], settlement: &Settlement) -> Vec<Lea
             hash: receipt.leaf(),
         })
     };
+
     let mut leaves = Vec::with_capacity(settlement.transactions.len());
     leaves.extend(places.filter_map(leaf));
     leaves
@@ -138,10 +142,12 @@ fn prove(
     certificate: &Certificate,
     leaves: Vec<Leaf>,
 ) -> Result<Option<Proved>, LookupError> {
-    let (index, log) = (&parts.index, parts.index.receipt_log());
+    let index = &parts.index;
+    let log = parts.index.receipt_log();
     let top = certificate.ballot.height;
     let certified = header(parts, top)?;
     let size = certified.receipts.size;
+
     let found = log.read(index, top, |tree| {
         let is_there = |leaf: &Leaf| tree.nodes().get(0, leaf.sequence) == Some(leaf.hash);
         let mut bound: Vec<Leaf> = leaves.into_iter().filter(is_there).collect();
@@ -152,8 +158,10 @@ fn prove(
     let Some((bound, path)) = found else {
         return Ok(None);
     };
+
     let path =
         path.map_err(|error| proofs::absent(format!("the Merkle path of the receipts ({error})")))?;
+
     let lowest = bound.iter().map(|leaf| leaf.height).min();
     let below = lowest.unwrap_or(top).minus(1);
     if top.0 - below.0 >= GROUP_HEADERS_MAX as u64 {
@@ -161,9 +169,11 @@ fn prove(
             "a certificate for a block at or shortly after these transactions",
         ));
     }
+
     let between = (below.0..top.0).map(|height| header(parts, Height(height)));
     let mut headers = between.collect::<Result<Vec<_>, _>>()?;
     headers.push(certified);
+
     let mut places: Vec<u32> = bound.iter().map(|leaf| leaf.at).collect();
     places.sort_unstable();
     Ok(Some((places, headers, path)))
@@ -177,6 +187,7 @@ pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookupErro
     if let Some(header) = parts.index.receipt_log().header(height) {
         return Ok(header);
     }
+
     let block = parts.index.block_at(height)?;
     let block = block.ok_or_else(|| proofs::absent(format!("block {height}")))?;
     Ok(block.header)

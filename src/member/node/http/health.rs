@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::peers::removal::is_member;
 use crate::status::heights::KnownHeights;
-use crate::status::members::{self, Standing};
+use crate::status::members::{self, Sanctions};
 
 /// The readiness checks that keep failing until the operator acts.
 const CRITICAL_CHECKS: [&str; 3] = ["membership", "halted", "log"];
@@ -28,7 +28,8 @@ pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
         .heights
         .on_certified(now, status.overview().0.certified);
     let heights = status.heights.read(now);
-    let (tip, uptime) = (status.tip().header, parts.counts.started.elapsed());
+    let tip = status.tip().header;
+    let uptime = parts.counts.started.elapsed();
 
     let time = time::write(Clock::wall().0);
     let mut health = Health::new(parts.who.me, parts.who.name.clone(), time);
@@ -46,15 +47,21 @@ pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
 }
 
 fn all_members(parts: &Parts, heights: &KnownHeights) -> Vec<MemberHealth> {
-    let (status, me) = (&parts.shared_status, parts.who.me);
-    let (view, convicted) = (status.view(), status.convicted());
-    let ((overview, _), (_, register)) = (status.overview(), status.register());
+    let status = &parts.shared_status;
+    let me = parts.who.me;
+    let view = status.view();
+    let convicted = status.convicted();
+    let (overview, _) = status.overview();
+    let (_, register) = status.register();
+
     let net = parts.net.upgrade();
     let mut presence = net.as_ref().map(|net| net.presence()).unwrap_or_default();
     let mut clocks = net.map(|net| net.clocks()).unwrap_or_default();
-    let (reach, report) = (Reach::Up, Some(status.report().to_bytes()));
+    let reach = Reach::Up;
+    let report = Some(status.report().to_bytes());
     presence.insert(me.0, Presence { reach, report });
     clocks.insert(me.0, 0);
+
     let unlisted = Presence {
         reach: Reach::Connecting,
         report: None,
@@ -66,14 +73,15 @@ fn all_members(parts: &Parts, heights: &KnownHeights) -> Vec<MemberHealth> {
         member.seated = view.seat_of(&id).is_some();
         member.leader = overview.leader == Some(id);
         member.clock_ahead_ms = clocks.get(&id.0).map(|ahead_us| ahead_us / 1_000);
-        let standing = Standing {
+        let sanctions = Sanctions {
             has_lost_seat: overview.losses.lost.contains(&id),
             is_convicted: convicted.contains(&id),
         };
         let presence = presence.get(&id.0).unwrap_or(&unlisted);
-        members::judge(&mut member, presence, standing, heights);
+        members::judge(&mut member, presence, sanctions, heights);
         member
     };
+
     let listed = register
         .members()
         .filter(|(id, _)| is_member(&register, id));
@@ -94,14 +102,20 @@ fn add_problems(
     if condition == Condition::Dead {
         problems.extend(reason.map(|reason| (Critical, reason)));
     } else if condition == Condition::Stalled || !health.committee.has_quorum {
-        let (quorum, name) = (health.committee.quorum, &health.name);
+        let quorum = health.committee.quorum;
+        let name = &health.name;
         let text = format!("{name} reaches no quorum of {quorum} members that can vote");
         problems.push((Critical, text));
     }
+
     let failures = health.members.iter().filter_map(members::problem);
     problems.extend(failures.map(|text| (Warning, text)));
+
     // The lack of a quorum, which the check `view` reports, has been added above.
-    for check in checks.iter().filter(|it| !it.ok && it.name != "view") {
+    for check in checks
+        .iter()
+        .filter(|check| !check.ok && check.name != "view")
+    {
         let is_critical = CRITICAL_CHECKS.contains(&check.name.as_str());
         let text = format!(
             "{} is not ready ({}): {}",
@@ -109,13 +123,17 @@ fn add_problems(
         );
         problems.push((if is_critical { Critical } else { Warning }, text));
     }
+
     for member in &health.members {
         if let Some(ahead_ms) = member.clock_ahead_ms.filter(|ms| ms.abs() >= OFF_MS) {
-            let (theirs, ours, seconds) = (&member.name, &health.name, ahead_ms.abs() / 1_000);
+            let theirs = &member.name;
+            let ours = &health.name;
+            let seconds = ahead_ms.abs() / 1_000;
             let text = format!("the clocks of {theirs} and {ours} differ by {seconds} s");
             problems.push((Warning, text));
         }
     }
+
     problems.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
     for (level, text) in problems {
         health.add_problem(level, text);
@@ -133,15 +151,27 @@ pub(super) struct Decision<T> {
 
 /// Returns the open ballots, each with its ID.
 pub(super) fn open_ballots(parts: &Parts) -> Vec<Decision<Digest>> {
-    let ((height, register), me) = (parts.shared_status.register(), parts.who.me);
-    let may_vote = register.get(&me).is_some_and(|it| it.status.has_vote());
+    let (height, register) = parts.shared_status.register();
+    let me = parts.who.me;
+    let may_vote = register
+        .get(&me)
+        .is_some_and(|member| member.status.has_vote());
     let is_open = |id: &Digest, opened| super::ballots::is_open(&register, id, opened, height);
-    let on_members = register.ballots().filter(|(id, it)| is_open(id, it.opened));
-    let on_members =
-        on_members.map(|(id, it)| (id, (register.approvals(it), register.rejections(it))));
+
+    let on_members = register
+        .ballots()
+        .filter(|(id, ballot)| is_open(id, ballot.opened));
+    let on_members = on_members.map(|(id, ballot)| {
+        (
+            id,
+            (register.approvals(ballot), register.rejections(ballot)),
+        )
+    });
+
     let on_operations = register.application_ballots();
-    let on_operations = on_operations.filter(|(id, it)| is_open(id, it.opened));
-    let on_operations = on_operations.map(|(id, it)| (id, register.votes_on(it)));
+    let on_operations = on_operations.filter(|(id, ballot)| is_open(id, ballot.opened));
+    let on_operations = on_operations.map(|(id, ballot)| (id, register.votes_on(ballot)));
+
     let all = on_members.chain(on_operations);
     all.map(|(id, (approvals, rejections))| Decision {
         subject: *id,
@@ -152,13 +182,18 @@ pub(super) fn open_ballots(parts: &Parts) -> Vec<Decision<Digest>> {
 }
 
 fn proposed_upgrades(parts: &Parts) -> Vec<Decision<LedgerRules>> {
-    let (upgrade, me) = (super::upgrade::status(parts), parts.who.me);
+    let upgrade = super::upgrade::status(parts);
+    let me = parts.who.me;
     let may_consent = upgrade.members.iter().any(|member| member.id == me);
-    let proposed = upgrade.steps.iter().filter(|it| !it.consents.is_empty());
+
+    let proposed = upgrade
+        .steps
+        .iter()
+        .filter(|step| !step.consents.is_empty());
     proposed
         .map(|step| Decision {
             subject: step.to,
-            is_waiting: may_consent && step.consents.iter().all(|it| it.member != me),
+            is_waiting: may_consent && step.consents.iter().all(|consent| consent.member != me),
             approvals: step.consents.len(),
         })
         .collect()
@@ -167,8 +202,8 @@ fn proposed_upgrades(parts: &Parts) -> Vec<Decision<LedgerRules>> {
 /// Returns the decisions that wait for this member and have at least `approvals_min` approvals.
 fn waiting_among<T>(decisions: Vec<Decision<T>>, approvals_min: usize) -> Vec<T> {
     let all = decisions.into_iter();
-    let waiting = all.filter(|it| it.is_waiting && it.approvals >= approvals_min);
-    waiting.map(|it| it.subject).collect()
+    let waiting = all.filter(|decision| decision.is_waiting && decision.approvals >= approvals_min);
+    waiting.map(|decision| decision.subject).collect()
 }
 
 fn waiting(parts: &Parts, approvals_min: usize) -> PendingDecisions {

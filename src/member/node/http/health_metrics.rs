@@ -24,6 +24,7 @@ type Gauges = Family<Labels, Gauge<u64, AtomicU64>>;
 pub(super) fn register_basics(registry: &mut Registry, is_ready: bool) {
     let help = "1 if this member passes all readiness checks";
     gauge(registry, "ready", help, is_ready.into());
+
     let build = Gauges::default();
     let labels = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
     build.get_or_create(&labels).set(1);
@@ -32,15 +33,18 @@ pub(super) fn register_basics(registry: &mut Registry, is_ready: bool) {
 
 /// Registers the metrics of a running member.
 pub(super) fn register(handle: &Handle, registry: &mut Registry) {
-    let (parts, checks) = (&handle.parts, readiness::ready(handle));
+    let parts = &handle.parts;
+    let checks = readiness::ready(handle);
     let health = health::health(parts, &checks);
     register_basics(registry, health.ready);
+
     let passed = Gauges::default();
     for check in checks {
         let labels = vec![("check", check.name)];
         passed.get_or_create(&labels).set(check.ok.into());
     }
     registry.register("ready_check", "1 if the readiness check passes", passed);
+
     for (name, help, value) in [
         (
             "failures_survivable",
@@ -80,15 +84,20 @@ pub(super) fn register(handle: &Handle, registry: &mut Registry) {
     ] {
         gauge(registry, name, help, value);
     }
+
     members(&health, registry);
     disk(parts, registry);
+
     let help = "time from receiving a submission until it reached the requested stage";
     let latency = Latency(health.counters.commit_latency);
     registry.register("commit_latency_seconds", help, latency);
 }
 
 fn members(health: &Health, registry: &mut Registry) {
-    let [info, state, since, lag] = [(); 4].map(|()| Gauges::default());
+    let info = Gauges::default();
+    let state = Gauges::default();
+    let since = Gauges::default();
+    let lag = Gauges::default();
     for member in &health.members {
         let mut labels = vec![
             ("member", member.id.to_string()),
@@ -98,15 +107,15 @@ fn members(health: &Health, registry: &mut Registry) {
         if let Some(since_us) = member.unreachable_since.as_deref().and_then(time::read) {
             since.get_or_create(&labels).set(since_us / 1_000_000);
         }
-        if let Some(blocks) = member
-            .lag
-            .filter(|_| member.state != MemberState::Unreachable)
+        if let Some(blocks) = member.lag
+            && member.state != MemberState::Unreachable
         {
             lag.get_or_create(&labels).set(blocks);
         }
         labels.push(("state", member.state.name().to_owned()));
         state.get_or_create(&labels).set(1);
     }
+
     for (name, help, family) in [
         ("member_info", "1, with the member's ID and name", info),
         ("member_state", "1 for the member's current state", state),
@@ -130,6 +139,7 @@ fn disk(parts: &Parts, registry: &mut Registry) {
         Ok(disk) => disk,
         Err(error) => return tracing::warn!(%error, "cannot measure the free disk space"),
     };
+
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let help = "space that this member can still use on the file system of its data";
     gauge(registry, "disk_free_bytes", help, bytes(disk.f_bavail));
@@ -147,12 +157,14 @@ impl EncodeMetric for Latency {
         let seconds = |micros: u64| micros as f64 / 1e6;
         let bounded = histogram.buckets.iter();
         let bounded = bounded.map(|bucket| (seconds(bucket.le_us), bucket.count));
+
         // The encoder expects each bucket's own count, and adds them up itself.
         let mut below = 0;
         let buckets: Vec<(f64, u64)> = bounded
             .chain([(f64::INFINITY, histogram.count)])
             .map(|(bound, total)| (bound, total - std::mem::replace(&mut below, total)))
             .collect();
+
         let sum = seconds(histogram.sum_us);
         encoder.encode_histogram::<NoLabelSet>(sum, histogram.count, &buckets, None)
     }

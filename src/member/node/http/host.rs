@@ -49,6 +49,7 @@ impl api::Host for Handle {
             refuse_if_removed(&self.parts)?;
             let settlement = Handle::submit(self, group, promise(wait)).await;
             let mut settlement = settlement.map_err(refusal)?;
+
             if has_repeats(&settlement) {
                 let read = move |parts: &Parts| {
                     super::late_retries::add_first_results(parts, &mut settlement);
@@ -69,6 +70,7 @@ impl api::Host for Handle {
             refuse_if_removed(&self.parts)?;
             let response = self.submit_group(group, promise(wait)).await;
             let Response { settlement, group } = response.map_err(refusal)?;
+
             let origins = (0..).map(|index| Origin { group, index });
             let origins = origins.take(settlement.transactions.len()).collect();
             self.prove_results(origins, settlement, wait).await
@@ -106,8 +108,10 @@ impl api::Host for Handle {
                 Some(retained) => retained,
                 // Nothing is cached before the first measurement.
                 None => {
-                    self.read(|parts| retention::retained(parts).map_err(|e| not_found(e.into())))
-                        .await?
+                    self.read(|parts| {
+                        retention::retained(parts).map_err(|error| not_found(error.into()))
+                    })
+                    .await?
                 }
             };
             Ok(status(&self.parts, retained))
@@ -174,6 +178,7 @@ impl api::Host for Handle {
         if !is_certified {
             return self.read(move |parts| present_value(parts, &key));
         }
+
         Box::pin(async move {
             let mut value = certified_value(self, key).await?;
             self.add_views(&mut value.proof).await?;
@@ -229,6 +234,7 @@ impl api::Host for Handle {
                 api::Chosen::Passed { .. } => None,
             }))
         };
+
         Box::pin(async move {
             let all = self.chosen_events(from, api::EventFilter::default());
             Ok(Box::pin(all.await?.try_filter_map(plain)) as api::Events)
@@ -374,6 +380,7 @@ impl Handle {
             Some(executed) => executed,
             None => self.look_up_id(client, sequence).await?,
         };
+
         let read = move |parts: &Parts| transaction(parts, client, sequence, &executed, with_proof);
         if with_proof {
             self.read_in_turn(&TRANSACTIONS, read).await
@@ -389,6 +396,7 @@ impl Handle {
         let Some(height) = height.await.map_err(refusal)? else {
             return Err(Refusal::NotFound { what });
         };
+
         let read = move |parts: &Parts| {
             let first = super::late_retries::first_result(parts, &(client, sequence), height);
             first.map_err(|error| retention::missing(parts, &what, height, error))
@@ -409,6 +417,7 @@ impl Handle {
         if header.view == ViewId(0) {
             return Ok(Vec::new());
         }
+
         let header = header.clone();
         let steps = self.read(move |parts| proofs::steps(&parts.index, &header).map_err(not_found));
         // With `NotFound`, a client could conclude that its transaction has not executed.

@@ -30,6 +30,7 @@ pub(super) fn accept(parts: &Parts, signed: &SignedJobReport) -> Result<(), Refu
     let invalid = |reason: &str| Refusal::Invalid {
         reason: reason.into(),
     };
+
     if !is_ours(parts, &signed.key) {
         return Err(invalid(
             "only this member and its named clients can report jobs",
@@ -38,15 +39,18 @@ pub(super) fn accept(parts: &Parts, signed: &SignedJobReport) -> Result<(), Refu
     if !signed.is_authentic(&parts.who.genesis.chain()) {
         return Err(Refusal::BadSignature);
     }
+
     let report = serde_json::from_str(&signed.report).ok();
     let report = report.filter(JobReport::is_valid);
     let report = report.ok_or_else(|| invalid("this is not the report of a known kind of job"))?;
+
     let now_us = Clock::wall().0;
     if report.time_us.abs_diff(now_us) > SKEW_US_MAX {
         return Err(invalid(
             "the clocks of the job and the member differ by more than a minute",
         ));
     }
+
     let _storing = STORING.lock().unwrap_or_else(PoisonError::into_inner);
     match Job::read(&parts.dir, report.id()) {
         // A time that is far ahead was stored before the clocks were corrected.
@@ -65,8 +69,13 @@ pub(super) fn accept(parts: &Parts, signed: &SignedJobReport) -> Result<(), Refu
 
 fn is_ours(parts: &Parts, key: &PublicKey) -> bool {
     let named = super::signers::named(parts).signers;
-    let member_of = |key: &PublicKey| named.iter().find(|it| it.key == *key).map(|it| &it.member);
-    member_of(key).is_some_and(|it| Some(it) == member_of(&parts.who.identity.public()))
+    let member_of = |key: &PublicKey| {
+        named
+            .iter()
+            .find(|signer| signer.key == *key)
+            .map(|signer| &signer.member)
+    };
+    member_of(key).is_some_and(|member| Some(member) == member_of(&parts.who.identity.public()))
 }
 
 pub(super) fn warnings(parts: &Parts) -> Vec<String> {
@@ -84,11 +93,13 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
             let family = families.entry((name.to_owned(), help)).or_default();
             family.get_or_create(&labels).set(value);
         };
+
         set("job_up", "1 if the job is running", job.is_running().into());
         let help = "1 unless the job needs the operator";
         set("job_healthy", help, job.problem().is_none().into());
         let help = "age of the oldest work that the job may not have done";
         set("job_lag_seconds", help, job.lag_seconds());
+
         for (name, value) in &job.report.gauges {
             let help = "as the job reports it";
             // Unlike other measurements, a point in time stays true when the job has stopped.
@@ -100,6 +111,7 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
             }
         }
     }
+
     for ((name, help), family) in families {
         registry.register(name, help, family);
     }

@@ -22,9 +22,10 @@ pub(super) fn first_result(
     let absent = || proofs::absent("its block");
     // Results outlive their block for a while, but a client could not get a proof of them.
     parts.index.block_place(height)?.ok_or_else(absent)?;
+
     let results = parts.index.results(height)?;
-    let mut executed = results.iter().filter(|it| it.place.is_some());
-    let found = executed.find(|it| client_and_sequence(it) == *name);
+    let mut executed = results.iter().filter(|result| result.place.is_some());
+    let found = executed.find(|result| client_and_sequence(result) == *name);
     Ok(found.ok_or_else(absent)?.executed.clone())
 }
 
@@ -52,6 +53,7 @@ pub(super) fn without_result(Completed { height, code, .. }: Completed) -> Probl
         Height(0) => "on the ledger from which this one was restored".to_owned(),
         _ => format!("in block {height}, which this member no longer has"),
     };
+
     if code == 0 {
         let message = format!("the write with this id has already succeeded {place}");
         let help = "Do not repeat the write. An archive has its result and proof.";

@@ -45,6 +45,7 @@ pub(crate) fn of_start(progress: &Bootstrap) -> String {
     let mut registry = Registry::with_prefix("consortium");
     bootstrapping(&mut registry, true);
     health_metrics::register_basics(&mut registry, false);
+
     let stages = Family::<Labels, Gauge>::default();
     for stage in BootstrapStage::ALL {
         let labels = vec![("stage", stage.name().to_owned())];
@@ -57,6 +58,7 @@ pub(crate) fn of_start(progress: &Bootstrap) -> String {
         "1 for the startup stage that this member is currently in",
         stages,
     );
+
     let gauges = [
         (
             "bootstrap_segments",
@@ -87,12 +89,13 @@ pub(crate) fn of_start(progress: &Bootstrap) -> String {
     for (name, help, value) in gauges {
         gauge(&mut registry, name, help, value);
     }
+
     written(&registry)
 }
 
-fn bootstrapping(registry: &mut Registry, is: bool) {
+fn bootstrapping(registry: &mut Registry, is_starting: bool) {
     let help = "1 while this member is starting and cannot serve requests yet";
-    gauge(registry, "bootstrapping", help, is.into());
+    gauge(registry, "bootstrapping", help, is_starting.into());
 }
 
 fn written(registry: &Registry) -> String {
@@ -115,6 +118,7 @@ fn chain(handle: &Handle, registry: &mut Registry) {
     let (overview, held) = parts.shared_status.overview();
     let tip = parts.shared_status.tip();
     let count = |number: usize| number as u64;
+
     let gauges = [
         ("height", "the newest executed height", overview.height.0),
         (
@@ -169,6 +173,7 @@ fn chain(handle: &Handle, registry: &mut Registry) {
             parts.index.tables().size_on_disk().unwrap_or_default(),
         ),
     ];
+
     for (name, help, value) in gauges {
         gauge(registry, name, help, value);
     }
@@ -181,10 +186,12 @@ fn kept(handle: &Handle, registry: &mut Registry) {
     seconds.set(parts.shared_status.snapshot_seconds());
     let help = "how long the last snapshot took";
     registry.register("snapshot_seconds", help, seconds);
+
     let held = parts.index.snapshot_store().held();
     let bytes = held.last().map_or(0, |held| held.taken.bytes);
     let help = "size of the last snapshot in bytes";
     gauge(registry, "snapshot_bytes", help, bytes);
+
     let retained = match retention::retained(parts) {
         Ok(retained) => retained,
         Err(error) => {
@@ -192,6 +199,7 @@ fn kept(handle: &Handle, registry: &mut Registry) {
             return;
         }
     };
+
     let gauges = [
         (
             "checkpoint_height",
@@ -239,6 +247,7 @@ fn counted(handle: &Handle, registry: &mut Registry) {
         counter.inc_by(value);
         registry.register(name, help, counter);
     }
+
     let requests = Counters::default();
     for (class, count) in (1..).zip(&counts.answered) {
         let labels = vec![("status", format!("{class}xx"))];
@@ -247,6 +256,7 @@ fn counted(handle: &Handle, registry: &mut Registry) {
     }
     let help = "HTTP requests, by class of status code";
     registry.register("api_requests", help, requests);
+
     desks(&counts.missed, registry);
 }
 
@@ -261,6 +271,7 @@ fn desks(missed: &Missed, registry: &mut Registry) {
         let counter = dropped.get_or_create(&labels);
         counter.inc_by(count.load(Ordering::Relaxed));
     }
+
     let help =
         "peers' requests for stored data that were dropped because a queue was full, by queue";
     registry.register("servings_dropped", help, dropped);
@@ -283,6 +294,7 @@ fn misbehaviour(handle: &Handle, registry: &mut Registry) {
         "observed faults of other members, by kind",
         faults,
     );
+
     let dropped = Counters::default();
     for (member, count) in parts.dropped.read() {
         let labels = vec![("member", member.to_string())];
@@ -297,6 +309,7 @@ fn clocks(handle: &Handle, registry: &mut Registry) {
     let Some(net) = handle.parts.net.upgrade() else {
         return;
     };
+
     let ahead = Family::<Labels, Gauge<f64, AtomicU64>>::default();
     for (member, ahead_us) in net.clocks() {
         let labels = vec![("member", member.to_string())];
@@ -304,6 +317,7 @@ fn clocks(handle: &Handle, registry: &mut Registry) {
     }
     let help = "how far the member's clock is ahead of ours, in seconds";
     registry.register("clock_ahead_seconds", help, ahead);
+
     let apart = Gauge::<f64, AtomicU64>::default();
     let apart_ms = peer_warnings::clocks(&net).map_or(0, |clocks| clocks.apart_ms);
     apart.set(apart_ms as f64 / 1e3);
@@ -315,6 +329,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
     let Some(stats) = handle.net_stats() else {
         return;
     };
+
     let up = Family::<Labels, Gauge>::default();
     let names = [
         "sent_frames",
@@ -324,6 +339,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
         "connects",
     ];
     let counters = names.map(|_| Counters::default());
+
     for (peer, stats) in &stats.peers {
         let member = ("member", peer.to_string());
         up.get_or_create(&vec![member.clone()]).set(stats.up.into());
@@ -341,11 +357,13 @@ fn network(handle: &Handle, registry: &mut Registry) {
             }
         }
     }
+
     registry.register("peer_up", "1 while the member is connected", up);
     for (name, counter) in names.into_iter().zip(counters) {
         let help = format!("{} by member and lane", name.replace('_', " "));
         registry.register(name, help, counter);
     }
+
     let refused = Counters::default();
     for (reason, count) in &stats.refused {
         let labels = vec![("reason", format!("{reason:?}").to_lowercase())];
@@ -366,26 +384,30 @@ fn overlay(handle: &Handle, registry: &mut Registry) {
         }
         family
     };
+
     let members = super::overlay::status(&handle.parts).members;
     let count = |state: &Liveness| {
-        let so = members.iter().filter(|member| member.state == state.name());
-        (state.name(), so.count() as u64)
+        let in_state = members.iter().filter(|member| member.state == state.name());
+        (state.name(), in_state.count() as u64)
     };
     let states: Vec<_> = Liveness::ALL.iter().map(count).collect();
     let help = "members and observers, by their state in the overlay";
     registry.register("overlay_members", help, gauges("state", &states));
+
     let help = "overlay messages, by outcome";
     registry.register(
         "overlay_messages",
         help,
         counters("what", &published.messages()),
     );
+
     let help = "counters that are specific to the overlay";
     registry.register(
         "overlay_counts",
         help,
         counters("name", &published.report.counters),
     );
+
     let help = "gauges that are specific to the overlay";
     registry.register(
         "overlay_values",
@@ -400,6 +422,7 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
     let Some(stats) = net.and_then(|net| net.datagram_stats()) else {
         return;
     };
+
     let fates = stats
         .fates
         .iter()
@@ -410,6 +433,7 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
         help,
         counters("what", &fates.collect::<Vec<_>>()),
     );
+
     let operations = Counters::default();
     for (key, encrypted, decrypted) in stats.keys {
         for (what, count) in [("encrypted", encrypted), ("decrypted", decrypted)] {

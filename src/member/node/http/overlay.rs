@@ -24,10 +24,14 @@ use crate::threads::messages::ToReplica;
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {
-    let (published, net) = (parts.overlay.published(), parts.net.upgrade());
+    let published = parts.overlay.published();
+    let net = parts.net.upgrade();
     let routes = net.as_ref().map(|net| net.routes()).unwrap_or_default();
     let keys = net.and_then(|net| Some(net.datagram_stats()?.keys));
-    let own: Option<Vec<KeyId>> = keys.as_ref().map(|keys| keys.iter().map(|k| k.0).collect());
+    let own: Option<Vec<KeyId>> = keys
+        .as_ref()
+        .map(|keys| keys.iter().map(|key| key.0).collect());
+
     let entry = |(id, name): (MemberId, String)| {
         if id == parts.who.me {
             Some(member(&published, id, name, None, own.as_deref()))
@@ -39,6 +43,7 @@ pub(super) fn status(parts: &Parts) -> OverlayStatus {
     let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| {
         KeyEntry::new(id.to_string(), encrypted, decrypted)
     };
+
     let mut status = OverlayStatus::new(parts.who.me, published.name.into());
     status.offers = published
         .offers
@@ -81,6 +86,7 @@ fn member(
         Some(Route::Foreign) => ("other_overlay", Liveness::Unknown),
         Some(Route::Down) => ("down", Liveness::Unknown),
     };
+
     let mut by_link = PeerReport::default();
     by_link.liveness = liveness;
     let known = published.peers.get(&id).cloned();
@@ -90,6 +96,7 @@ fn member(
         incarnation: accusation.incarnation,
         signature: accusation.signature,
     };
+
     let mut member = OverlayMember::new(id, name);
     member.state = peer.liveness.name().into();
     member.route = route_name.into();
@@ -104,7 +111,8 @@ fn member(
 
 /// Returns the response to `GET /v1/overlay/events`.
 pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
-    let ((events, next), names) = (parts.overlay.events(from), names(parts));
+    let (events, next) = parts.overlay.events(from);
+    let names = names(parts);
     let entry = |(number, member, event): (u64, MemberId, UserEvent)| {
         let mut entry = UserEventEntry::new(number, member, event.time_us());
         entry.member_name = names.get(&member).cloned().unwrap_or_default();
@@ -112,6 +120,7 @@ pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
         entry.text = event.text().into();
         entry
     };
+
     let events = events.into_iter().map(entry).collect();
     UserEvents::new(events, next)
 }
@@ -120,7 +129,8 @@ pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
 /// replica.
 pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal> {
     let invalid = |reason: String| Refusal::Invalid { reason };
-    let (who, published) = (&parts.who, parts.overlay.published());
+    let who = &parts.who;
+    let published = parts.overlay.published();
     let event = UserEvent::new(order.time_us, order.name.clone(), order.text.clone());
     let event = event.map_err(|error| invalid(error.to_string()))?;
     if !event.is_ordered(
@@ -130,6 +140,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     ) {
         return Err(Refusal::BadSignature);
     }
+
     // Reject the event if the overlay is plain broadcast. Some peers may then be running an older
     // release, which treats a user event as a protocol violation.
     if published.offers.is_plain() {
@@ -138,6 +149,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
             published.name
         )));
     }
+
     let (_, register) = parts.shared_status.register();
     if !register
         .members()
@@ -148,6 +160,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
                 .into(),
         ));
     }
+
     let send = || {
         parts
             .to_replica

@@ -44,7 +44,8 @@ impl std::fmt::Display for Remark {
                  --replace-key --start"
             ),
             Remark::Clock(ahead_ms) => {
-                let (seconds, limit) = (ahead_ms.unsigned_abs() / 1_000, SKEW_MAX.as_ms() / 1_000);
+                let seconds = ahead_ms.unsigned_abs() / 1_000;
+                let limit = SKEW_MAX.as_ms() / 1_000;
                 let side = if *ahead_ms > 0 { "ahead of" } else { "behind" };
                 write!(
                     f,
@@ -65,8 +66,10 @@ pub(crate) fn clocks(net: &Net) -> Option<Clocks> {
 
 fn compare(mut others_us: Vec<i64>) -> Option<Clocks> {
     others_us.sort_unstable();
-    let (first, last) = (*others_us.first()?, *others_us.last()?);
+    let first = *others_us.first()?;
+    let last = *others_us.last()?;
     let middle = others_us[others_us.len() / 2];
+
     Some(Clocks {
         ahead_ms: middle.saturating_neg() / 1_000,
         apart_ms: last.max(0).abs_diff(first.min(0)) / 1_000,
@@ -83,8 +86,10 @@ fn is_credible(reporters: usize, others: usize) -> bool {
 
 /// Returns the problems that enough peers report, the most serious first.
 pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
-    let (twins, peers) = (net.twins().len(), net.stats().peers.len());
+    let twins = net.twins().len();
+    let peers = net.stats().peers.len();
     let others = peers.saturating_sub(net.unlinked().len());
+
     let twin = is_credible(twins, others).then_some(Remark::Twin(twins));
     let offsets: Vec<i64> = net.clocks().into_values().collect();
     let clock = is_off(&offsets, others).map(Remark::Clock);
@@ -98,6 +103,7 @@ fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     let ahead_ms = compare(others_us.to_vec())?.ahead_ms;
     let agrees = |us: &&i64| us.saturating_neg() / 1_000 * ahead_ms.signum() >= OFF_MS;
     let agreeing = others_us.iter().filter(agrees).count();
+
     // With only two clocks, there is no way to tell which one is wrong.
     let is_off = others_us.len() > 1 && ahead_ms.abs() >= OFF_MS && is_credible(agreeing, others);
     is_off.then_some(ahead_ms)
@@ -106,9 +112,11 @@ fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
 /// Logs new problems until the future is dropped. The member's directory, which suggested commands
 /// mention, is taken from the shared status.
 pub(crate) async fn log_changes(net: &Net, shared_status: &SharedStatus) {
-    let (mut logged, mut lost) = (Vec::new(), BTreeSet::new());
+    let mut logged = Vec::new();
+    let mut lost = BTreeSet::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
+
         let now = remarks(net);
         let kinds: Vec<_> = now.iter().map(std::mem::discriminant).collect();
         for (remark, kind) in now.iter().zip(&kinds) {
@@ -122,6 +130,7 @@ pub(crate) async fn log_changes(net: &Net, shared_status: &SharedStatus) {
             );
         }
         logged = kinds;
+
         let unknown = net.unknown_names();
         for (address, error) in &unknown {
             if !lost.contains(address) {

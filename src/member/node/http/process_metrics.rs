@@ -38,6 +38,7 @@ impl Stat {
         let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let ticks = clock_ticks_per_second();
+
         Some(Self {
             cpu_seconds: (field(14)? + field(15)?) as f64 / ticks as f64,
             threads: field(20)?,
@@ -59,8 +60,10 @@ fn of_process() -> Registry {
     let Some(stat) = Stat::read() else {
         return registry;
     };
+
     let help = "processor time in user and system mode, in seconds";
     registry.register("cpu_seconds", help, ConstCounter::new(stat.cpu_seconds));
+
     let open = fs::read_dir("/proc/self/fd").map(|files| files.count() as u64);
     for (name, help, value) in [
         ("open_fds", "number of open file descriptors", open.ok()),

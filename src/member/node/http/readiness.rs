@@ -25,6 +25,7 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
             .provable()
             .and_then(|newest| newest.header.state),
     };
+
     api::Status {
         member: api::MemberName {
             id: parts.who.me,
@@ -72,10 +73,12 @@ pub(crate) fn behind(parts: &Parts) -> Option<String> {
 
 /// Rejects a request that a removed member cannot serve, so that the client asks another member.
 pub(crate) fn refuse_if_removed(parts: &Parts) -> Result<(), api::Refusal> {
-    parts.shared_status.removal().map_or(Ok(()), |removal| {
-        let state = removal.to_string();
-        Err(api::Refusal::NotReady { state })
-    })
+    let Some(removal) = parts.shared_status.removal() else {
+        return Ok(());
+    };
+
+    let state = removal.to_string();
+    Err(api::Refusal::NotReady { state })
 }
 
 /// Runs every readiness check and returns the results.
@@ -84,6 +87,7 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let view = parts.shared_status.view();
     let sizes = view.sizes();
     let net = parts.net.upgrade();
+
     // Only committee members count towards the quorum.
     let mut connected: Vec<MemberId> = net.map_or_else(Vec::new, |net| {
         net.connected().into_iter().map(MemberId).collect()
@@ -94,10 +98,12 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let (overview, held) = parts.shared_status.overview();
     // A member outside the committee may have closed its links to a quorum that it can reach.
     let up = up.max(overview.losses.reachable);
+
     let lapsed = parts.shared_status.lapsed().or_else(|| {
         view_status::vacancy(&overview, &parts.shared_status.register().1, &parts.who.me)
     });
     let (condition, reason) = parts.shared_status.condition();
+
     let check = |name: &str, ok: bool, detail: String| api::ReadyCheck {
         name: name.into(),
         ok,
@@ -107,6 +113,7 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let behind = behind(parts);
     let damage = parts.index.tables().damage();
     let removal = parts.shared_status.removal();
+
     vec![
         check(
             "membership",

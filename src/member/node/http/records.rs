@@ -21,9 +21,10 @@ use crate::handle::{Handle, Parts};
 
 /// Returns the state at `height`, or the newest certified state if `height` is `None`.
 fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
-    if let Some(state) = height.and_then(|it| parts.held_states.get(it)) {
+    if let Some(state) = height.and_then(|height| parts.held_states.get(height)) {
         return Ok(state);
     }
+
     let (certified, root) = provable(parts)?;
     let newest = certified.header.height;
     if let Some(height) = height.filter(|height| *height != newest) {
@@ -35,6 +36,7 @@ fn choose(parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
             ),
         });
     }
+
     let reader = parts.latest.get().sealed(&root);
     let reader = reader.ok_or_else(|| unanswered(QueryError::Root { root }))?;
     Ok(State { certified, reader })
@@ -61,12 +63,15 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
         );
         return Err(Refusal::Invalid { reason });
     }
+
     if asked.name == "book" {
         let book = move |parts: &Parts| closed::book(parts, &choose(parts, asked.state)?, &asked);
         return certified(handle, book).await;
     }
+
     let query = Query::from_parameters(asked.name, asked.parameters).map_err(unanswered)?;
-    let (wanted, is_certified) = (asked.state, asked.is_certified);
+    let wanted = asked.state;
+    let is_certified = asked.is_certified;
     let scopes = asked.scopes;
     let look = move |parts: &Parts| {
         let state = choose(parts, wanted)?;
@@ -76,9 +81,11 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
                 format!("height {named} is above this member's newest certified height, {height}");
             return Err(Refusal::Invalid { reason });
         }
+
         let (page, has_next) = read(parts, &state, &query, is_certified, scopes.as_deref())?;
         Ok((page, has_next && parts.held_states.hold(state)))
     };
+
     let (page, is_newly_held) = certified(handle, look).await?;
     if is_newly_held {
         tokio::spawn(let_go(Arc::downgrade(&handle.parts), page.height));
@@ -94,6 +101,7 @@ fn run(parts: &Parts, state: &State, query: &Query) -> Result<(Answer, Bytes), R
         Some(dropped) => dropped.prove(parts, query)?,
         None => state.reader.query(&request).map_err(unanswered)?,
     });
+
     let checked = check_answer(&state.certified.header.state.unwrap_or_default(), &proof);
     let (_, answer) = checked.map_err(|why| failed(why.to_string()))?;
     Ok((answer, proof))
@@ -109,21 +117,30 @@ fn visible(
     limit: u16,
     scopes: &Scopes,
 ) -> Result<Answer, Refusal> {
-    let (mut page, limit) = (Answer::default(), usize::from(limit));
+    let mut page = Answer::default();
+    let limit = usize::from(limit);
     let mut next = Some(query.clone().limited(LIMIT_MAX));
     while let Some(query) = next {
         let (mut answer, _) = run(parts, state, &query)?;
         next = query.after(&answer);
-        for space in answer.spaces.into_iter().filter(|it| scopes.sees_space(it)) {
+
+        for space in answer
+            .spaces
+            .into_iter()
+            .filter(|space| scopes.sees_space(space))
+        {
             if page.spaces.len() == limit {
                 page.next = Some(Next::Key(space.prefix));
                 return Ok(page);
             }
             page.spaces.push(space);
         }
+
         // Agreements can be large, so a page takes them from only one proof, whose size is bounded.
         let is_full = !page.agreements.is_empty();
-        answer.agreements.retain(|it| scopes.sees_agreement(it));
+        answer
+            .agreements
+            .retain(|agreement| scopes.sees_agreement(agreement));
         for agreement in answer.agreements {
             if let Query::Agreements { member, .. } = &query
                 && (is_full || page.agreements.len() == limit)
@@ -134,6 +151,7 @@ fn visible(
             page.agreements.push(agreement);
         }
     }
+
     Ok(page)
 }
 
@@ -153,8 +171,11 @@ fn read(
         _ => run(parts, state, query)?,
     };
     if let Some(scopes) = scopes {
-        answer.agreements.retain(|it| scopes.sees_agreement(it));
+        answer
+            .agreements
+            .retain(|agreement| scopes.sees_agreement(agreement));
     }
+
     let certified = &state.certified;
     let header = &certified.header;
     let proof = is_certified.then(|| proofs::state(certified, &[], proof.to_vec()));

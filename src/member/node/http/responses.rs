@@ -44,6 +44,7 @@ pub(crate) fn lookup(reader: &dyn Reader, key: &[u8]) -> Result<Option<Vec<u8>>,
     let malformed = |reason: String| Refusal::Malformed { reason };
     let request = Operation::Get { key }.to_bytes();
     let request = request.map_err(|error| malformed(error.to_string()))?;
+
     let answer = reader.query(&request);
     let answer = answer.map_err(|error| malformed(error.to_string()))?;
     Ok(match answer.split_first() {
@@ -80,18 +81,25 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
             .block_at(height)
             .map_err(|error| not_found(error.into()))?,
     };
+
     let missing = |error: LookupError| retention::missing_block(parts, height, error);
     let absent = || missing(proofs::absent(format!("block {height}")));
     let block = block.ok_or_else(absent)?;
     let (count, transactions) = page_of(parts, &block, page).map_err(missing)?;
+
     let certificate = parts
         .index
         .certificate_from(height)
         .map_err(|error| not_found(error.into()))?;
-    let certificate = certificate.filter(|_| height > Height(0));
+    let certificate = if height > Height(0) {
+        certificate
+    } else {
+        None
+    };
     let committee = committee(parts, Opened::of(&block.header)).map_err(not_found)?;
     let signers = certificate.iter().flat_map(|held| held.signers.iter());
     let signers = signers.filter_map(|seat| committee.get(seat.index()).copied());
+
     Ok(api::Block {
         digest: block.header.digest(),
         kind: kind(&block.body),
@@ -113,6 +121,7 @@ pub(crate) fn detailed_block(
     let results = results.map_err(|error| retention::missing_block(parts, height, error.into()))?;
     let place = |kept: &StoredResult| (client_and_sequence(kept), kept.executed.index);
     let places: HashMap<_, _> = results.iter().map(place).collect();
+
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
         // A block can assign a name to a signing key or remove the name, so look up the name as of
@@ -130,7 +139,9 @@ pub(crate) fn detailed_block(
 fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookupError> {
     let founders = parts.who.genesis.founders.iter();
     match opened.view {
-        ViewId(0) => Ok(founders.map(|f| MemberId::of(&f.identity)).collect()),
+        ViewId(0) => Ok(founders
+            .map(|founder| MemberId::of(&founder.identity))
+            .collect()),
         ViewId(_) => view_chain::committee(&parts.index, opened),
     }
 }
@@ -145,8 +156,10 @@ pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::View
         at: Height(0),
     };
     let newest = newest.transpose()?.unwrap_or(founders);
+
     let most = (limit as usize, PAGE_STEPS_BYTES);
     let steps = view_chain::steps(index, from, newest, most)?.into_iter();
+
     let entry = |step: Step| api::ViewEntry {
         view: step.body.next,
         height: step.header.height,
@@ -182,8 +195,11 @@ fn page_of(
         .iter()
         .filter_map(|one| Some(((client_and_sequence(one).0, one.place?), one)))
         .collect();
+
     let last = page.first.saturating_add(page.limit);
-    let (mut count, mut shown, mut bytes) = (0, Vec::new(), 0);
+    let mut count = 0;
+    let mut shown = Vec::new();
+    let mut bytes = 0;
     let bounds = parts.who.genesis.parameters.bounds();
     for group in proofs::groups(&parts.index, block)? {
         let digest = group.digest();
@@ -208,6 +224,7 @@ fn page_of(
             count += 1;
         }
     }
+
     Ok((count, shown))
 }
 
@@ -226,6 +243,7 @@ pub(super) fn membership_at(
 ) -> Membership {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let majority = register.majority();
+
     Membership {
         height,
         view: register.view().0,
@@ -240,7 +258,7 @@ pub(super) fn membership_at(
             .collect(),
         ballots: register
             .ballots()
-            .filter(|(id, it)| super::ballots::is_open(register, id, it.opened, height))
+            .filter(|(id, ballot)| super::ballots::is_open(register, id, ballot.opened, height))
             .map(|(id, ballot)| ballot_entry(register, id, ballot))
             .chain(super::ballots::of_application(
                 application,
@@ -280,13 +298,16 @@ fn ballot_entry(register: &Register, id: &Digest, ballot: &Ballot) -> BallotEntr
     let asked = register
         .requests()
         .find(|(_, key, ..)| Some(*key) == newcomer);
-    let (motion, invited) = (&ballot.motion, register.invited_name(id));
+    let motion = &ballot.motion;
+    let invited = register.invited_name(id);
     let asked = asked.map(|(_, _, request, _)| request.name.as_str());
+
     let what = match (invited, register.invited_address(id)) {
         (Some(name), Some(address)) => format!("{motion} as {name} at {address}"),
         (Some(name), None) => format!("{motion} as {name}"),
         (None, _) => motion.to_string(),
     };
+
     BallotEntry {
         id: *id,
         kind: motion.name().into(),
@@ -314,19 +335,22 @@ pub(crate) fn faults(parts: &Parts, page: api::Page) -> api::Faults {
     let kept = parts.shared_status.faults();
     let mut shown: Vec<api::FaultEntry> = Vec::new();
     let mut bytes = 0;
-    let pages = { kept.iter() }
+    let pages = kept
+        .iter()
         .skip(page.first as usize)
         .take(page.limit as usize);
     for fault in pages {
         let Some(evidence) = &fault.evidence else {
             continue;
         };
+
         let (height, regency) = evidence.place();
         let evidence = evidence.to_bytes();
         bytes += evidence.len();
         if bytes > PAGE_EVIDENCE_BYTES && !shown.is_empty() {
             break;
         }
+
         shown.push(api::FaultEntry {
             who: fault.who,
             kind: fault.kind,
@@ -335,6 +359,7 @@ pub(crate) fn faults(parts: &Parts, page: api::Page) -> api::Faults {
             evidence: hex::encode(evidence),
         });
     }
+
     api::Faults {
         faults_count: u32::try_from(kept.len()).unwrap_or(u32::MAX),
         seen: parts.shared_status.overview().0.faults,

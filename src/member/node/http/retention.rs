@@ -42,6 +42,7 @@ pub(crate) fn checkpoint(
     let held = snapshot_store.at(height).ok_or_else(|| Refusal::NotFound {
         what: format!("a snapshot of height {height}"),
     })?;
+
     let leaves = (0..).zip(held.manifest.leaves());
     let leaves = leaves.skip(page.first as usize).take(page.limit as usize);
     let segments = leaves.map(|(index, leaf): (u32, _)| SegmentEntry {
@@ -50,6 +51,7 @@ pub(crate) fn checkpoint(
         bytes: leaf.bytes,
         digest: leaf.digest,
     });
+
     Ok(api::Snapshot {
         entry: entry(&held),
         proof: held.proof.as_ref().map(proof),
@@ -111,16 +113,16 @@ pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
     let newest = snapshot_store.newest();
     let first_block = parts.index.first_block()?;
     let first_sequence = parts.index.first_sequence()?;
+
     let retained = Retained {
         checkpoint_height: newest.map_or(Height(0), |held| held.taken.height),
         retained_bytes: snapshot_store::disk_usage(snapshot_store).bytes(),
         first_block: first_block.unwrap_or(tip.height.next()),
         first_sequence: first_sequence.unwrap_or(tip.receipts.size),
     };
-    let (usage, time_us) = (
-        snapshot_store::disk_usage(snapshot_store),
-        parts.index.time_us(retained.first_block),
-    );
+
+    let usage = snapshot_store::disk_usage(snapshot_store);
+    let time_us = parts.index.time_us(retained.first_block);
     usage
         .first_time_us
         .store(time_us.unwrap_or(0), Ordering::Relaxed);
@@ -139,7 +141,7 @@ pub(super) fn unarchived(parts: &Parts) -> Vec<String> {
     let usage = snapshot_store::disk_usage(parts.index.snapshot_store());
     let pruned = usage
         .last()
-        .map_or(0, |it| it.first_block.0.saturating_sub(1));
+        .map_or(0, |retained| retained.first_block.0.saturating_sub(1));
     let expiring = usage.expiring_height.load(Ordering::Relaxed).max(pruned);
     archive_warnings(&parts.dir, pruned, expiring)
 }
@@ -155,6 +157,7 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
             .gauges
             .get("height")
             .filter(|end| **end < expiring)?;
+
         let (verb, place) = if end < pruned {
             (
                 "has pruned",
@@ -166,6 +169,7 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
                 "now, or raise keep_hours and keep_log_mib",
             )
         };
+
         Some(format!(
             "the archive {} ends at block {end}, and this member {verb} the blocks that follow. \
              Run `consortium archive` {place}",
@@ -180,6 +184,7 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
 pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
     let disk_usage = snapshot_store::disk_usage(parts.index.snapshot_store());
     let last = disk_usage.last()?;
+
     if disk_usage.is_old() {
         let parts = Arc::clone(parts);
         tokio::task::spawn_blocking(move || {
@@ -224,6 +229,7 @@ pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
     let size = parts.shared_status.tip().header.receipts.size;
     let first = parts.index.first_sequence().ok()?;
     let lowest = first.unwrap_or(size);
+
     (from < lowest).then(|| Refusal::Pruned {
         what: format!("event {from}"),
         lowest: format!("event {lowest}"),

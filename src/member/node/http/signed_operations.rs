@@ -50,8 +50,11 @@ pub(crate) fn sign_as(
         Signer::Client { member, name: known, .. }
             if Some(&*member) == me.member() && *known == *name
     );
-    let signed = is_registered.then(|| sign_with(parts, secret, operation));
-    signed.transpose()
+    if !is_registered {
+        return Ok(None);
+    }
+
+    sign_with(parts, secret, operation).map(Some)
 }
 
 fn sign_with(
@@ -64,6 +67,7 @@ fn sign_with(
     let bytes = bytes.map_err(|error| Refusal::Invalid {
         reason: error.reason,
     })?;
+
     check_forgettable(parts, &bytes)?;
     let rules = parts.shared_status.register().1.rules_in_effect();
     if application.offers(Service::ConfidentialSpaces) && needs_reader(rules, &bytes) {
@@ -73,6 +77,7 @@ fn sign_with(
         let reason = reason.into();
         return Err(Refusal::Invalid { reason });
     }
+
     let sequence = sequence(&secret.public(), operation.id.as_deref())?;
     let height = parts.shared_status.tip().header.height;
     let transaction = Transaction {
@@ -95,10 +100,13 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     if parts.forgettable.is_none() {
         return Ok(());
     }
-    let (state, keys) = (parts.latest.get(), plain_keys(operation));
+
+    let state = parts.latest.get();
+    let keys = plain_keys(operation);
     let Some(prefix) = keys.iter().find_map(|key| forgettable_space(&*state, key)) else {
         return Ok(());
     };
+
     let (prefix, _) = api::Encoding::write(prefix);
     let reason = format!(
         "space {prefix} is forgettable, so its values must not appear in a transaction. Use \
@@ -114,11 +122,10 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
 /// heights differ by a few blocks then usually sign identical bytes, so copies of a request that a
 /// caller sends to several members are recognised as one submission.
 fn expiry(height: Height, parameters: &Parameters, has_id: bool) -> Height {
-    let (most, step) = (
-        u64::from(parameters.expiry_blocks_max),
-        id_step_blocks(parameters),
-    );
+    let most = u64::from(parameters.expiry_blocks_max);
+    let step = id_step_blocks(parameters);
     let last = height.plus(EXPIRY_BLOCKS.min(most - most / 10).max(1)).0;
+
     Height(if has_id {
         last - last % step
     } else {
@@ -138,6 +145,7 @@ fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
             reason: error.to_string(),
         })?,
     };
+
     let [a, b, c, d, e, f, g, h, ..] = bytes;
     Ok(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
 }

@@ -17,9 +17,11 @@ pub(crate) fn reply(
     sequence: u64,
     executed: &Executed,
 ) -> Reply {
-    let (name, place) = ((client, sequence), (executed.height, executed.index));
+    let name = (client, sequence);
+    let place = (executed.height, executed.index);
     let chain = parts.who.genesis.chain();
     let statement = api::reply_statement(&chain, name, place, &executed.outcome_digest);
+
     Reply {
         member: parts.who.me,
         outcome: executed.outcome_digest,

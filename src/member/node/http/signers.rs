@@ -18,12 +18,12 @@ pub(super) fn named(parts: &Parts) -> Signers {
 
 /// Explains why `key` may not submit. Only a key that never had a name should ask for admission.
 pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
-    let ((height, register), mut problem) = (
-        parts.shared_status.register(),
-        Problem::from(Refusal::NotListed),
-    );
+    let (height, register) = parts.shared_status.register();
+    let mut problem = Problem::from(Refusal::NotListed);
+
     if let Some((former, until)) = register.lost_name(key) {
-        let (name, member) = (former.name().unwrap_or_default(), former.account());
+        let name = former.name().unwrap_or_default();
+        let member = former.account();
         let (what, help) = if !register.voters_names().contains(member) {
             (
                 "lost its name",
@@ -50,6 +50,7 @@ pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
              member client admit members` for all named clients."
                 .into();
     }
+
     problem
 }
 

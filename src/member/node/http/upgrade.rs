@@ -13,6 +13,7 @@ pub(super) fn status(parts: &Parts) -> UpgradeStatus {
     let (overview, _) = parts.shared_status.overview();
     let rules = register.rules_in_effect();
     let bytes_max = parts.who.genesis.parameters.transaction_bytes_max as usize;
+
     let targets = [
         LedgerRules::new(u8::MAX, rules.revision()),
         LedgerRules::new(rules.format(), u32::MAX),
@@ -25,14 +26,17 @@ pub(super) fn status(parts: &Parts) -> UpgradeStatus {
         let consents = consents.map(|(member, signature)| UpgradeConsent::new(member, signature));
         Some(UpgradeStep::new(to, consents.collect(), is_enough))
     };
+
     let supported = newest_rules(&*parts.application);
     let mut status = UpgradeStatus::new(parts.who.me, rules, supported);
     status.height = height;
     status.since = register.rules_since();
     status.consents_max = Payload::consents_max(bytes_max) as u64;
     status.steps = targets.into_iter().filter_map(step).collect();
+
     let members = register.consenters();
-    let members = members.map(|(id, it)| UpgradeMember::new(*id, &it.name, it.status.name()));
+    let members =
+        members.map(|(id, member)| UpgradeMember::new(*id, &member.name, member.status.name()));
     status.members = members.collect();
     status
 }

@@ -36,9 +36,12 @@ const IDS: &str = "ids";
 /// Returns the use of all resources in the newest state.
 pub(super) fn usage(parts: &Parts) -> Usage {
     let (_, register) = parts.shared_status.register();
-    let (members, shares) = (register.voters_names(), register.shares());
+    let members = register.voters_names();
+    let shares = register.shares();
     let reader = parts.latest.get();
-    let (stored, remembered) = (reader.usage(), parts.shared_status.remembered());
+    let stored = reader.usage();
+    let remembered = parts.shared_status.remembered();
+
     let mut usage = Usage::default();
     usage.height.0 = reader.height();
     usage.has_shares = register.rules_in_effect().has(Feature::Quotas);
@@ -47,17 +50,18 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     let none = BTreeMap::new();
     let counts = remembered
         .iter()
-        .map(|it| (it.account.clone(), it.count))
+        .map(|entry| (entry.account.clone(), entry.count))
         .collect();
     let departed = remembered
         .iter()
-        .map(|it| (it.account.clone(), it.departed))
+        .map(|entry| (entry.account.clone(), entry.departed))
         .collect();
     let remembered_max = parts.who.genesis.parameters.remembered_max.into();
+
     let stored = stored
         .resources
         .iter()
-        .map(|it| (it.resource, it.limit, &*it.accounts, &none));
+        .map(|stored| (stored.resource, stored.limit, &*stored.accounts, &none));
     for (resource, limit, used, departed) in
         stored.chain([(Resource::Transactions, remembered_max, &counts, &departed)])
     {
@@ -66,16 +70,19 @@ pub(super) fn usage(parts: &Parts) -> Usage {
         let names = members.iter().map(|name| &**name).chain([UNNAMED]);
         let mut report = report(resource, limit, division, names.collect(), used, departed);
         usage.warnings.extend(warnings(&report));
-        let (history, now_us) = (&parts.usage_history, Clock::wall().0);
-        let daily_growth = |it: &AccountUsage| {
-            let account = it.member.as_deref().unwrap_or(UNNAMED);
-            history.daily_growth(resource.name(), account, now_us, it.used)
+
+        let history = &parts.usage_history;
+        let now_us = Clock::wall().0;
+        let daily_growth = |holder: &AccountUsage| {
+            let account = holder.member.as_deref().unwrap_or(UNNAMED);
+            history.daily_growth(resource.name(), account, now_us, holder.used)
         };
         usage
             .warnings
             .extend(forecast(&mut report, now_us, daily_growth));
         usage.resources.push(report);
     }
+
     if let Some(report) = ids_report(parts) {
         usage.warnings.extend(warnings(&report));
         usage.resources.push(report);
@@ -89,12 +96,17 @@ fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     if !register.rules_in_effect().has(Feature::LastingIds) {
         return None;
     }
-    let (members, parameters) = (register.voters_names(), &parts.who.genesis.parameters);
+
+    let members = register.voters_names();
+    let parameters = &parts.who.genesis.parameters;
     let shares = id_shares(parameters, &register.shares());
-    let (resource, limit) = (Resource::Transactions, ids_limit(parameters));
+    let resource = Resource::Transactions;
+    let limit = ids_limit(parameters);
     let division = Some(Division::new(limit, &members).voted(&shares, resource));
     let names = members.iter().map(|name| &**name).chain([UNNAMED]);
-    let (used, none) = (parts.shared_status.ids(), BTreeMap::new());
+    let used = parts.shared_status.ids();
+    let none = BTreeMap::new();
+
     // The same part of the common room is held back from keys without a name as for storage.
     let like = Resource::StoredBytes;
     let mut report = report(like, limit, division, names.collect(), &used, &none);
@@ -106,18 +118,19 @@ fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
 pub(super) fn lacks_room_for_ids(parts: &Parts, client: &PublicKey) -> bool {
     let (height, register) = parts.shared_status.register();
     let signer = register.signer(client, height.next());
-    ids_report(parts).is_some_and(|it| !has_room(&it, signer.member(), false))
+    ids_report(parts).is_some_and(|report| !has_room(&report, signer.member(), false))
 }
 
 /// Returns whether the ledger has shares, and the account of `client` has room for more remembered
 /// transactions.
 pub(super) fn has_room_to_remember(parts: &Parts, client: &PublicKey) -> bool {
-    let ((height, register), usage) = (parts.shared_status.register(), usage(parts));
+    let (height, register) = parts.shared_status.register();
+    let usage = usage(parts);
     let signer = register.signer(client, height.next());
     let mut reports = usage.resources.iter();
-    let report = reports.find(|it| it.resource == Resource::Transactions.name());
+    let report = reports.find(|report| report.resource == Resource::Transactions.name());
     let had_name = register.charged(Charge::Former(*client), height.next()) > 0;
-    usage.has_shares && report.is_some_and(|it| has_room(it, signer.member(), had_name))
+    usage.has_shares && report.is_some_and(|report| has_room(report, signer.member(), had_name))
 }
 
 /// Returns whether a key of `member` has room. A key that has recently lost its name has no share.
@@ -125,8 +138,9 @@ fn has_room(report: &ResourceUsage, member: Option<&str>, had_name: bool) -> boo
     if had_name && member.is_none() {
         return report.common_free > 0;
     }
+
     let mut accounts = report.accounts.iter();
-    accounts.any(|it| it.member.as_deref() == member && it.available > 0)
+    accounts.any(|account| account.member.as_deref() == member && account.available > 0)
 }
 
 /// Describes one resource. Without a `division`, all of it is common room. `departed` is what uses
@@ -141,17 +155,21 @@ fn report<'a>(
 ) -> ResourceUsage {
     let mut report = ResourceUsage::default();
     report.resource = resource.name().into();
-    (report.limit, report.used) = (limit, used.values().sum());
+    report.limit = limit;
+    report.used = used.values().sum();
+
     let amounts = used.iter().map(|(account, used)| (account.as_str(), *used));
     (report.common, report.common_free) = match division {
         Some(division) => (division.common(), division.free(amounts)),
         None => (limit, limit.saturating_sub(report.used)),
     };
+
     let mut names = current.clone();
     names.extend(used.keys().map(String::as_str));
     for name in names {
         let of = |amounts: &BTreeMap<String, u64>| amounts.get(name).copied().unwrap_or(0);
         let held_back = division.map_or(0, |_| resource.held_back(name, report.common));
+
         let mut account = AccountUsage::default();
         account.member = (name != UNNAMED).then(|| name.to_owned());
         account.used = of(used);
@@ -164,6 +182,7 @@ fn report<'a>(
         }
         report.accounts.push(account);
     }
+
     report
 }
 
@@ -174,11 +193,13 @@ fn forecast(
     now_us: u64,
     daily_growth: impl Fn(&AccountUsage) -> Option<f64>,
 ) -> Option<String> {
-    let (mut days, mut joint_room, mut joint_growth) = (f64::INFINITY, report.common_free, 0.0);
+    let mut days = f64::INFINITY;
+    let mut joint_room = report.common_free;
+    let mut joint_growth = 0.0;
     for account in report
         .accounts
         .iter()
-        .filter(|it| it.share > 0 || it.available > 0)
+        .filter(|account| account.share > 0 || account.available > 0)
     {
         let Some(growth) = daily_growth(account) else {
             continue;
@@ -191,9 +212,11 @@ fn forecast(
     if joint_growth > 0.0 {
         days = days.min(joint_room as f64 / joint_growth);
     }
+
     if days > FORECAST_DAYS_MAX {
         return None;
     }
+
     let mut day = time::write(now_us + (days * DAY_US as f64) as u64);
     day.truncate("YYYY-MM-DD".len());
     let warning = format!(
@@ -219,12 +242,15 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
     } else {
         STORAGE_REMEDY
     };
+
     let mut warnings = Vec::new();
     let largest = report
         .accounts
         .iter()
-        .max_by_key(|it| it.used.saturating_sub(it.share));
-    if let Some(largest) = largest.filter(|_| report.common_free < report.common / WARNING_PARTS) {
+        .max_by_key(|account| account.used.saturating_sub(account.share));
+    if let Some(largest) = largest
+        && report.common_free < report.common / WARNING_PARTS
+    {
         let percent = 100 - u128::from(report.common_free) * 100 / u128::from(report.common);
         warnings.push(format!(
             "the common room for {resource} is {percent}% full, and the largest user is {}: \
@@ -232,8 +258,10 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
             name(largest)
         ));
     }
-    let is_near =
-        |it: &&AccountUsage| it.share > 0 && it.available < it.used.div_ceil(WARNING_PARTS - 1);
+
+    let is_near = |account: &&AccountUsage| {
+        account.share > 0 && account.available < account.used.div_ceil(WARNING_PARTS - 1)
+    };
     let near: Vec<String> = report
         .accounts
         .iter()
@@ -247,6 +275,7 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
             near.join(", ")
         ));
     }
+
     warnings
 }
 
@@ -254,7 +283,12 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
 pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
     type Gauges = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
     let usage = usage(parts);
-    let [limit, free, used, share, available] = [(); 5].map(|()| Gauges::default());
+
+    let limit = Gauges::default();
+    let free = Gauges::default();
+    let used = Gauges::default();
+    let share = Gauges::default();
+    let available = Gauges::default();
     for report in &usage.resources {
         let resource = ("resource", report.resource.clone());
         limit
@@ -270,6 +304,7 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
             available.get_or_create(&labels).set(account.available);
         }
     }
+
     for (name, help, gauges) in [
         (
             "usage_limit",
@@ -299,6 +334,7 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
     ] {
         registry.register(name, help, gauges);
     }
+
     let removals = Gauge::<u64, AtomicU64>::default();
     removals.set(usage.removals);
     let help = "removals that are being carried out over several blocks";

@@ -69,12 +69,14 @@ pub(super) async fn certified<T: Send + 'static>(
         let read = Arc::clone(&read);
         handle.read(move |parts| read(parts))
     };
+
     let shared_status = &handle.parts.shared_status;
     let before = shared_status.newest_certified();
     let found = prove().await;
     if !matches!(found, Err(Refusal::NotFound { .. })) {
         return found;
     }
+
     let after = shared_status.newest_certified();
     let height = |at: &Option<Certified>| at.as_ref().map(|held| held.header.height);
     // A newer state was certified during the read, which released the older one. Try again with the
@@ -82,11 +84,13 @@ pub(super) async fn certified<T: Send + 'static>(
     if height(&before) != height(&after) {
         return prove().await;
     }
+
     // If a certified header has no state root, the application does not compute one, so another
     // block would not help.
     if after.is_some_and(|held| held.header.state.is_none()) {
         return found;
     }
+
     match timeout(
         BLOCK_LIMIT,
         handle.submit(nothing(handle), Promise::Durable),
@@ -106,6 +110,7 @@ fn nothing(handle: &Handle) -> SignedGroup {
     // A successor rejects the sequence numbers that this identity used on the earlier ledger, so
     // they depend on the chain. Other transactions use random ones, so a collision is unlikely.
     let first = u64::from_le_bytes(who.genesis.chain().0.as_chunks().0[0]);
+
     let transaction = Transaction {
         sequence: first.wrapping_add(height.0),
         expiry: height.plus(EXPIRY_BLOCKS.min(who.genesis.parameters.expiry_blocks_max.into())),
@@ -137,12 +142,15 @@ pub(super) fn unanswered(error: QueryError) -> Refusal {
 }
 
 fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
-    let ((newest, root), reader) = (provable(parts)?, parts.latest.get());
+    let (newest, root) = provable(parts)?;
+    let reader = parts.latest.get();
     let (first, later) = keys.split_first().ok_or_else(|| Refusal::Malformed {
         reason: "no key was given".into(),
     })?;
+
     let path = reader.prove(first, &root).map_err(unanswered)?;
-    let (mut bytes, mut paths) = (path.len(), Vec::new());
+    let mut bytes = path.len();
+    let mut paths = Vec::new();
     for key in later {
         if bytes > PATHS_BYTES {
             break;
@@ -154,6 +162,7 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
         bytes += path.len();
         paths.push(path.into());
     }
+
     let first = proofs::state(&newest, first, path);
     Ok(api::StateProofs::new(first, paths))
 }
@@ -165,6 +174,7 @@ fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let value = value.map_err(|error| Refusal::Failed {
         reason: error.to_string(),
     })?;
+
     let proof = proofs::state(&newest, key, path);
     Ok(api::Value {
         state_root: Some(root),

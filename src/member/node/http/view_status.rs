@@ -13,6 +13,7 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
     let view = parts.shared_status.view();
     let (height, register) = parts.shared_status.register();
     let (condition, reason) = parts.shared_status.condition();
+
     let rotation = u64::from(register.present_rules().rotation_blocks);
     let age = height.0.saturating_sub(view.opening().height.0);
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -23,6 +24,7 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
             .map_or_else(String::new, |listed| listed.name.clone()),
         lost: overview.losses.lost.contains(member),
     };
+
     ViewStatus {
         state: overview.view_state.into(),
         rotation_in: (rotation > 0).then(|| rotation.saturating_sub(age)),
@@ -32,7 +34,7 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
         seated: view.seat_of(&parts.who.me).is_some(),
         has_key: view.seat_of(&parts.who.me).is_some() && !overview.losses.is_vacant,
         reachable: count(overview.losses.reachable),
-        committee: view.seats().iter().map(|s| seat(&s.member)).collect(),
+        committee: view.seats().iter().map(|held| seat(&held.member)).collect(),
         condition,
         reason,
     }
@@ -46,11 +48,13 @@ pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -
     if !overview.losses.is_vacant || matches!(overview.state, "wiped" | "failed") {
         return None;
     }
+
     let view = overview.view;
     let mut seats = register.seats().iter();
     let seat = seats.find(|seat| seat.member == *me);
     let certified = register.get(me).and_then(|own| own.consensus());
     let waits = certified.is_some() && seat.is_some_and(|seat| seat.key != certified);
+
     Some(if waits {
         format!(
             "seated without a key: this member does not vote in view {view}. It is on the \

@@ -9,7 +9,7 @@
 //! submission here are skipped with one lookup.
 //!
 //! Invariants:
-//! - A submission is answered at most once.
+//! - A submission is answered at most once. Enforced by `PendingReply`.
 //! - A response never claims a stage that has not been reached.
 
 use std::collections::hash_map::Entry;
@@ -125,12 +125,14 @@ impl Asked {
     /// already used this sequence number for a different operation.
     fn outcome_for_client(&self, settled: Settled) -> Settled {
         match &settled {
-            Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), block)
-                if e.operation != self.operation =>
+            Settled::Answered(Verdict::Executed(executed) | Verdict::Repeated(executed), block)
+                if executed.operation != self.operation =>
             {
                 Settled::Answered(Verdict::Conflict, *block)
             }
-            Settled::Answered(Verdict::Completed(it), block) if it.operation != self.operation => {
+            Settled::Answered(Verdict::Completed(completed), block)
+                if completed.operation != self.operation =>
+            {
                 Settled::Answered(Verdict::Conflict, *block)
             }
             Settled::Ordered(_) | Settled::Answered(..) => settled,
@@ -158,9 +160,11 @@ impl PendingReply {
             Settled::Ordered(_) => self.promise == Promise::Ordered,
             Settled::Answered(..) => true,
         };
+
         if matches!(asked.settled, Some(Settled::Answered(..))) {
             return false;
         }
+
         let has_just_reached_stage =
             is_at_stage(&settled) && !asked.settled.as_ref().is_some_and(is_at_stage);
         asked.settled = Some(asked.outcome_for_client(settled));
@@ -172,7 +176,10 @@ impl PendingReply {
     fn height(&self) -> Height {
         let heights = self.transactions.iter().map(|asked| match &asked.settled {
             Some(Settled::Ordered(height)) => *height,
-            Some(Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), _)) => e.height,
+            Some(Settled::Answered(
+                Verdict::Executed(executed) | Verdict::Repeated(executed),
+                _,
+            )) => executed.height,
             Some(Settled::Answered(Verdict::Completed(completed), _)) => completed.height,
             Some(Settled::Answered(..)) | None => Height(0),
         });
@@ -183,6 +190,7 @@ impl PendingReply {
         let mut transactions = Vec::with_capacity(self.transactions.len());
         let all = self.transactions.into_iter();
         transactions.extend(all.filter_map(|asked| Some((asked.sequence, asked.settled?))));
+
         let settlement = Settlement {
             transactions,
             certificate,
@@ -247,6 +255,7 @@ impl PendingReplies {
             settled: None,
         });
         let transactions: Vec<Asked> = asked.collect();
+
         let mut state = self.state();
         if state.pending_replies.len() >= PENDING_REPLIES_MAX {
             state.sweep();
@@ -255,6 +264,7 @@ impl PendingReplies {
             reply.send(Err(Refused::BUSY)).ok();
             return false;
         }
+
         state.insert(PendingReply {
             digest: group.digest,
             client: group.client,
@@ -291,11 +301,14 @@ impl PendingReplies {
             // Two clients can submit identical transactions, which have the same digest, so compare
             // the client too.
             let is_asked = |pending_reply: &&mut PendingReply| {
-                answers.iter().all(|a| a.client == pending_reply.client)
+                answers
+                    .iter()
+                    .all(|answer| answer.client == pending_reply.client)
             };
             let Some(pending_reply) = pending_reply.filter(is_asked) else {
                 continue;
             };
+
             for (asked, answer) in pending_reply.transactions.iter_mut().zip(answers) {
                 // Leave the block's digest as zero. The code that builds the HTTP response looks it
                 // up, as it does for every resubmitted transaction.
@@ -313,6 +326,7 @@ impl PendingReplies {
         if state.awaiting_order == 0 || state.may_postpone {
             return;
         }
+
         for names in names.chunk_by(|one, next| one.0 == next.0) {
             let all = names
                 .iter()
@@ -327,8 +341,10 @@ impl PendingReplies {
         if let Some(register) = &applied.register {
             state.may_postpone = register.rules_in_effect().has(Feature::Postponement);
         }
+
         let is_copy = |answer: &&Answer| matches!(answer.verdict, Verdict::Repeated(_));
         state.copies += applied.answers.iter().filter(is_copy).count() as u64;
+
         for answers in applied
             .answers
             .chunk_by(|one, next| one.client == next.client)
@@ -345,7 +361,10 @@ impl PendingReplies {
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let mut state = self.state();
         state.certificate = Some(certificate.clone());
-        let later = (state.uncertified).split_off(&(certificate.ballot.height.next(), 0));
+
+        let later = state
+            .uncertified
+            .split_off(&(certificate.ballot.height.next(), 0));
         for (_, id) in std::mem::replace(&mut state.uncertified, later) {
             state.respond_if_ready(id);
         }
@@ -383,8 +402,10 @@ impl State {
             submissions: 0,
         });
         client.submissions += 1;
+
         for (position, asked) in pending_reply.transactions.iter().enumerate() {
-            let (first, others) = ((id, position), Vec::new());
+            let first = (id, position);
+            let others = Vec::new();
             match self.by_name.entry((client.number, asked.sequence)) {
                 Entry::Occupied(waiters) => waiters.into_mut().others.push(first),
                 Entry::Vacant(vacant) => {
@@ -392,6 +413,7 @@ impl State {
                 }
             }
         }
+
         let same_digest = self.by_digest.entry(pending_reply.digest);
         same_digest.or_default().push(id);
         self.awaiting_order += usize::from(pending_reply.promise == Promise::Ordered);
@@ -408,21 +430,24 @@ impl State {
         let Some(client) = self.clients.get(client) else {
             return;
         };
+
         let mut complete = Vec::new();
         for (sequence, outcome) in outcomes {
             let Some(waiters) = self.by_name.get(&(client.number, sequence)) else {
                 continue;
             };
             for (id, position) in std::iter::once(&waiters.first).chain(&waiters.others) {
-                let pending_reply = self.pending_replies.get_mut(id);
-                if pending_reply.is_some_and(|it| it.settle(*position, outcome())) {
+                if let Some(pending_reply) = self.pending_replies.get_mut(id)
+                    && pending_reply.settle(*position, outcome())
+                {
                     complete.push(*id);
                 }
             }
         }
-        complete
-            .into_iter()
-            .for_each(|id| self.respond_if_ready(id));
+
+        for id in complete {
+            self.respond_if_ready(id);
+        }
     }
 
     /// Responds to a submission whose transactions all have an outcome, unless it must still wait
@@ -431,11 +456,13 @@ impl State {
         let Some(pending_reply) = self.pending_replies.get(&id) else {
             return;
         };
+
         let height = pending_reply.height();
         let newest = self.certificate.as_ref();
         let covering = newest
             .filter(|newest| newest.ballot.height >= height)
             .cloned();
+
         // If none of the transactions executed, there is nothing to certify, so respond without a
         // certificate. A new ledger may have no certificate yet, and waiting for one could block
         // forever.
@@ -444,9 +471,10 @@ impl State {
             self.uncertified.insert((height, id));
             return;
         }
+
         if let Some(pending_reply) = self.take(id) {
             let is_durable = pending_reply.promise == Promise::Durable;
-            pending_reply.answer(covering.filter(|_| is_durable));
+            pending_reply.answer(if is_durable { covering } else { None });
         }
     }
 
@@ -455,6 +483,7 @@ impl State {
         let Entry::Occupied(mut client) = self.clients.entry(pending_reply.client) else {
             unreachable!("the client of a waiting submission must be listed");
         };
+
         for asked in &pending_reply.transactions {
             let name = (client.get().number, asked.sequence);
             let Entry::Occupied(mut entry) = self.by_name.entry(name) else {
@@ -469,16 +498,19 @@ impl State {
                 }
             }
         }
+
         client.get_mut().submissions -= 1;
         if client.get().submissions == 0 {
             client.remove();
         }
+
         if let Entry::Occupied(mut ids) = self.by_digest.entry(pending_reply.digest) {
             ids.get_mut().retain(|other| *other != id);
             if ids.get().is_empty() {
                 ids.remove();
             }
         }
+
         self.awaiting_order -= usize::from(pending_reply.promise == Promise::Ordered);
         Some(pending_reply)
     }
@@ -490,10 +522,12 @@ impl State {
             .filter(|(_, pending_reply)| pending_reply.reply.is_closed())
             .map(|(id, _)| *id)
             .collect();
+
         for id in &gone {
             self.take(*id);
         }
-        (self.uncertified).retain(|(_, id)| self.pending_replies.contains_key(id));
+        self.uncertified
+            .retain(|(_, id)| self.pending_replies.contains_key(id));
     }
 }
 

@@ -37,6 +37,7 @@ impl SignatureCache {
         if opened.checks().is_empty() {
             return;
         }
+
         let mut names = Self::names(opened.checks()).into_iter();
         let state = self.state();
         opened.skip(|_| {

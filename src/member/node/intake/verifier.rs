@@ -141,6 +141,7 @@ impl Checks {
         let Some(state) = self.state.as_ref().map(|latest| latest.get()) else {
             return 0;
         };
+
         let sizes = group
             .transactions
             .iter()
@@ -154,6 +155,7 @@ impl Checks {
             .seat_keys
             .write()
             .unwrap_or_else(PoisonError::into_inner) = seat_keys(&view);
+
         let frame_checker = FrameChecker {
             view,
             ..FrameChecker::clone(&self.frame_checker())
@@ -181,7 +183,7 @@ impl Checks {
         frame: &Bytes,
     ) -> Result<Opened, HearError> {
         let mut opened = frame_checker.open_shared(from, frame)?;
-        let refused = HearError::Malformed { what: "operation" };
+
         let claim = opened.claim();
         let is_good = if let Heard::Batch(batch) = claim {
             self.admits(batch)
@@ -191,8 +193,9 @@ impl Checks {
             true
         };
         if !is_good {
-            return Err(refused);
+            return Err(HearError::Malformed { what: "operation" });
         }
+
         if may_repeat(&opened) {
             self.signature_cache.sift(&mut opened);
         }
@@ -213,7 +216,9 @@ impl Checks {
         frames: impl IntoIterator<Item = (MemberId, Bytes)>,
     ) -> Inputs {
         let frame_checker = self.frame_checker();
-        let (mut senders, mut opened) = (Vec::new(), Vec::new());
+
+        let mut senders = Vec::new();
+        let mut opened = Vec::new();
         let mut refused: Vec<Command> = Vec::new();
         for (from, frame) in frames {
             match self.open(&frame_checker, &from, &frame) {
@@ -224,6 +229,7 @@ impl Checks {
                 Err(error) => refused.extend(refuse(self, &frame_checker, &from, &frame, error)),
             }
         }
+
         let mut inputs = Vec::with_capacity(opened.len() + refused.len());
         for ((from, frame), judged) in senders.into_iter().zip(self.judge(&frame_checker, opened)) {
             match judged {
@@ -231,6 +237,7 @@ impl Checks {
                 Err(error) => refused.extend(refuse(self, &frame_checker, &from, &frame, error)),
             }
         }
+
         inputs.extend(refused.into_iter().map(Input::Command));
         inputs
     }
@@ -246,6 +253,7 @@ impl Checks {
             SignatureCache::names(checks)
         };
         let names: Vec<_> = opened.iter().map(names).collect();
+
         let seat_keys = self
             .seat_keys
             .read()
@@ -254,6 +262,7 @@ impl Checks {
             one.skip(|check| seat_keys.verdict(check) == Some(true));
         }
         drop(seat_keys);
+
         let judged = frame_checker.judge(opened);
         let sound = names.into_iter().zip(&judged);
         let sound = sound.filter(|(_, heard)| heard.is_ok());
@@ -286,9 +295,11 @@ impl Checks {
                 Ok(_) => return Ok(()),
                 Err(_) => {}
             }
+
             let read = register::Operation::from_bytes(operation);
             return read.map(|_| ()).map_err(|error| error.to_string());
         }
+
         let application = &self.application;
         let checked = match origin {
             Origin::Peer => application.check(operation),
@@ -296,7 +307,11 @@ impl Checks {
             // The stricter check knows only the operations that `check` accepts.
             Origin::Client => application.check_under(rules, operation).and_then(|()| {
                 let strict = application.check_submitted(operation);
-                strict.or_else(|error| application.check(operation).map_or(Ok(()), |()| Err(error)))
+                match strict {
+                    Ok(()) => Ok(()),
+                    Err(_) if application.check(operation).is_err() => Ok(()),
+                    Err(error) => Err(error),
+                }
             }),
         };
         checked.map_err(|error| error.reason)
@@ -318,16 +333,19 @@ impl Checks {
         else {
             return Ok(true);
         };
+
         let proposal = Proposal::from_bytes(&payload.bytes)?;
         for batch in proposal.body.batches() {
             if let BatchRef::Inline(bytes) = batch {
-                let (chain, bounds) = (frame_checker.view.chain(), &frame_checker.bounds);
+                let chain = frame_checker.view.chain();
+                let bounds = &frame_checker.bounds;
                 let (batch, _) = CheckedBatch::decode(bytes.clone(), chain, bounds)?;
                 if !self.admits(&batch) {
                     return Ok(false);
                 }
             }
         }
+
         Ok(true)
     }
 
@@ -336,6 +354,7 @@ impl Checks {
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
         let frame_checker = self.frame_checker();
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
+
         let rules = self.rules();
         for one in &group.transactions {
             let checked = self.check(&one.operation, rules, Origin::Client);
@@ -344,6 +363,7 @@ impl Checks {
                 reason,
             })?;
         }
+
         Ok((group, check))
     }
 }
@@ -388,26 +408,32 @@ impl IntakeThreads {
         for (lane, senders) in ["votes", "bulk"].into_iter().zip(&mut lanes) {
             for number in 0..threads {
                 let (sender, frames) = sync_channel(FRAMES_MAX);
-                let (checks, inbox) = (Arc::clone(checks), inbox.clone());
+                let checks = Arc::clone(checks);
+                let inbox = inbox.clone();
                 let name = format!("verify-{lane}-{number}");
                 let open = Arc::<AtomicUsize>::default();
                 senders.push(FrameQueue {
                     frames: sender,
                     open: Arc::clone(&open),
                 });
+
                 let listen = move || listen(&checks, &frames, &open, &inbox);
                 thread::Builder::new().name(name).spawn(listen)?;
             }
         }
+
         let (submissions, waiting) = sync_channel(SUBMISSIONS_MAX);
         let waiting = Arc::new(Mutex::new(waiting));
         for number in 0..threads {
-            let (checks, inbox) = (Arc::clone(checks), inbox.clone());
-            let (pending_replies, waiting) = (Arc::clone(pending_replies), Arc::clone(&waiting));
+            let checks = Arc::clone(checks);
+            let inbox = inbox.clone();
+            let pending_replies = Arc::clone(pending_replies);
+            let waiting = Arc::clone(&waiting);
             let name = format!("verify-client-{number}");
             let admit = move || admit(&checks, &waiting, &pending_replies, &inbox);
             thread::Builder::new().name(name).spawn(admit)?;
         }
+
         let [votes, bulk] = lanes;
         Ok(Self {
             checks: Arc::clone(checks),
@@ -427,25 +453,33 @@ impl IntakeThreads {
         // One peer's frames on one connection always go to the same thread, which keeps them in
         // order.
         let queue = &threads[usize::from(frame.from.as_bytes()[0]) % threads.len()];
+
         let is_quiet = self.inbox.is_quiet();
         let is_short = frame.payload.len() <= SHORT_BYTES_MAX;
         let is_urgent = frame.lane == Lane::Votes || is_quiet;
         if is_short && is_urgent && queue.open.load(Ordering::Acquire) == 0 {
-            let (from, payload) = (MemberId(frame.from), &frame.payload);
-            let vote = is_quiet.then(|| UnverifiedVote::parse(from, payload));
-            let item = match vote.flatten() {
+            let from = MemberId(frame.from);
+            let payload = &frame.payload;
+            let vote = if is_quiet {
+                UnverifiedVote::parse(from, payload)
+            } else {
+                None
+            };
+            let item = match vote {
                 Some(vote) => InboxItem::Vote(vote),
                 None => match self.checks.check_frames([(from, payload.clone())]) {
                     inputs if inputs.is_empty() => return,
                     inputs => InboxItem::Inputs(inputs),
                 },
             };
+
             // The network thread must not wait for the replica. If the replica's inbox is full,
             // pass the frame to the verifier thread, which can wait.
             if self.inbox.try_enqueue(item).is_ok() {
                 return self.inbox.help();
             }
         }
+
         queue.open.fetch_add(1, Ordering::AcqRel);
         // This fails only during shutdown, and the protocols tolerate a lost frame.
         queue.frames.send(frame).ok();
@@ -485,9 +519,11 @@ fn listen(
         let mut count = 0;
         let frames = std::iter::once(first).chain(more).inspect(|_| count += 1);
         let inputs = checks.check_frames(frames.map(|frame| (MemberId(frame.from), frame.payload)));
+
         if !inputs.is_empty() && inbox.enqueue(InboxItem::Inputs(inputs)).is_err() {
             return;
         }
+
         open.fetch_sub(count, Ordering::AcqRel);
         inbox.help();
     }
@@ -509,6 +545,7 @@ fn refuse(
     if error.is_innocent() {
         return None;
     }
+
     checks.dropped.count(from);
     frame_checker.convict(frame, &error).map(Command::Accuse)
 }
@@ -533,25 +570,30 @@ fn admit(
                 }
             }
         }
+
         let frame_checker = checks.frame_checker();
         let verifier = &frame_checker.verifier;
         let all = verifier.all_valid(&signatures);
+
         let mut groups = Vec::with_capacity(opened.len());
         for ((submission, group), check) in opened.into_iter().zip(&signatures) {
             if !all && !verifier.is_valid(&check.key, &check.statement, &check.signature) {
                 submission.reply.send(Err(Refused::BadSignature)).ok();
                 continue;
             }
+
             // Cache the signature, because we will see it again in the proposal that orders these
             // transactions.
             checks.signature_cache.note([check.name()].into_iter());
-            let (signed, promise) = (submission.group, submission.promise);
+            let signed = submission.group;
+            let promise = submission.promise;
             if pending_replies.wait(&group, promise, submission.reply) {
                 let read_bytes = checks.read_bytes(&group);
                 let group = vouch((signed, group));
                 groups.push(CheckedGroup { group, read_bytes });
             }
         }
+
         if !groups.is_empty() && inbox.enqueue(InboxItem::Groups(groups)).is_err() {
             return;
         }

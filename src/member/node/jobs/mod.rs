@@ -59,7 +59,8 @@ pub fn ids(dir: &Path) -> Vec<String> {
     let files = fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
     let id = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".json")?.into());
     let mut ids: Vec<String> = files.flatten().filter_map(id).collect();
-    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"%-".contains(&it);
+
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%-".contains(&byte);
     ids.retain(|id| id.bytes().all(is_plain));
     ids.sort();
     ids
@@ -74,14 +75,17 @@ pub fn store(dir: &Path, report: &JobReport, mut details: Map<String, Value>) ->
     if report.state == JobState::Retired {
         return retire(dir, &report.id()).map(drop);
     }
+
     let path = path_of(dir, &report.id());
     let draft = path.with_extension(std::process::id().to_string());
     details.insert("job".into(), json!(report));
+
     if let Err(error) = fs::create_dir(dir.join(FOLDER))
         && error.kind() != io::ErrorKind::AlreadyExists
     {
         return Err(error);
     }
+
     fs::write(&draft, Value::Object(details).to_string())?;
     fs::rename(draft, path)
 }
@@ -120,9 +124,13 @@ pub fn of_archive(dir: &Path, name: &str) -> Option<JobReport> {
 impl Job {
     pub(crate) fn read(dir: &Path, id: String) -> Option<Self> {
         let path = path_of(dir, &id);
-        let written = path.metadata().and_then(|it| it.modified()).ok()?;
+        let written = path
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()?;
         let json = fs::read(path).unwrap_or_default();
         let stored: Stored = serde_json::from_slice(&json).unwrap_or_default();
+
         let (command, name) = id.split_once('-')?;
         let report = stored.job.unwrap_or_else(|| {
             let mut report = JobReport::default();
@@ -134,6 +142,7 @@ impl Job {
             }
             report
         });
+
         // If the clock was set back, a dead job must not look alive until the clock catches up.
         let silence = written.elapsed().unwrap_or_else(|ahead| ahead.duration());
         report.is_valid().then_some(Self {
@@ -154,12 +163,14 @@ impl Job {
 
     /// Returns what is wrong with the job itself, as the rest of a sentence about it.
     pub(crate) fn problem(&self) -> Option<String> {
-        let (report, id) = (&self.report, &self.id);
+        let report = &self.report;
+        let id = &self.id;
         let age = report.gauges.get("newest_block_timestamp_seconds");
         let age = age.map_or_else(String::new, |time| {
             let seconds = (Clock::wall().0 / 1_000_000).saturating_sub(*time);
             format!(". The newest archived block is {seconds} s old")
         });
+
         let has_finished = report.state == JobState::Finished && self.silence < FINISHED_MAX;
         if !self.is_running() && !has_finished {
             let slot = if report.command == "share" {
@@ -172,6 +183,7 @@ impl Job {
                  consortium status --retire {id} --dir MEMBER_DIR"
             ));
         }
+
         let what = if let Some(problem) = &report.problem {
             format!("needs attention: {problem}")
         } else if report.stalled_seconds > STALLED_SECONDS_MAX {
@@ -194,6 +206,7 @@ impl Job {
             gauges,
             ..
         } = &self.report;
+
         let pause = (self.is_running() && !paused.is_empty()).then(|| {
             format!(
                 "has paused the tables of {}. See the reason in consortium.tables, or ignore them \
@@ -201,9 +214,11 @@ impl Job {
                 paused.join(", ")
             )
         });
+
         let omits_tables = gauges.get("table_problems").is_some_and(|count| *count > 0);
         let omission = (self.is_running() && omits_tables)
             .then(|| "does not share all selected tables in full. See its log output".into());
+
         let all = self.problem().into_iter().chain(pause).chain(omission);
         all.map(move |text| format!("{command} {} {text}", name.escape_debug()))
     }

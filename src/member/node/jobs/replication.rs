@@ -28,11 +28,18 @@ pub struct StatusFile<T> {
 pub fn read<T: DeserializeOwned>(dir: &Path) -> Vec<StatusFile<T>> {
     let files = fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
     let mut paths: Vec<_> = files.flatten().map(|file| file.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "json")
+    });
     paths.sort();
+
     let read = |path: &Path| {
         let status = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
-        let written = path.metadata().and_then(|it| it.modified()).ok()?;
+        let written = path
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()?;
         let is_recent = written.elapsed().unwrap_or_else(|ahead| ahead.duration()) < SILENCE_MAX;
         Some(StatusFile { status, is_recent })
     };
@@ -66,6 +73,7 @@ pub(crate) fn response(dir: &Path) -> Replication {
         if !report.gauges.contains_key("lag_rows") {
             continue;
         }
+
         let mut process = ReplicationProcess::default();
         process.command.clone_from(&report.command);
         process.database.clone_from(&report.name);
@@ -78,8 +86,9 @@ pub(crate) fn response(dir: &Path) -> Replication {
         process.paused.clone_from(&report.paused);
         response.processes.push(process);
     }
+
     let earlier = read::<Reported>(dir).into_iter();
-    for StatusFile { status, is_recent } in earlier.filter(|it| it.status.job.is_none()) {
+    for StatusFile { status, is_recent } in earlier.filter(|file| file.status.job.is_none()) {
         let mut process = ReplicationProcess::default();
         process.command = status.verb;
         process.database = status.database;
@@ -92,5 +101,6 @@ pub(crate) fn response(dir: &Path) -> Replication {
         process.paused = status.paused.into_keys().collect();
         response.processes.push(process);
     }
+
     response
 }

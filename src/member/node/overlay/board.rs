@@ -124,6 +124,7 @@ impl Board {
         if event.time_us() < self.started.0 {
             return;
         }
+
         let mut events = lock(&self.events);
         let number = events.back().map_or(0, |(last, ..)| last + 1);
         if events.len() == EVENTS_MAX {
@@ -154,6 +155,7 @@ impl Board {
         // Otherwise an old command that we no longer remember could be replayed.
         *earliest = Time(now.0.saturating_sub(ORDER_LASTS.0)).max(*earliest);
         orders.retain(|(time, _)| time >= earliest);
+
         if time < *earliest || time > now + ORDER_LASTS {
             Order::Untimely
         } else if orders.contains(&(time, signature)) {

@@ -72,6 +72,7 @@ impl Keeper {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+
             let followed = [self.follow_keyring(net), self.follow_tags(to_replica)];
             let errors = followed.into_iter().filter_map(Result::err);
             let complaints: Vec<String> = errors.map(|error| error.to_string()).collect();
@@ -81,10 +82,12 @@ impl Keeper {
             {
                 tracing::warn!("{new}; this member keeps using the file's previous contents");
             }
+
             status
                 .findings
                 .set("overlay_files", complaints.first().cloned());
             self.complaints = complaints;
+
             if !self.statistics_every.is_zero() && logged_at.elapsed() >= self.statistics_every {
                 logged_at = Instant::now();
                 tracing::info!("{}", statistics(&board.published(), net.datagram_stats()));
@@ -129,6 +132,7 @@ fn statistics(published: &OverlayState, datagrams: Option<DatagramStats>) -> Str
             [&published.report.counters[..], &published.report.gauges].concat(),
         ),
     ];
+
     let mut line = format!("overlay {}", published.name);
     for (group, numbers) in groups.iter().filter(|(_, numbers)| !numbers.is_empty()) {
         line += &format!("; {group}");

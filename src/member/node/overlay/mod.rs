@@ -37,8 +37,11 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
     if overlay.offers().is_plain() {
         return Ok(Prepared::default());
     }
+
     let settings = load_beside_config(dir)?;
-    let (keyring, tags) = (keyring_file::read(dir)?, files::read_tags(dir)?);
+    let keyring = keyring_file::read(dir)?;
+    let tags = files::read_tags(dir)?;
+
     let has_datagrams = settings.datagrams && overlay.offers().datagrams;
     let percent = settings.datagram_loss_percent;
     if has_datagrams && percent > 0 {
@@ -47,11 +50,13 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
             "datagram_loss_percent is set, so datagrams are dropped deliberately"
         );
     }
+
     let observers = config.neighbours.observers.iter();
     let observers = observers.map(|observer| (MemberId::of(&observer.key), observer.key));
     let mut notices = Vec::from_iter(files::read_kept(dir).map(Notice::Kept));
     notices.push(Notice::Tags(tags.clone()));
     notices.push(Notice::Observers(observers.collect()));
+
     let is_sparse = SPARSE_OVERLAYS.contains(&overlay.name());
     Ok(Prepared {
         network: OverlayOptions {

@@ -137,11 +137,13 @@ impl Links {
         let Situation {
             peers, committee, ..
         } = *situation;
+
         self.used.retain(|_, at| now - *at < IDLE_MAX);
         if !self.is_sparse(peers.len()) {
             self.is_consulting = true;
             return Plan::default();
         }
+
         // A second failure within the minute was ignored, so check whether the peer is down now.
         let is_recent = |at: &Time| now - *at < CONTACTS_LAST;
         let is_down =
@@ -154,13 +156,16 @@ impl Links {
         if has_doubt {
             self.consult(now);
         }
+
         self.is_consulting &= !situation.reaches_quorum;
         self.is_consulting |= situation.is_seated;
         if self.is_consulting || situation.is_behind {
             self.used.extend(committee.iter().map(|peer| (*peer, now)));
         }
+
         let count = (self.target / LINKS_PER_CANDIDATE).max(CANDIDATES_MIN);
         let candidates = self.draw(now, self.ranked(peers.iter(), None), count, situation);
+
         let is_across = |peer: &&MemberId| committee.contains(peer) != situation.is_seated;
         // The offset keeps the members from changing their contacts at the same moment.
         let offset = u64::from(self.seed.0[0]) * CONTACTS_LAST.0 / 256;
@@ -169,6 +174,7 @@ impl Links {
         let has_contacts = situation.is_leader || !situation.is_seated;
         let count = if has_contacts { CONTACTS } else { 0 };
         let contacts = self.draw(now, across, count, situation);
+
         let is_drawn = |peer: &MemberId| candidates.contains(peer) || contacts.contains(peer);
         self.drawn.retain(|peer, _| is_drawn(peer));
         let is_unneeded = |peer: &&MemberId| !is_drawn(peer) && !self.used.contains_key(peer);
@@ -206,6 +212,7 @@ impl Links {
             if count == 0 {
                 break;
             }
+
             let since = self.drawn.entry(peer).or_insert(now);
             if (situation.is_usable)(&peer) {
                 *since = now;

@@ -122,6 +122,7 @@ impl Peers {
         certified: Height,
     ) {
         let register = ledger.register();
+
         // The height at which the view of the current audit entry ended, or `None` if that view has
         // not ended.
         let mut view_end = None;
@@ -129,24 +130,34 @@ impl Peers {
             if let Deed::View(_) = entry.deed {
                 view_end = Some(entry.height);
             }
-            let Some(member) = entry.member.filter(|_| entry.deed == Deed::Dropped) else {
+            if entry.deed != Deed::Dropped {
+                continue;
+            }
+            let Some(member) = entry.member else {
                 continue;
             };
+
             let removal = Removal::find(register, &member);
             let Some(removal) = removal.filter(|removal| removal.height == entry.height) else {
                 continue;
             };
+
             let is_certified = removal.height <= certified;
             if is_certified && self.dropped.len() >= FORMER_MAX {
                 break;
             }
+
             let opening = match view_end {
-                Some(end) => archive.block(end).map(|it| it.header.reconfiguration),
+                Some(end) => archive.block(end).map(|block| block.header.reconfiguration),
                 None => Some(ledger.parts().reconfiguration),
             };
-            let peer = opening.and_then(|it| self.listed(&member, it.height, genesis, archive));
-            let is_known = member == self.me || self.current.iter().any(|it| it.id == member.0);
-            if let Some(peer) = peer.filter(|_| !is_known) {
+            let peer =
+                opening.and_then(|opening| self.listed(&member, opening.height, genesis, archive));
+            let is_known =
+                member == self.me || self.current.iter().any(|other| other.id == member.0);
+            if let Some(peer) = peer
+                && !is_known
+            {
                 let stage = if is_certified {
                     Stage::Former(Visit::default())
                 } else {
@@ -159,6 +170,7 @@ impl Peers {
                 });
             }
         }
+
         self.dropped.reverse();
     }
 
@@ -173,13 +185,20 @@ impl Peers {
     ) -> Option<Peer> {
         let is_member = |identity: &PublicKey| MemberId::of(identity) == *member;
         if opening == Height(0) {
-            let founder = genesis.founders.iter().find(|it| is_member(&it.identity))?;
+            let founder = genesis
+                .founders
+                .iter()
+                .find(|founder| is_member(&founder.identity))?;
             return Some(self.peer(founder.identity, &founder.name, &founder.address));
         }
+
         let Body::Reconfiguration(body) = archive.block(opening)?.body else {
             return None;
         };
-        let listed = body.members.iter().find(|it| is_member(&it.identity))?;
+        let listed = body
+            .members
+            .iter()
+            .find(|listed| is_member(&listed.identity))?;
         Some(self.peer(listed.identity, &listed.name, &listed.address))
     }
 
@@ -194,6 +213,7 @@ impl Peers {
         let current = self.of(register);
         let is_current = |peer: &Peer| current.iter().any(|other| other.id == peer.id);
         self.dropped.retain(|dropped| !is_current(&dropped.peer));
+
         for peer in self.current.drain(..).filter(|peer| !is_current(peer)) {
             if let Some(removal) = Removal::find(register, &MemberId(peer.id)) {
                 self.dropped.push(Dropped {
@@ -203,6 +223,7 @@ impl Peers {
                 });
             }
         }
+
         self.current = current;
     }
 
@@ -222,6 +243,7 @@ impl Peers {
                 dropped.stage = Stage::Former(Visit::default());
                 progress.restricted.push(member);
             }
+
             let Stage::Former(visit) = &mut dropped.stage else {
                 continue;
             };
@@ -232,6 +254,7 @@ impl Peers {
                 visit.active = None;
                 continue;
             }
+
             let idle = now - *visit.active.get_or_insert(now);
             visit.connected = Some(now);
             if idle >= IDLE_MAX || visit.served >= SERVED_MAX {
@@ -242,11 +265,13 @@ impl Peers {
                 progress.notices.insert(member, dropped.removal);
             }
         }
+
         let is_certified = |dropped: &Dropped| dropped.stage != Stage::Uncertified;
         while self.dropped.len() > FORMER_MAX && is_certified(&self.dropped[0]) {
             self.dropped.remove(0);
             progress.has_closed = true;
         }
+
         progress
     }
 
@@ -266,50 +291,60 @@ impl Peers {
     }
 
     fn stage_mut(&mut self, member: &MemberId) -> Option<&mut Stage> {
-        let dropped = self.dropped.iter_mut().find(|it| it.peer.id == member.0);
+        let dropped = self
+            .dropped
+            .iter_mut()
+            .find(|dropped| dropped.peer.id == member.0);
         dropped.map(|dropped| &mut dropped.stage)
     }
 
     /// Returns the peers that may send and receive everything.
     pub(crate) fn full(&self) -> Vec<Peer> {
         let uncertified = self.dropped.iter();
-        let uncertified = uncertified.filter(|it| it.stage == Stage::Uncertified);
-        let all = self.current.iter().chain(uncertified.map(|it| &it.peer));
+        let uncertified = uncertified.filter(|dropped| dropped.stage == Stage::Uncertified);
+        let all = self
+            .current
+            .iter()
+            .chain(uncertified.map(|dropped| &dropped.peer));
         all.cloned().collect()
     }
 
     /// Returns the former members whose links have not been closed.
     pub(crate) fn restricted(&self) -> Vec<Peer> {
         let open = self.dropped.iter();
-        let open = open.filter(|it| matches!(it.stage, Stage::Former(_)));
-        open.map(|it| it.peer.clone()).collect()
+        let open = open.filter(|dropped| matches!(dropped.stage, Stage::Former(_)));
+        open.map(|dropped| dropped.peer.clone()).collect()
     }
 
     /// Returns each former member with the height at which it was removed. This includes members
     /// whose links are closed, because frames from them may still be queued.
     pub(crate) fn former(&self) -> BTreeMap<MemberId, Height> {
         let former = self.dropped.iter();
-        let former = former.filter(|it| it.stage != Stage::Uncertified);
+        let former = former.filter(|dropped| dropped.stage != Stage::Uncertified);
         former
-            .map(|it| (MemberId(it.peer.id), it.removal.height))
+            .map(|dropped| (MemberId(dropped.peer.id), dropped.removal.height))
             .collect()
     }
 
     /// Returns the members in the ledger's membership list and the observers in the settings.
     fn of(&self, register: &Register) -> Vec<Peer> {
         let members = register.members().filter(|(id, _)| is_member(register, id));
-        let members = members.map(|(_, it)| self.peer(it.identity, &it.name, &it.address));
+        let members =
+            members.map(|(_, member)| self.peer(member.identity, &member.name, &member.address));
         let observers = self.neighbours.observers.iter().map(|observer| Peer {
             id: MemberId::of(&observer.key).0,
             key: observer.key,
             address: observer.address.clone(),
         });
+
         // A member must not outlast its removal by having listed itself.
         let contacts = self
             .contacts
             .iter()
-            .filter(|it| Removal::find(register, &it.id()).is_none());
-        let contacts = contacts.map(|it| self.peer(it.identity, &it.name, &it.address));
+            .filter(|contact| Removal::find(register, &contact.id()).is_none());
+        let contacts =
+            contacts.map(|contact| self.peer(contact.identity, &contact.name, &contact.address));
+
         // If a peer is listed several times, the first address wins.
         let mut seen = BTreeSet::from([self.me.0]);
         let mut peers: Vec<Peer> = contacts.chain(members).chain(observers).collect();

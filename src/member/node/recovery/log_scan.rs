@@ -38,12 +38,14 @@ pub(super) fn read_log(
         go_on: &|| !opening.progress.is_ended(),
     };
     let place = (&*opening.store.log_dir(), opening.store.id());
+
     let mut scanned = Ok(());
     let (log, found) = Log::open_from(reading, place, options, |record| {
         if scanned.is_ok() && scan.needs(record.position, log_records::is_indexed(record.kind)) {
             scanned = decode(opening, &record).map(|decoded| scan.take(&decoded, record.position));
         }
     })?;
+
     if start.saved >= found.end {
         // The database is ahead of the log. It only ever includes log records that were durable, so
         // the log must have lost records.
@@ -54,6 +56,7 @@ pub(super) fn read_log(
     if !start.is_fresh {
         reaches_back(&start.files, found.first_file)?;
     }
+
     Ok((log, found))
 }
 
@@ -62,6 +65,7 @@ fn decode(opening: &Opening<'_>, record: &LogRecord<'_>) -> Result<Record, NodeE
     let decoded = decoded.map_err(|error| ReplayError::Record {
         reason: format!("the record at {}: {error}", record.position),
     })?;
+
     let expected = *opening.view.chain();
     if let Record::Block(block) = &decoded
         && block.header.chain != expected
@@ -73,6 +77,7 @@ fn decode(opening: &Opening<'_>, record: &LogRecord<'_>) -> Result<Record, NodeE
         }
         .into());
     }
+
     Ok(decoded)
 }
 
@@ -94,6 +99,7 @@ pub(super) fn discard_up_to(
             *needed = (*needed).max(*height);
         }
     }
+
     let finished = scan.discard_up_to(base, |position| -> Result<Record, NodeError> {
         progress.ensure_running()?;
         Ok(index.record(position).map_err(ReplayError::from)?)

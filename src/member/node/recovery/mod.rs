@@ -75,6 +75,7 @@ impl Opening<'_> {
             paged.use_pages(self.page_store(pages.clone()));
             return application;
         }
+
         match PageFile::temporary(self.store.dir()) {
             Ok(scratch) => application.use_store(self.page_store(scratch)),
             Err(error) => {
@@ -147,10 +148,12 @@ impl Storage for Opened<'_> {
         let mut failure = RestoreSnapshotError::Ended;
         let catalog = self.snapshot_store.catalog();
         for snapshot in catalog.certified().filter(|one| one.taken.height > above) {
-            let (tables, pages) = (&*self.tables, self.start.pages.clone());
+            let tables = &*self.tables;
+            let pages = self.start.pages.clone();
             match restore_snapshot(self.opening, tables, pages, &self.snapshot_store, snapshot) {
                 Ok(start) => {
-                    self.start.files.open = std::mem::replace(&mut self.start, start).files.open;
+                    let previous = std::mem::replace(&mut self.start, start);
+                    self.start.files.open = previous.files.open;
                     return Ok(());
                 }
                 Err(RestoreSnapshotError::Ended) => return Err(NodeError::Ended),
@@ -164,6 +167,7 @@ impl Storage for Opened<'_> {
                 }
             }
         }
+
         Err(restore_failed(self.opening.store.dir(), above, failure))
     }
 
@@ -220,20 +224,26 @@ fn recover_as_opened(
         log: None,
         found: None,
     };
+
     let mut scan = recovery::prepare(&mut opened, opening.keeps_history)?;
     let snapshot = opened.newest_snapshot();
     let (log, found) = opened
         .log
         .zip(opened.found)
         .expect("the log must have been read");
+
     let mut start = opened.start;
-    if let Some(carried) = opening.carried.filter(|_| start.is_fresh) {
+    if let Some(carried) = opening.carried
+        && start.is_fresh
+    {
         inherit(carried, &mut start, opening)?;
     }
+
     // Record the number of the first log file on disk, so that a later start notices if that file
     // goes missing. Earlier files are not needed, because their needed records have been copied to
     // later files.
     start.files.settled = start.files.settled.max(found.first_file);
+
     let base = start.ledger.height();
     let index = Index::new(
         opened.tables,
@@ -245,10 +255,12 @@ fn recover_as_opened(
     if start.files.base.height == base {
         discard_up_to(base, &mut scan, &index, opening.progress, &mut start.files)?;
     }
+
     let mut table_writer = index_records(opening, &index, &start, scan.unindexed())?;
     if let Some((paged, pages)) = start.application.paged().zip(start.pages) {
         table_writer.use_pages(paged, pages)?;
     }
+
     let open = start.files.open.into_keys().collect();
     let ledger = start.ledger.supporting(newest_rules(&*start.application));
     let mut replay = Replay::new(&*index, opening.view, ledger, scan, open, snapshot);
@@ -261,6 +273,7 @@ fn recover_as_opened(
         &mut table_writer,
         opening.progress,
     )?;
+
     Ok(Recovered {
         restored: replay.finish(secret).map_err(replay::describe)?,
         application,
@@ -278,15 +291,18 @@ fn inherit(
     start: &mut Start,
     opening: &Opening<'_>,
 ) -> Result<(), NodeError> {
-    let (bytes, progress) = (carried.bytes(), opening.progress);
+    let bytes = carried.bytes();
+    let progress = opening.progress;
     tracing::info!(bytes, "loading the inherited state");
     progress.log_replay(Height(0), bytes);
+
     let store = start.pages.clone().map(|pages| opening.page_store(pages));
     // The pages that are loaded last are no likelier to be needed than others, so do not let them
     // fill the cache.
     if let Some((paged, store)) = start.application.paged().zip(store.clone()) {
         paged.use_pages(with_small_cache(store));
     }
+
     let filled = carried.fill_while(&mut *start.application, &|bytes| {
         progress.restored(bytes);
         !progress.is_ended()
@@ -294,6 +310,7 @@ fn inherit(
     if let Some((paged, store)) = start.application.paged().zip(store) {
         paged.use_pages(store);
     }
+
     progress.ensure_running()?;
     Ok(filled?)
 }
@@ -310,6 +327,7 @@ fn restore_failed(data: &Path, local: Height, why: RestoreSnapshotError) -> Node
     if is_whole {
         return why.into();
     }
+
     match state_sync::want(data, local) {
         Ok(()) => NodeError::Snapshot {
             reason: format!("{why}; the next start fetches it again"),
@@ -346,6 +364,7 @@ fn index_records(
         start.files.clone(),
     );
     let mut table_writer = table_writer.map_err(IndexError::from)?;
+
     if start.is_fresh {
         table_writer.inherit_ids(start.ledger.id_chunks());
     }
@@ -354,6 +373,7 @@ fn index_records(
         let changes = entries.map(|(key, value)| (key, Some(value)));
         table_writer.changed(Height(0), Vec::from_iter(changes));
     }
+
     for &(name, position) in opened_again(start).iter().chain(records) {
         index.saved(name, position);
         table_writer.saved(name, position);

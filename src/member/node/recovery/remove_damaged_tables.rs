@@ -23,10 +23,12 @@ pub(crate) fn make_way(dir: &Path, why: &str) -> Result<(), NodeError> {
         );
         return Err(NodeError::Failed { reason });
     }
+
     let times = remove_tables(dir).map_err(|source| NodeError::System {
         what: format!("cannot remove the damaged local database in {shown}"),
         source,
     })?;
+
     let what =
         "the local database is damaged; rebuilding it from the newest checkpoint and the log";
     tracing::warn!(%why, times, "{what}");

@@ -35,8 +35,10 @@ pub(super) fn run(
     let top = replay.top();
     let mut logged_at = Instant::now();
     let runs_max = table_writer.runs() + RUNS_ADDED_MAX;
+
     progress.enter(BootstrapStage::Replay);
     progress.replayed(first, top)?;
+
     while let Some(Replayed { applied, is_sealed }) =
         replay.next_block(application).map_err(describe)?
     {
@@ -48,16 +50,19 @@ pub(super) fn run(
             table_writer.changed(height, StateChanges::drain(application, |_| ()));
         }
         progress.replayed(height, top)?;
+
         if table_writer.is_full() {
             table_writer.commit()?;
             table_writer.flush()?;
             tidy(table_writer, runs_max, progress)?;
         }
+
         if logged_at.elapsed() >= PROGRESS_EVERY && !progress.is_shown() {
             logged_at = Instant::now();
             tracing::info!(%height, %top, "replaying the log");
         }
     }
+
     if top > first {
         tracing::info!(%first, height = %top, "the log was replayed");
     }

@@ -72,9 +72,11 @@ pub(crate) fn restore_snapshot(
     snapshot_store: &SnapshotStore,
     held: &StoredSnapshot,
 ) -> Result<Start, RestoreSnapshotError> {
-    let (height, bytes) = (held.taken.height, held.taken.bytes);
+    let height = held.taken.height;
+    let bytes = held.taken.bytes;
     tracing::info!(%height, bytes, "starting from a snapshot");
     opening.progress.log_replay(height, bytes);
+
     let mut application = opening.application(pages.as_ref());
     let chain = opening.genesis.chain();
     let should_continue = |bytes| {
@@ -84,11 +86,13 @@ pub(crate) fn restore_snapshot(
     let content = snapshot_store.restore(held, &chain, &mut *application, &should_continue);
     waited_for(opening)?;
     let content = content?;
+
     let (ledger, _) = ledger(opening, content.clone())?;
     let tip = ledger.tip();
     if let Some(root) = tip.state {
         application.retain(tip.height.0, &root);
     }
+
     clear_tables(tables)?;
     let mut runs = StateRuns::open(tables)?;
     match application.paged().zip(pages.as_ref()) {
@@ -96,6 +100,7 @@ pub(crate) fn restore_snapshot(
         None => put_entries(opening, tables, &mut runs, &*application)?,
     }
     fill(opening, tables, &content)?;
+
     Ok(Start {
         ledger,
         application,
@@ -136,6 +141,7 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
         memory,
         ids,
     } = content;
+
     let height = parts.tip.height;
     let ledger = Ledger::restore(opening.genesis, parts, Some(register), memory)?;
     let ledger = ledger.with_ids(IdScope::Agreed, ids)?;
@@ -150,13 +156,16 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
 /// is interrupted, the database counts as empty.
 pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     let notes = tables.get(index::META, AUDIT_NOTES).ok().flatten();
+
     let mut first = Batch::new();
     first.delete(index::META, STANDING);
     tables.commit(first)?;
     tables.flush()?;
+
     // The metadata is gone, so the next start deletes any rows that a crash leaves here.
     let all = consortium_datadir::store::TABLES.map(|table| (table, Range::all()));
     thin_out(tables, all)?;
+
     let mut rest = Batch::new();
     for table in consortium_datadir::store::TABLES {
         rest.delete_range(table, Range::all());
@@ -173,7 +182,8 @@ fn put_entries(
     runs: &mut StateRuns,
     application: &dyn Application,
 ) -> Result<(), RestoreSnapshotError> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     let mut batch = Batch::new();
     for (key, value) in application.entries() {
         bytes += key.len() + value.len() + ENTRY_BYTES;
@@ -185,6 +195,7 @@ fn put_entries(
             waited_for(opening)?;
         }
     }
+
     runs.add(entries, &mut batch);
     Ok(tables.commit(batch)?)
 }
@@ -195,9 +206,11 @@ fn fill(
     tables: &dyn Tables,
     content: &Content,
 ) -> Result<(), RestoreSnapshotError> {
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<StoredResult>> = BTreeMap::new();
+
     let mut write = |results: BTreeMap<Height, Vec<StoredResult>>| {
         for (height, kept) in results {
             for (key, row) in result_rows(height, &kept) {
@@ -212,6 +225,7 @@ fn fill(
         }
         Ok::<_, RestoreSnapshotError>(())
     };
+
     for ((client, client_sequence), executed) in content.memory.iter() {
         // Heights ascend, so the lower ones are complete and need not stay in memory.
         if results
@@ -222,6 +236,7 @@ fn fill(
             let later = results.split_off(&executed.height);
             write(std::mem::replace(&mut results, later))?;
         }
+
         // Choose the height under which this result is stored. Startup reads only the results of
         // the last `span` blocks (a transaction's maximum lifetime), but a transaction that was
         // resubmitted with a later expiry may stay valid for longer. The result is therefore stored
@@ -234,6 +249,7 @@ fn fill(
         ));
     }
     write(results)?;
+
     for chunks in content.ids.chunks(ID_CHUNKS_AT_ONCE) {
         for chunk in chunks {
             let key = ids::key(IdScope::Agreed, chunk.number());
@@ -242,6 +258,7 @@ fn fill(
         tables.commit(std::mem::take(&mut batch))?;
         waited_for(opening)?;
     }
+
     for (key, row) in content.register.to_table_rows() {
         batch.put(index::META, key, row);
     }
@@ -252,6 +269,7 @@ fn fill(
             node.0,
         );
     }
+
     let standing = Standing {
         parts: content.parts.clone(),
         saved: (0, 0),

@@ -33,6 +33,7 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
         let start = load(opening, &*tables, open_pages(opening)?, verifies)?;
         Ok((tables, start))
     });
+
     // A cancelled read also fails, and must not be mistaken for damage.
     opening.progress.ensure_running()?;
     let why = match found {
@@ -44,6 +45,7 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
         Err(TableError::Damaged { place, what }) => format!("{place}: {what}"),
         Err(other) => return Err(other.into()),
     };
+
     make_way(&dir, &why)?;
     let tables = open_engine(opening, &dir)?;
     Ok((tables, fresh(opening, open_pages(opening)?)))
@@ -99,6 +101,7 @@ fn load(
     if !is_paged {
         reclaim()?; // Nothing refers to the pages that an earlier process may have left.
     }
+
     let Some(row) = tables.get(index::META, STANDING)? else {
         return Ok(Ok(fresh(opening, pages)));
     };
@@ -107,19 +110,23 @@ fn load(
         Ok(standing) => standing,
         Err(error) => return Ok(Err(error.to_string())),
     };
+
     let saved = standing.saved();
     let tip = standing.parts.tip.clone();
     let open = standing.open.iter().map(|(digest, (file, offset))| {
-        let (file, offset) = (*file, *offset);
+        let file = *file;
+        let offset = *offset;
         (*digest, Position { file, offset })
     });
     let open = open.collect();
+
     let should_continue = || !opening.progress.is_ended();
     let parameters = &opening.genesis.parameters;
     let (entries, expiry) = match remembered(tables, tip.height, parameters, &should_continue)? {
         Ok(found) => found,
         Err(why) => return Ok(Err(why)),
     };
+
     let register = match register(tables, &opening.genesis.chain())? {
         Ok(register) => register,
         Err(error) => return Ok(Err(error.to_string())),
@@ -131,10 +138,12 @@ fn load(
         },
         Err(error) => return Ok(Err(error.to_string())),
     };
+
     let ledger = match ids::load(tables, ledger, &should_continue)? {
         Ok(ledger) => ledger,
         Err(why) => return Ok(Err(why)),
     };
+
     let mut application = opening.application(pages.as_ref());
     let loaded = if is_paged {
         reopen(&mut *application, tables, tip.height, &should_continue).map(|()| 0)
@@ -147,6 +156,7 @@ fn load(
         Ok(state_bytes) => state_bytes,
         Err(error) => return Ok(Err(error.to_string())),
     };
+
     let is_same = tip
         .state
         .is_none_or(|root| application.retain(tip.height.0, &root));
@@ -155,11 +165,13 @@ fn load(
             "the stored state does not match the state root in its header".into(),
         ));
     }
+
     if is_paged {
         // The pages of earlier commits may be reused only once a power loss cannot undo this one.
         affirm(tables)?;
         reclaim()?;
     }
+
     Ok(Ok(Start {
         ledger,
         application,
@@ -194,10 +206,12 @@ fn register(
     if found == 0 {
         return Ok(Ok(None));
     }
+
     for key in CONTINUED_KEYS {
         let piece = tables.get(index::META, key)?;
         rows[1].extend_from_slice(&piece.unwrap_or_default());
     }
+
     // A missing row is passed on as empty bytes. Decoding then fails, so a partly stored membership
     // list is detected as damage.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));

@@ -113,6 +113,7 @@ fn newest(waiting: impl Iterator<Item = CheckpointWork>) -> Vec<CheckpointWork> 
     let is_taken = |work: &CheckpointWork| matches!(work, CheckpointWork::Take(..));
     let mut waiting: Vec<CheckpointWork> = waiting.collect();
     let last = waiting.iter().rposition(is_taken);
+
     let mut place = 0;
     waiting.retain(|work| {
         let is_kept = !is_taken(work) || Some(place) == last;
@@ -149,6 +150,7 @@ impl Checkpointer {
                 Err(RecvTimeoutError::Timeout) => self.on_idle(),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+
             self.scrubber
                 .report(self.index.snapshot_store(), &self.shared_status);
             after_turn();
@@ -187,6 +189,7 @@ impl Checkpointer {
                 self.delete_old_snapshots(),
             ),
         };
+
         let failure = done.or_else(CheckpointerError::unless_ended).err();
         self.shared_status
             .findings
@@ -221,6 +224,7 @@ impl Checkpointer {
         if self.shared_status.is_ending() || !self.await_indexed(height) {
             return Ok(());
         }
+
         let started = Instant::now();
         let last = self.last.replace(started);
         let rests = last.map_or(Duration::MAX, |last| (started - last) / RESTS);
@@ -231,17 +235,21 @@ impl Checkpointer {
             pieces: pieces.unwrap_or_else(|| Box::new(snapshot.chunks.map(Piece::from))),
             application: snapshot.digest,
         };
+
         let before = self.snapshot_store().packs().bytes();
         let segment_bytes = self.rules.segment_bytes as usize;
         let should_continue = || !self.shared_status.is_ending();
         let taken = self
             .snapshot_store()
             .take(whole, segment_bytes, rests, &should_continue)?;
+
         let written = self.snapshot_store().packs().bytes() - before;
-        let (bytes, seconds) = (taken.bytes, started.elapsed().as_secs_f64());
+        let bytes = taken.bytes;
+        let seconds = started.elapsed().as_secs_f64();
         tracing::info!(%height, bytes, written, seconds, "snapshot taken");
         self.shared_status.snapshotted(seconds);
         self.tell(Command::Taken(taken));
+
         if self.snapshot_store().catalog().has_too_many_uncertified() {
             snapshot_store::keep(self.snapshot_store(), &self.retained().snapshots)?;
         }
@@ -267,13 +275,15 @@ impl Checkpointer {
         let Some(newest) = self.shared_status.newest_certified() else {
             return Ok(());
         };
+
         let mut failure = None;
         for one in unproved(
             &*self.index,
             &self.snapshot_store().catalog(),
             &newest.header,
         ) {
-            let (block, snapshot) = (one.block, one.ours.height);
+            let block = one.block;
+            let snapshot = one.ours.height;
             // A failure, for example because of a damaged record, must not block the other
             // snapshots.
             match self.certify(block) {
@@ -284,6 +294,7 @@ impl Checkpointer {
                 Err(error) => failure = Some(error),
             }
         }
+
         self.prune()?;
         failure.map_or(Ok(()), Err)
     }
@@ -305,6 +316,7 @@ impl Checkpointer {
         let Some(floor) = self.floor() else {
             return self.delete_old_snapshots();
         };
+
         // Read the block before checking whether it is pruned, because another thread may be
         // carrying out our previous request right now.
         let block = self.index.block_at(floor);
@@ -312,6 +324,7 @@ impl Checkpointer {
             return self.delete_old_snapshots();
         }
         let header = block?.ok_or(CheckpointerError::Missing(floor))?.header;
+
         let before = self.index.log_end().file;
         let note = TableNote::Prune {
             floor,
@@ -347,6 +360,7 @@ impl Checkpointer {
             self.recent_blocks
                 .expired(&self.index, next_floor, now_us, WARNING_PERCENT)
         });
+
         let expiring = &snapshot_store::disk_usage(self.snapshot_store()).expiring_height;
         expiring.store(height.unwrap_or_default().0, Ordering::Relaxed);
     }
@@ -368,6 +382,7 @@ impl Checkpointer {
             .iter()
             .map(|(at, _)| *at)
             .collect();
+
         let block = self.index.block_at(top)?;
         let block = block.ok_or(CheckpointerError::Missing(top))?;
         let mut at = block.header.reconfiguration.height;
@@ -377,6 +392,7 @@ impl Checkpointer {
             at = step.header.reconfiguration.height;
             steps.push(step);
         }
+
         // Write the oldest first, so that a crash leaves no gap.
         for step in steps.iter().rev() {
             snapshot_store::add_step(self.snapshot_store(), step)?;

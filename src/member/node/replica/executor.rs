@@ -56,6 +56,7 @@ impl Executor {
                     let released = if is_near { certified.0 } else { height.0 };
                     self.application.release(released);
                     certified = height;
+
                     // Publish a new read handle, because the old one keeps the released state
                     // versions in memory. On an idle ledger, no new block would cause it to be
                     // replaced.
@@ -80,6 +81,7 @@ impl Executor {
     fn execute(&mut self, block: &Execute) -> bool {
         let execution = execute(&mut *self.application, block);
         self.latest.set(self.application.reader());
+
         if block.is_sealed {
             let changes = StateChanges::drain(&mut *self.application, |changes| {
                 if let Some(watch) = &mut self.forgettable {
@@ -91,6 +93,7 @@ impl Executor {
                 return false;
             }
         }
+
         let work = extra_work(&*self.application, block);
         let answer = ToReplica::Executed(execution, work);
         let is_sent = self.to_replica.enqueue(answer).is_ok();

@@ -76,11 +76,13 @@ impl KeyWorker {
             if let Some(next) = self.next_identity.id() {
                 self.keys.keep_for(next);
             }
+
             let work = match works.recv_timeout(self.next_identity.pause()) {
                 Ok(work) => work,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
+
             let command = match work {
                 KeyWork::Answer(call, register) => self.answer(call, &register, shared_status),
                 KeyWork::AnswerAsNext {
@@ -111,6 +113,7 @@ impl KeyWorker {
                     None
                 }
             };
+
             if let Some(command) = command {
                 to_replica.send(ToReplica::Command(command)).ok(); // fails only during shutdown
             }
@@ -124,25 +127,29 @@ impl KeyWorker {
         let Some(generation) = register.generation() else {
             return;
         };
+
         let next = height.next();
         let step = (generation.call(), generation.stage(next));
         let is_said = self.said == Some(step) && self.own_transaction.attempts().must_wait(height);
-        let secret = self.keys.called(&generation.call());
-        if let Some(secret) = secret.filter(|_| !is_said) {
-            // Only one of our identities can be on the next committee.
-            for identity in self
-                .next_identity
-                .secret()
-                .into_iter()
-                .chain([&self.identity])
-            {
-                if let Some(operation) =
-                    generation.owed(&MemberId::of(&identity.public()), &secret, next)
-                {
-                    self.said = Some(step);
-                    self.own_transaction.sign_with(identity);
-                    self.own_transaction.submit(height, &operation);
-                }
+        let Some(secret) = self.keys.called(&generation.call()) else {
+            return;
+        };
+        if is_said {
+            return;
+        }
+
+        // Only one of our identities can be on the next committee.
+        let identities = self
+            .next_identity
+            .secret()
+            .into_iter()
+            .chain([&self.identity]);
+        for identity in identities {
+            let member = MemberId::of(&identity.public());
+            if let Some(operation) = generation.owed(&member, &secret, next) {
+                self.said = Some(step);
+                self.own_transaction.sign_with(identity);
+                self.own_transaction.submit(height, &operation);
             }
         }
     }
@@ -175,6 +182,7 @@ impl KeyWorker {
         if !self.keys.may_answer(register) {
             return None;
         }
+
         let answered = self.keys.answer(&self.chain, &self.identity, call);
         let action = "create a key for the next view";
         status

@@ -53,6 +53,7 @@ impl Membership {
                 );
             }
         }
+
         self.peers.meet(register);
         self.own_removal.on_register(register);
         self.update_links();
@@ -74,9 +75,13 @@ impl Membership {
         first: Height,
         replica: &Consortium,
     ) -> bool {
-        let (height, view) = (replica.ledger().height(), replica.view());
+        let height = replica.ledger().height();
+        let view = replica.view();
         let is_connected = |id: &MemberId| self.net.is_up(&id.0);
-        let seats = view.seats().iter().filter(|it| is_connected(&it.member));
+        let seats = view
+            .seats()
+            .iter()
+            .filter(|seat| is_connected(&seat.member));
         first > height.next()
             && seats.count() <= view.sizes().f
             && self.contacts.on_pruned(from, height, is_connected)
@@ -85,11 +90,10 @@ impl Membership {
     /// Returns work for the `keys` thread, once, if the announced committee includes the identity
     /// that replaces ours.
     pub(crate) fn call_for_next_identity(&mut self, replica: &Consortium) -> Option<KeyWork> {
-        let (views, register, me) = (
-            replica.ledger().views(),
-            replica.ledger().register(),
-            replica.me(),
-        );
+        let views = replica.ledger().views();
+        let register = replica.ledger().register();
+        let me = replica.me();
+
         let announced = views.announced.as_ref()?;
         let call = Call {
             next: views.present.next(),
@@ -98,11 +102,16 @@ impl Membership {
         if self.examined_call.replace(call) == Some(call) {
             return None;
         }
+
         let own = register.get(&me)?;
         let is_next = |id: &&MemberId| {
-            **id != me && register.get(id).is_some_and(|it| it.number == own.number)
+            **id != me
+                && register
+                    .get(id)
+                    .is_some_and(|member| member.number == own.number)
         };
         let next = *announced.committee.iter().find(is_next)?;
+
         let mut local = self.net.local_addr();
         if local.ip().is_unspecified() {
             local.set_ip(if local.is_ipv4() {
@@ -111,6 +120,7 @@ impl Membership {
                 Ipv6Addr::LOCALHOST.into()
             });
         }
+
         let mut committee = self.peers.full();
         committee.push(Peer {
             id: me.0,
@@ -133,7 +143,8 @@ impl Membership {
         replica: &Consortium,
         requests: &RequestSender,
     ) -> Vec<MemberId> {
-        let (ledger, certified) = (replica.ledger(), replica.certified());
+        let ledger = replica.ledger();
+        let certified = replica.certified();
         let votes = || matches!(replica.overview().state, "leader" | "follower");
         if self
             .contacts
@@ -143,28 +154,34 @@ impl Membership {
             self.peers.set_contacts(&[], ledger.register());
             self.update_links();
         }
+
         let mail = self.mailbox.take();
         for member in &mail.acknowledged {
             self.peers.close(member);
         }
+
         let is_connected = |member: &MemberId| self.net.is_up(&member.0);
         let progress = self.peers.advance(now, certified, is_connected);
         if !progress.restricted.is_empty() || progress.has_closed || !mail.acknowledged.is_empty() {
             self.update_links();
         }
+
         for member in &progress.restricted {
             tracing::info!(%member, "a removed member receives no further blocks");
         }
+
         for (member, removal) in progress.notices {
             let notice = Frame::Notice(removal).to_bytes();
             self.net.send_to_restricted(member.0, Lane::Votes, notice);
             requests.offer(member, SyncRequest::LastCertificate);
         }
+
         for (member, wanted) in mail.requests {
             // A removed member keeps polling for the next block even after it has received every
             // block that it may read. Such polls must not keep its connection open.
             let last = self.mailbox.removed_at(&member).unwrap_or_default();
-            let is_poll = |it: &Wanted| matches!(it, Wanted::Blocks(from) if *from > last);
+            let is_poll =
+                |request: &Wanted| matches!(request, Wanted::Blocks(from) if *from > last);
             if !wanted.iter().all(is_poll) {
                 self.peers.keep_open(now, &member);
             }
@@ -186,9 +203,11 @@ impl Membership {
         if ledger.is_paused() {
             return progress.restricted;
         }
+
         if let Err(error) = self.upgrade.tend(now, ledger) {
             self.shared_status.fail(error);
         }
+
         self.caught_up.tend(
             now,
             ledger.height(),

@@ -61,7 +61,7 @@ impl NextIdentity {
     }
 
     pub(crate) fn id(&self) -> Option<MemberId> {
-        self.secret().map(|it| MemberId::of(&it.public()))
+        self.secret().map(|secret| MemberId::of(&secret.public()))
     }
 
     /// Starts sending `key` to the `committee`, until the next view begins.
@@ -74,6 +74,7 @@ impl NextIdentity {
         let Some(identity) = self.secret.clone() else {
             return Ok(());
         };
+
         let ids = committee.iter().map(|peer| MemberId(peer.id)).collect();
         // A second network would look like another process with the same identity.
         let net = match self.delivery.take() {
@@ -93,6 +94,7 @@ impl NextIdentity {
                 Net::start(options, drop, |_| {})?
             }
         };
+
         net.set_peers(committee);
         self.delivery = Some(Delivery {
             net,
@@ -122,6 +124,7 @@ impl NextIdentity {
             Ok(offered) => self.secret = offered,
             Err(error) => tracing::warn!(%error, "cannot load the new identity key"),
         }
+
         if let Some(Delivery {
             net,
             committee,
@@ -130,8 +133,10 @@ impl NextIdentity {
         {
             send(net, committee, message, message.to_bytes());
         }
+
         if let Some(id) = self.id().filter(|id| self.is_due(id, status)) {
-            (self.secret, self.delivery) = (None, None);
+            self.secret = None;
+            self.delivery = None;
             tracing::info!(%id, "restarting with the new identity key");
             match self.switch(status) {
                 Ok(()) => status.restart(),
@@ -142,12 +147,14 @@ impl NextIdentity {
 
     fn is_due(&self, next: &MemberId, status: &SharedStatus) -> bool {
         let (height, register) = status.register();
+
         // The others may have changed the view, and pruned its blocks, while we were down.
-        let removal = status.removal().filter(|it| it.height > height);
-        let is_reported = removal.is_some_and(|it| it.cause == Cause::NewIdentity(*next));
+        let removal = status.removal().filter(|removal| removal.height > height);
+        let is_reported = removal.is_some_and(|removal| removal.cause == Cause::NewIdentity(*next));
         let is_replaced = is_member(&register, next) && !is_member(&register, &self.me);
         // The certificate that ends the view may still need our old identity's vote.
         let is_needed = status.view().seat_of(&self.me).is_some();
+
         is_reported && own::is_reported(&self.dir) || is_replaced && !is_needed
     }
 
@@ -156,12 +163,14 @@ impl NextIdentity {
             what: format!("cannot prepare {} for the new identity", self.dir.display()),
             source,
         };
+
         let (height, register) = status.register();
         if !contacts::has_joined(&self.dir, register.chain()) {
             Contacts::of(&register, height)
                 .save(&self.dir)
                 .map_err(failed)?;
         }
+
         Ok(succession::switch(&self.dir)?)
     }
 }

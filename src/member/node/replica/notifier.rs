@@ -44,12 +44,14 @@ impl Notifier {
     /// Processes the replica's events until it has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
         let mut checked = self.shared_status.tip().header.height;
+
         // At startup, give the newest certificate to the code that responds to waiting clients. It
         // covers the transactions from before the restart. Without it, a client that resubmits such
         // a transaction to an idle ledger would wait forever for a certificate.
         if let Some(newest) = self.shared_status.newest_certified() {
             self.pending_replies.certified(&newest.certificate);
         }
+
         while let Ok(first) = news.recv() {
             let mut notes = Vec::new();
             for one in first {
@@ -64,11 +66,13 @@ impl Notifier {
                     }
                 }
             }
+
             self.check_key_generation(&mut checked);
             if !notes.is_empty() && self.notes.send(notes).is_err() {
                 break;
             }
         }
+
         self.pending_replies.end();
     }
 
@@ -99,20 +103,23 @@ impl Notifier {
     /// the last check, and nothing is done unless a newer block has been applied.
     fn check_key_generation(&mut self, checked: &mut Height) {
         let (height, register) = self.shared_status.register();
-        if height > *checked {
-            *checked = height;
-            if !threshold::IS_BUILT && register.needs_threshold() {
-                self.shared_status.fail(error::UNFIT);
-            }
-            // Queue at most one `Generate` request, to leave room in the `keys` thread's queue for
-            // urgent work.
-            let is_wanted = register.is_generating(height.next());
-            if is_wanted
-                && !self.is_woken.swap(true, Ordering::AcqRel)
-                && self.keys.try_send(KeyWork::Generate).is_err()
-            {
-                self.is_woken.store(false, Ordering::Release);
-            }
+        if height <= *checked {
+            return;
+        }
+        *checked = height;
+
+        if !threshold::IS_BUILT && register.needs_threshold() {
+            self.shared_status.fail(error::UNFIT);
+        }
+
+        // Queue at most one `Generate` request, to leave room in the `keys` thread's queue for
+        // urgent work.
+        let is_wanted = register.is_generating(height.next());
+        if is_wanted
+            && !self.is_woken.swap(true, Ordering::AcqRel)
+            && self.keys.try_send(KeyWork::Generate).is_err()
+        {
+            self.is_woken.store(false, Ordering::Release);
         }
     }
 
@@ -126,8 +133,10 @@ impl Notifier {
             Event::Applied(applied) => {
                 self.compare_with_anchor(&applied);
                 self.checkpoint_watch.on_applied(&applied);
+
                 let kept = Arc::new(kept(&applied));
                 self.index.applied(&applied, Arc::clone(&kept));
+
                 let register = applied.register.as_ref();
                 self.shared_status
                     .applied(&applied.block.header, applied.digest, register);
@@ -138,6 +147,7 @@ impl Notifier {
                 self.index.certified(&certificate);
                 self.shared_status.certified(&certificate);
                 self.pending_replies.certified(&certificate);
+
                 let height = certificate.ballot.height;
                 if self.checkpoint_watch.on_certified(height)
                     && self

@@ -54,12 +54,14 @@ impl OutputPorts {
         if let Message::Persist(vote) = message {
             self.checks.note_own(vote);
         }
+
         if prefetched_blocks::takes(&mut self.prefetched, to, message) {
             return;
         }
         if !self.is_quiet || to.len() > DIRECT_RECIPIENTS_MAX {
             return send(&self.net, to, message, frame);
         }
+
         let lane = lane(message);
         for member in to {
             self.net.enqueue(member.0, lane, frame.clone());

@@ -63,6 +63,7 @@ impl OwnTransaction {
         };
         let sequence = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         let transaction = self.attempts.begin(height, sequence, operation);
+
         let (reply, response) = oneshot::channel();
         self.response = Some(response);
         self.submission_queue.submit(Submission {

@@ -39,7 +39,8 @@ fn last_expired(
     last: Height,
     is_expired: impl Fn(Height) -> bool,
 ) -> Option<Height> {
-    let (mut low, mut high) = (first.0, last.0 + 1);
+    let mut low = first.0;
+    let mut high = last.0 + 1;
     while low < high {
         let middle = low.midpoint(high);
         if is_expired(Height(middle)) {
@@ -48,6 +49,7 @@ fn last_expired(
             high = middle;
         }
     }
+
     (low > first.0).then(|| Height(low - 1))
 }
 
@@ -76,16 +78,19 @@ impl RecentBlocks {
         if !self.is_enabled() {
             return Some(floor);
         }
-        let (first, end) = (index.first_block().ok()??, index.log_offset(floor)?);
+
+        let first = index.first_block().ok()??;
+        let end = index.log_offset(floor)?;
         let bytes_after = |height| index.log_offset(height).map(|at| end.saturating_sub(at));
         let budget = self.budget(index, bytes_after(first).unwrap_or(0));
         let bytes_max = budget * u64::from(percent) / 100;
         let age_max = self.age_max * percent / 100;
+
         last_expired(first, floor, |height| {
             // A damaged block has no age, and must not cause the ones before it to be pruned.
             let age = index
                 .time_us(height)
-                .map(|it| Duration::from_micros(now_us.saturating_sub(it)));
+                .map(|time_us| Duration::from_micros(now_us.saturating_sub(time_us)));
             age >= Some(age_max) || bytes_after(height).is_none_or(|bytes| bytes >= bytes_max)
         })
     }
@@ -94,11 +99,13 @@ impl RecentBlocks {
         let Ok(disk) = rustix::fs::statvfs(self.data.join("log")) else {
             return self.bytes_max.min(kept);
         };
-        let [free, size] = [disk.f_bavail, disk.f_blocks].map(|it| it * disk.f_frsize);
+
+        let free = disk.f_bavail * disk.f_frsize;
+        let size = disk.f_blocks * disk.f_frsize;
         let snapshot = index
             .snapshot_store()
             .newest()
-            .map_or(0, |it| it.taken.bytes);
+            .map_or(0, |snapshot| snapshot.taken.bytes);
         self.bytes_max.min(room(kept, free, size, snapshot))
     }
 }

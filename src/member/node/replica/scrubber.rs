@@ -58,6 +58,7 @@ impl Scrubber {
         if self.unread.is_empty() {
             self.start_pass(store);
         }
+
         let mut bytes = 0;
         while bytes < SLICE_BYTES
             && let Some(leaf) = self.unread.pop()
@@ -79,7 +80,9 @@ impl Scrubber {
 
     fn start_pass(&mut self, store: &SnapshotStore) {
         if self.is_full_pass_due() {
-            (self.last_full_pass, self.has_requested) = (Some(Instant::now()), false);
+            self.last_full_pass = Some(Instant::now());
+            self.has_requested = false;
+
             snapshot_store::evict_from_cache(store);
             self.damaged_steps = store.steps().into_iter().map(|(at, _)| at).collect();
             self.damaged_steps
@@ -88,10 +91,12 @@ impl Scrubber {
                 tracing::error!(%error, "cannot repair the description of a snapshot");
             }
         }
-        let (held, mut seen) = (store.held(), BTreeSet::new());
-        let leaves = held.iter().flat_map(|it| it.manifest.leaves());
+
+        let held = store.held();
+        let mut seen = BTreeSet::new();
+        let leaves = held.iter().flat_map(|snapshot| snapshot.manifest.leaves());
         self.unread = leaves
-            .filter(|it| seen.insert(it.digest))
+            .filter(|leaf| seen.insert(leaf.digest))
             .copied()
             .collect();
         self.unread.reverse();
@@ -110,6 +115,7 @@ impl Scrubber {
         {
             self.has_requested = requests.submit(status.tip().header.height, &Operation::Snapshot);
         }
+
         self.damaged_steps
             .retain(|at| !matches!(store.step(*at), Ok(Some(_))));
         let step = self.damaged_steps.first().map(|height| {
@@ -118,13 +124,14 @@ impl Scrubber {
                  and copy that file from another member"
             )
         });
-        let snapshot = damaged.map(|it| {
+        let snapshot = damaged.map(|snapshot| {
             format!(
                 "the newest snapshot, at height {}, is damaged. Check the disk. The next \
                  checkpoint repairs it, and `consortium checkpoint now` requests one",
-                it.taken.height
+                snapshot.taken.height
             )
         });
+
         status.findings.set("damage", step.or(snapshot));
     }
 }

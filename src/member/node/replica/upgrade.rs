@@ -56,15 +56,18 @@ impl UpgradeReporter {
     /// paused.
     pub(crate) fn tend(&mut self, now: Time, ledger: &Ledger) -> Result<(), StoreError> {
         self.fence.raise(ledger.rules_in_effect())?;
+
         if self.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {
             return Ok(());
         }
         self.looked_at = Some(now);
+
         let wanted = self.wanted(ledger);
         let Some(upgrade) = wanted.and_then(|wanted| Upgrader::step(ledger, wanted)) else {
             return Ok(());
         };
         self.fence.raise(upgrade.to)?;
+
         if !self.own_transaction.attempts().must_wait(ledger.height())
             && let Some(operation) = self.upgrader.poll(now, ledger, upgrade)
         {
@@ -89,6 +92,7 @@ impl UpgradeReporter {
             }
             Ok(Some(_) | None) => {}
         }
+
         self.wanted = wanted;
         *self.wanted.as_ref().ok()?
     }

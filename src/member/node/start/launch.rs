@@ -62,6 +62,7 @@ impl Launch {
     pub fn with_gate(options: &Options, gate: Arc<Gate>) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
+
         let progress = Arc::<Progress>::default();
         let starting_member = StartingMember {
             member: api::MemberName {
@@ -71,6 +72,7 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
+
         let settings = settings_of(options)?;
         let hosts = api::AllowedHosts::new(settings.api_hosts.clone());
         Ok(Self {
@@ -111,6 +113,7 @@ impl Launch {
         let builder = thread::Builder::new().name("start".into());
         let builder = builder.stack_size(STACK_BYTES);
         builder.spawn(starting).map_err(no_thread)?;
+
         let lost = |_| NodeError::Failed {
             reason: "the startup thread exited unexpectedly".into(),
         };
@@ -130,6 +133,7 @@ impl Launch {
                 started
             }
         };
+
         match started {
             Ok(node) if self.progress.is_ended() => {
                 finish(node).await?;
@@ -169,14 +173,17 @@ pub async fn run(
         .await
         .map_err(named)?;
     let api_address = listener.local_addr().map_err(named)?;
+
     let settings = settings_of(&options)?;
     let idle = settings.api_idle();
     let exposure = Exposure::at_start(&options.dir, &settings).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
     outlive_hangups();
+
     for warning in exposure.warnings {
         tracing::warn!("{warning}");
     }
+
     let (close, closed) = oneshot::channel::<()>();
     let closing = async move {
         closed.await.ok(); // an error also means that the member has stopped
@@ -188,16 +195,19 @@ pub async fn run(
         idle,
         closing,
     ));
+
     let node = launch.start(options, signalled()).await;
     if let Ok(Some(node)) = &node {
         started(node.p2p_addr(), api_address);
         node.wait().await;
     }
+
     drop(close);
     server.await.ok(); // the server logs its own errors
     let Some(node) = node? else {
         return Ok(());
     };
+
     let restarts = node.restarts();
     finish(node).await?;
     if restarts {

@@ -81,17 +81,21 @@ impl Validated {
         let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
         let document = dir.join(&options.config.genesis);
         let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
+
         let identity = keys::identity(dir)?;
         let signs = options.config.signs_operations;
         let client = signs.then(|| client_key(dir, &identity)).transpose()?;
         let held = keys::read_held(dir)?;
+
         let me = MemberId::of(&identity.public());
         let view = genesis.view();
         let view = view.expect("a validated genesis file must define the first view");
         let is_founder = view.seat_of(&me).is_some();
         let has_joined = !is_founder && has_joined(dir, &genesis.chain());
         if is_founder == options.config.observer && !has_joined {
-            let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
+            let dir = dir.clone();
+            let chain = genesis.chain();
+            let member = me;
             return Err(if is_founder {
                 Unusable::Seated { dir, member }
             } else {
@@ -99,6 +103,7 @@ impl Validated {
             }
             .into());
         }
+
         // Check permissions first, because unreadable data would look like lost data.
         folder_access::check_data(dir, &options.config, Purpose::Run)?;
         let data = dir.join(&options.config.data);
@@ -106,6 +111,7 @@ impl Validated {
         if has_voted && is_empty_dir(&data.join("log")) {
             return Err(Unusable::Wiped { dir: data }.into());
         }
+
         let store = match held.first() {
             Some(key) => key.store,
             // The consensus key normally tells us the data directory's id. A member that has left
@@ -114,6 +120,7 @@ impl Validated {
                 path: dir.join(keys::CONSENSUS_FILE),
             })?,
         };
+
         let valid = Self {
             genesis,
             carried,
@@ -125,6 +132,7 @@ impl Validated {
             store,
             has_voted,
         };
+
         match Store::read_id(&data) {
             Err(StoreError::Missing { .. }) => {}
             found => drop(valid.check_store(&data, found?)?),
@@ -137,7 +145,8 @@ impl Validated {
     /// Checks that the directory `data`, whose id is `found`, suits our keys and this program.
     fn check_store(&self, data: &Path, found: StoreId) -> Result<Fence, NodeError> {
         if found != self.store {
-            let (dir, expected) = (data.into(), self.store);
+            let dir = data.into();
+            let expected = self.store;
             return Err(Unusable::OtherStore {
                 dir,
                 found,
@@ -145,6 +154,7 @@ impl Validated {
             }
             .into());
         }
+
         let supported = newest_rules(&*(self.plugin.make)());
         Fence::open(data, self.genesis.rules(), supported)
     }
@@ -159,7 +169,9 @@ impl Validated {
             chain.is_none()
         });
         read.ok(); // Only recovery knows whether the member still needs an unreadable file.
-        let (dir, expected) = (data.into(), self.genesis.chain());
+
+        let dir = data.into();
+        let expected = self.genesis.chain();
         match chain.filter(|found| *found != expected) {
             Some(found) => Err(Unusable::OtherChain {
                 dir,
@@ -179,10 +191,12 @@ impl Validated {
         )?;
         let committee_engine = &self.genesis.parameters.committee_engine;
         check_committee_engine(committee_engine).map_err(NodeError::Plug)?;
+
         let replica = unseeded_replica(&self.genesis, &self.identity, config);
         if let Some(made) = NewcomerOverlay::new(&replica).map_err(NodeError::Plug)? {
             overlay::prepare(&options.dir, config, made.overlay())?;
         }
+
         let founders = self.genesis.founders.len();
         // Reserve descriptors for observers if possible, but start without them otherwise.
         make_room(founders + config.neighbours.observers.len()).or_else(|_| make_room(founders))
@@ -231,16 +245,19 @@ pub(crate) struct MemberFiles {
 impl MemberFiles {
     pub(crate) fn open(options: &Options) -> Result<Self, NodeError> {
         let valid = Validated::read(options)?;
-        let (dir, data) = (&options.dir, options.dir.join(&options.config.data));
+        let dir = &options.dir;
+        let data = options.dir.join(&options.config.data);
         if let Err(error) = folder_access::check_keys(dir) {
             tracing::warn!(
                 "this member will not be able to create a key for the next view: {error}"
             );
         }
+
         let store = Store::open(&data, valid.store)?;
         if let Some(carried) = &valid.carried {
             note_checked(carried);
         }
+
         Ok(Self {
             // Another process may have changed the directory before we locked it.
             fence: valid.check_store(&data, store.id())?,
@@ -278,9 +295,11 @@ impl MemberFiles {
         options: &Options,
         progress: &Progress,
     ) -> Result<Recovered, NodeError> {
-        let (config, settings) = (&options.config, load_beside_config(&options.dir)?);
+        let config = &options.config;
+        let settings = load_beside_config(&options.dir)?;
         let cache_bytes = state_cache_bytes(&settings);
         tracing::info!(state_cache_mib = cache_bytes >> 20, "opening the state");
+
         let opening = Opening {
             store: &self.store,
             genesis: &self.genesis,
@@ -299,6 +318,7 @@ impl MemberFiles {
             carried: self.carried.as_ref(),
             progress,
         };
+
         let recovered = recovery::recover(&opening, &|view| self.keys.secret(view))?;
         if self.has_voted && recovered.is_new {
             let dir = self.store.dir().into();

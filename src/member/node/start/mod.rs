@@ -92,17 +92,21 @@ impl Node {
         progress: &Progress,
     ) -> Result<Self, NodeError> {
         consortium_replica::set_hash_secret(keys::entropy().map_err(no_entropy)?);
+
         let mut files = MemberFiles::open(&options)?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
+
         let prefetched = catch_up(&files, &options, progress)?;
         let recovered = files.recover(&options, progress)?;
         files.carried = None; // The local database now contains this state.
         files.keys.resume(&recovered.restored.view)?;
+
         check_build(&recovered)?;
         check_pin(options.config.pin, &recovered)?;
         fits_checkpoints(&recovered.index, recovered.restored.ledger.tip())?;
         progress.ensure_running()?;
+
         threads::start(files, recovered, prefetched, options)
     }
 
@@ -142,14 +146,17 @@ impl Node {
     pub fn shutdown(self) -> Result<(), NodeError> {
         self.shared_status.end();
         self.to_replica.send(ToReplica::End).ok(); // the replica may already have stopped
+
         if let Some(Ok(farewell)) = self.farewell.map(Mutex::into_inner) {
             farewell.recv_timeout(FAREWELL_MAX).ok(); // otherwise peers think that we crashed
         }
+
         self.net.shutdown();
         for thread in self.threads {
             // A thread that panicked has already reported it to the shared status.
             thread.join().ok();
         }
+
         match self.shared_status.failure() {
             Some(reason) => Err(NodeError::Failed { reason }),
             None => Ok(()),
@@ -187,6 +194,7 @@ fn check_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     let Some(pin) = pin else {
         return Ok(());
     };
+
     let view = &recovered.restored.view;
     let newest = Opened {
         view: view.id(),
@@ -216,12 +224,14 @@ fn catch_up(
         if options.config.pin.is_none() || !is_new {
             return Ok(None);
         }
+
         // A new member with a trusted block in its `pin` setting must bootstrap, which first
         // verifies the committee changes from genesis up to that block. If the member simply
         // fetched blocks in order, it could follow a forged chain and notice only when it reached
         // the pinned view.
         state_sync::want(data, Height(0))?;
     }
+
     let listen = match &options.p2p {
         Some(socket) => {
             let shared = socket.try_clone();
@@ -232,10 +242,13 @@ fn catch_up(
         }
         None => net::Listen::Address(options.config.listen_p2p),
     };
+
     let overlay = NewcomerOverlay::new(&replica_options(files, options, Clock::start())?);
     let overlay = overlay.map_err(NodeError::Plug)?;
-    let prepare = |it: &NewcomerOverlay| prepare(&options.dir, &options.config, it.overlay());
+    let prepare =
+        |newcomer: &NewcomerOverlay| prepare(&options.dir, &options.config, newcomer.overlay());
     let prepared = overlay.as_ref().map(prepare).transpose()?;
+
     state_sync::run(Setup {
         data,
         genesis: &files.genesis,
@@ -275,17 +288,22 @@ fn resume(
     clock: Clock,
 ) -> Result<(Consortium, Arc<SharedStatus>), NodeError> {
     let certified = certified(index, &restored);
-    let last = { certified.as_ref() }.map_or(Height(0), |newest| newest.header.height);
+    let last = certified
+        .as_ref()
+        .map_or(Height(0), |newest| newest.header.height);
     let open = restored.recent.iter().filter(|(height, ..)| *height > last);
     let open = open.filter_map(|(height, ..)| Some(index.block(*height)?.header));
     let open = open.collect();
+
     let tip = Tip {
         header: restored.ledger.tip().clone(),
         digest: restored.ledger.tip_digest(),
     };
+
     let replica = replica_options(files, options, clock)?;
     let faults = restored.faults.clone();
     let replica = Consortium::new(replica, restored, clock.now()).map_err(NodeError::Plug)?;
+
     let register = Arc::clone(replica.ledger().register());
     let view = replica.view().clone();
     let shared_status = Arc::new(SharedStatus::new(
@@ -295,6 +313,7 @@ fn resume(
         certified,
         replica.overview(),
     ));
+
     shared_status.pin(options.config.pin);
     shared_status.set_dir(&options.dir);
     shared_status.restore(faults, open);

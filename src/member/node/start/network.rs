@@ -61,6 +61,7 @@ impl FrameRouter {
                 return;
             }
         }
+
         self.verifier.on_frame(frame);
     }
 }
@@ -76,7 +77,9 @@ pub(super) fn start(
     to_replica: &WakingSender<ToReplica>,
 ) -> Result<Net, NodeError> {
     let Config { listen_p2p, .. } = options.config;
-    let listen = { options.p2p }.map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
+    let listen = options
+        .p2p
+        .map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
     let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(no_entropy)?;
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     let options = net::Options {
@@ -90,6 +93,7 @@ pub(super) fn start(
         },
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
     };
+
     let to_replica = to_replica.clone();
     let on_event = move |event| {
         let command = match event {
@@ -100,6 +104,7 @@ pub(super) fn start(
         to_replica.send(ToReplica::Command(command)).ok();
     };
     let on_frame = move |frame| router.route(frame);
+
     if is_on_demand {
         return Ok(Net::start_on_demand(overlay, options, on_frame, on_event)?);
     }

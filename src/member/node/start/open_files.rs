@@ -49,6 +49,7 @@ pub(crate) fn make_room(members: usize) -> Result<(), NodeError> {
             limit = raised;
         }
     }
+
     match judge(limit, members) {
         Room::Enough => Ok(()),
         Room::Tight(wanted) => {

@@ -74,17 +74,23 @@ impl Shared {
         index: Arc<Index>,
         clock: Clock,
     ) -> Self {
-        let (who, data) = (files.who(&options.config), files.store.dir().to_path_buf());
+        let who = files.who(&options.config);
+        let data = files.store.dir().to_path_buf();
+
         let validator = (files.plugin.make)();
         let holdings = validator.offers(Service::ForgettableValues).then(|| {
-            let (files, latest) = (Files(data.join(FOLDER)), Arc::clone(&latest));
+            let files = Files(data.join(FOLDER));
+            let latest = Arc::clone(&latest);
             let holdings = Holdings::new(files, Box::new(move || latest.get()));
             Arc::new(holdings.with_journal(Journal::of(&options.dir)))
         });
-        let (wakeup, dropped) = (Arc::<Wakeup>::default(), Arc::<DroppedFrames>::default());
+
+        let wakeup = Arc::<Wakeup>::default();
+        let dropped = Arc::<DroppedFrames>::default();
         let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
         let checks = Arc::new(checks.with_state(Arc::clone(&latest)));
         checks.use_rules(replica.ledger().rules_in_effect());
+
         let published = OverlayState::at(replica.hosted_overlay(), [].iter());
         Self {
             directory: Directory::open(&options.dir, &who, &status),

@@ -54,6 +54,7 @@ pub fn order_alone(
 ) -> Result<(), NodeError> {
     let mut alone = SingleMember::open(options)?;
     alone.handle(Input::Command(Command::Start))?;
+
     while alone.height() < top {
         let operation = operation(alone.height().next());
         alone.submit(operation)?;
@@ -81,11 +82,13 @@ impl SingleMember {
         let mut files = MemberFiles::open(options)?;
         let recovered = files.recover(options, &Progress::default())?;
         files.keys.resume(&recovered.restored.view)?;
+
         let now = Time(recovered.restored.ledger.tip().timestamp_us);
         let replica = files.replica(&options.config, [1; 32], 0);
         let seats = recovered.restored.view.seats().len();
         assert_eq!(seats, 1, "the committee must have exactly one member");
         let replica = Consortium::new(replica, recovered.restored, now);
+
         Ok(Self {
             replica: replica.map_err(NodeError::Plug)?,
             application: recovered.application,
@@ -118,16 +121,20 @@ impl SingleMember {
             digest: signed.digest(),
             transactions,
         };
+
         self.now = self.now + PAUSE;
         let submission = vouch((signed, group)); // We have just signed it.
         self.handle(Input::Command(Command::Submit(submission)))?;
+
         for _ in 0..TIMERS_MAX {
             if self.height() > before {
                 return Ok(());
             }
             let next = self.timers.iter().min_by_key(|(_, at)| **at);
             let (timer, at) = next.expect("a timer must be set while a transaction is pending");
-            let (timer, at) = (*timer, *at);
+            let timer = *timer;
+            let at = *at;
+
             self.now = self.now.max(at);
             self.timers.remove(&timer);
             self.handle(Input::Timer(timer))?;
@@ -153,6 +160,7 @@ impl SingleMember {
                     Output::Send { .. } => {} // There are no peers.
                 }
             }
+
             let file = self.log.end().file;
             if file > self.asked {
                 self.asked = file;
@@ -166,6 +174,7 @@ impl SingleMember {
         let name = log_records::name(&record);
         let (kind, bytes) = log_records::encode(record);
         let position = self.log.append(kind, &bytes)?;
+
         self.index.saved(name, position);
         self.table_writer.saved(name, position);
         Ok(())
@@ -190,7 +199,8 @@ impl SingleMember {
                 None
             }
             Event::MakeKey(call) => {
-                let (chain, identity) = (self.files.genesis.chain(), &self.files.identity);
+                let chain = self.files.genesis.chain();
+                let identity = &self.files.identity;
                 Some(self.files.keys.answer(&chain, identity, call)?)
             }
             Event::View(view) => Some(self.files.keys.enter(&view)?),

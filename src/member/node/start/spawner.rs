@@ -43,6 +43,7 @@ impl Spawner {
             tables_dir: self.tables_dir.clone(),
             name,
         };
+
         let spawned = thread::Builder::new().name(name.into()).spawn(move || {
             let _guard = guard;
             work();
@@ -90,6 +91,7 @@ impl Drop for PanicGuard {
         if !thread::panicking() {
             return;
         }
+
         // An application panics if it cannot read one of its pages, which a restart repairs.
         if damaged_tables(&self.tables_dir) {
             tracing::warn!("the local database is damaged; restarting to rebuild it");

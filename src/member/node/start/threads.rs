@@ -52,15 +52,19 @@ pub(super) fn start(
     prefetched: Option<PrefetchedBlocks>,
     options: Options,
 ) -> Result<Node, NodeError> {
-    let (index, clock, data) = (recovered.index, Clock::start(), files.store.dir());
+    let index = recovered.index;
+    let clock = Clock::start();
+    let data = files.store.dir();
     let settings = load_beside_config(&options.dir)?;
     let recent_blocks = RecentBlocks::new(&settings, data.into());
     let anchor = notifier::awaited(data, &index)?;
+
     let (replica, status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &options.config, replica.hosted_overlay())?;
     let sparse = sparse_links(&prepared, &replica)?;
     let next_identity = NextIdentity::open(&options.dir, files.me)?;
     let latest = Arc::new(Latest::new(&*recovered.application));
+
     let shared = Shared::new(&files, &options, &replica, status, latest, index, clock);
     let known = KnownMembers::load(&shared, &replica);
     let observers = known.peers.observers();
@@ -72,6 +76,7 @@ pub(super) fn start(
     let verifier = IntakeThreads::start(&shared.checks, &shared.pending_replies, &inbox, count);
     let verifier = verifier.map_err(no_thread)?;
     let submissions = verifier.submissions();
+
     let net = Arc::new(network::start(
         &files,
         options,
@@ -83,6 +88,7 @@ pub(super) fn start(
     )?);
     let status = Arc::clone(&shared.status);
     net.report_with(move || status.report().to_bytes());
+
     let senders = Senders {
         net,
         to_replica,
@@ -90,6 +96,7 @@ pub(super) fn start(
     };
     let membership = known.into_membership(&files, &shared, &senders);
     membership.update_links();
+
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
     let missed = Missed::default();
     let counts = Counts::new(log.counts(), missed.clone());
@@ -103,6 +110,7 @@ pub(super) fn start(
     let writers = workers.writers(recovered.table_writer, &recovered.evictor, recent_blocks)?;
     workers.forgettable()?;
     workers.directory()?;
+
     let (says_farewell, farewell) = sync_channel(0);
     let farewell = prepared.keeper.is_some().then(|| Mutex::new(farewell));
     let overlay = OverlayPorts::new(
@@ -112,6 +120,7 @@ pub(super) fn start(
         says_farewell,
         clock.now(),
     );
+
     let (keys, is_woken) = workers.keys(files.keys, next_identity)?;
     let prefetched = prefetched.filter(|blocks| !blocks.is_empty());
     let prefetched = prefetched.map(|blocks| workers.prefetched(blocks, inbox));
@@ -139,13 +148,16 @@ pub(super) fn start(
         inbox: inputs,
         to_replica: from_threads,
     };
-    let (status, wakeup) = (Arc::clone(&shared.status), Arc::clone(&shared.wakeup));
+
+    let status = Arc::clone(&shared.status);
+    let wakeup = Arc::clone(&shared.wakeup);
     threads.start("replica", move || {
         if let Err(error) = driver.run(sources, &wakeup) {
             status.fail(error);
         }
         status.end();
     })?;
+
     Ok(Node {
         shared_status: Arc::clone(&shared.status),
         handle: shared.into_handle(&senders, counts, &settings.closed_books),
@@ -163,8 +175,11 @@ fn sparse_links(
     replica: &Consortium,
 ) -> Result<Option<SparseLinks>, NodeError> {
     let seed = Digest(keys::entropy().map_err(no_entropy)?);
-    let target = prepared.links_target;
-    let target = target.filter(|_| !replica.has_group_engine());
+    let target = if replica.has_group_engine() {
+        None
+    } else {
+        prepared.links_target
+    };
     Ok(target.map(|target| SparseLinks::new(Links::new(target, seed))))
 }
 
@@ -178,16 +193,21 @@ struct KnownMembers {
 impl KnownMembers {
     /// Also publishes the removal, which the network's threads must see from their first frame.
     fn load(shared: &Shared, replica: &Consortium) -> Self {
-        let (genesis, me, ledger) = (&shared.who.genesis, shared.who.me, replica.ledger());
+        let genesis = &shared.who.genesis;
+        let me = shared.who.me;
+        let ledger = replica.ledger();
         let register = ledger.register();
+
         let mut peers = Peers::new(me, shared.config.neighbours.clone(), register);
         peers.restore(genesis, ledger, &*shared.index, replica.certified());
         let contacts = ContactBook::open(&shared.dir, genesis, register, ledger.height());
         peers.set_contacts(contacts.ahead(), register);
+
         let seal_every = genesis.parameters.seal_every;
         let mut own_removal = OwnRemoval::load(&shared.dir, me, register, seal_every);
         own_removal.on_height(ledger.height());
         shared.status.set_removal(own_removal.current());
+
         Self {
             peers,
             contacts,
@@ -201,8 +221,11 @@ impl KnownMembers {
         shared: &Shared,
         senders: &Senders,
     ) -> Membership {
-        let (who, submissions) = (&shared.who, &senders.submissions);
-        let (dir, fence) = (shared.dir.clone(), files.fence.clone());
+        let who = &shared.who;
+        let submissions = &senders.submissions;
+        let dir = shared.dir.clone();
+        let fence = files.fence.clone();
+
         Membership {
             net: Arc::clone(&senders.net),
             shared_status: Arc::clone(&shared.status),

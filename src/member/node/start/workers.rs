@@ -68,7 +68,8 @@ impl Workers<'_> {
         evictor: &Evictor,
         recent_blocks: RecentBlocks,
     ) -> Result<Writers, NodeError> {
-        let (shared, senders) = (self.shared, self.senders);
+        let shared = self.shared;
+        let senders = self.senders;
         let (connection, evictions) = evictor.connect();
         let work = move || evictions.iter().for_each(|eviction| eviction());
         self.threads.start("evictor", work)?;
@@ -98,14 +99,14 @@ impl Workers<'_> {
             scrubber: Scrubber::new(requests),
             last: None,
         };
+
         let (checkpointer, queue) = sync_channel(CHECKPOINT_WORK_MAX);
-        let (history, state) = (
-            Arc::clone(&shared.usage_history),
-            Arc::clone(&shared.latest),
-        );
+        let history = Arc::clone(&shared.usage_history);
+        let state = Arc::clone(&shared.latest);
         let observe = move || history.observe(Clock::wall().0, &*state.get());
         let work = move || worker.run(&queue, observe);
         self.threads.start_background("checkpointer", work)?;
+
         Ok(Writers {
             notes,
             checkpointer,
@@ -155,6 +156,7 @@ impl Workers<'_> {
         let Some(holdings) = &shared.holdings else {
             return Ok(());
         };
+
         let carried = successor_folder(&shared.dir.join(&shared.config.genesis));
         let worker = forgettable::Worker {
             holdings: Arc::clone(holdings),
@@ -180,9 +182,12 @@ impl Workers<'_> {
     pub(super) fn overlay(&mut self, keeper: Option<Keeper>) -> Started<Bytes> {
         let (sender, queue) = sync_channel(OVERLAY_STATES_MAX);
         if let Some(keeper) = keeper {
-            let (shared, senders) = (self.shared, self.senders);
-            let (net, to_replica) = (Arc::clone(&senders.net), senders.to_replica.clone());
-            let (board, status) = (Arc::clone(&shared.board), Arc::clone(&shared.status));
+            let shared = self.shared;
+            let senders = self.senders;
+            let net = Arc::clone(&senders.net);
+            let to_replica = senders.to_replica.clone();
+            let board = Arc::clone(&shared.board);
+            let status = Arc::clone(&shared.status);
             let work = move || keeper.run(&queue, &net, &board, &to_replica, &status);
             self.threads.start("overlay", work)?;
         }
@@ -204,6 +209,7 @@ impl Workers<'_> {
             latest: Arc::clone(&self.shared.latest),
             forgettable: self.shared.holdings.clone().map(Watch::new),
         };
+
         let (sender, queue) = sync_channel(APPLICATION_WORK_MAX);
         let work = move || executor.run(&queue);
         self.threads.start("executor", work)?;
@@ -229,11 +235,15 @@ impl Workers<'_> {
         keys: SeatKeys,
         next_identity: NextIdentity,
     ) -> Result<(SyncSender<KeyWork>, Arc<AtomicBool>), NodeError> {
-        let (shared, senders) = (self.shared, self.senders);
-        let (checks, submissions) = (Arc::clone(&shared.checks), senders.submissions.clone());
+        let shared = self.shared;
+        let senders = self.senders;
+        let checks = Arc::clone(&shared.checks);
+        let submissions = senders.submissions.clone();
         let worker = KeyWorker::new(keys, next_identity, &shared.who, checks, submissions);
         let is_woken = Arc::clone(&worker.is_woken);
-        let (to_replica, status) = (senders.to_replica.clone(), Arc::clone(&shared.status));
+
+        let to_replica = senders.to_replica.clone();
+        let status = Arc::clone(&shared.status);
         let (sender, queue) = sync_channel(KEY_WORK_MAX);
         let work = move || worker.run(&queue, &to_replica, &status);
         self.threads.start("keys", work)?;
@@ -252,7 +262,10 @@ impl Workers<'_> {
         // Skipping blocks to catch up faster would leave a gap in the member's archive.
         let has_archive = crate::jobs::archives(&shared.dir).next().is_some();
         let mut retention = retention(&shared.config.resources);
-        retention.blocks.take_if(|_| has_archive);
+        if has_archive {
+            retention.blocks = None;
+        }
+
         let notifier = Notifier {
             anchor,
             index: Arc::clone(&shared.index),
@@ -266,6 +279,7 @@ impl Workers<'_> {
             data: shared.data.clone(),
             retention,
         };
+
         let (sender, queue) = sync_channel(NEWS_MAX);
         let work = move || notifier.run(&queue);
         self.threads.start("notifier", work)?;
@@ -285,6 +299,7 @@ impl Workers<'_> {
             net: Arc::clone(&self.senders.net),
             shared_status: Arc::clone(&self.shared.status),
         };
+
         let (sender, queue) = sync_channel(BLOCK_REQUESTS_MAX);
         let work = move || server.run(&queue);
         self.threads.start("prefetched", work)?;

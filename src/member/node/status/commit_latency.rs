@@ -40,6 +40,7 @@ impl CommitLatency {
             let bucket = bound.map(|bound| LatencyBucket::new(*bound, histogram.count));
             histogram.buckets.extend(bucket);
         }
+
         histogram.sum_us = self.sum_us.load(Ordering::Relaxed);
         histogram
     }

@@ -60,6 +60,7 @@ impl Heights {
         let Input::Message { from, message } = input else {
             return;
         };
+
         if let Some(height) = proved(message).map(|ballot| ballot.height) {
             self.on_certified(now, height);
             self.on_mentioned(*from, height);
@@ -74,6 +75,7 @@ impl Heights {
         if height <= state.known.certified {
             return;
         }
+
         state.known.certified = height;
         state.expire(now);
         match state.recent.back_mut() {

@@ -12,7 +12,7 @@ use super::report::Report;
 
 /// What the ledger and the evidence say about a member.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct Sanctions {
     /// Whether it has a place on the committee but cannot vote.
     pub(crate) has_lost_seat: bool,
     /// Whether evidence from the current view proves it faulty.
@@ -23,12 +23,13 @@ pub(crate) struct Standing {
 pub(crate) fn judge(
     member: &mut MemberHealth,
     presence: &Presence,
-    standing: Standing,
+    sanctions: Sanctions,
     heights: &KnownHeights,
 ) {
     let report = presence.report.as_deref().and_then(Report::from_bytes);
     let is_starting = presence.report.as_ref().is_some_and(Vec::is_empty);
     let mentioned = heights.mentioned.get(&member.id).copied();
+
     member.height = match (&report, presence.reach) {
         (_, Reach::Unlinked) => None,
         // The member may have lost its data since it last voted.
@@ -44,6 +45,7 @@ pub(crate) fn judge(
     member.lag = member
         .height
         .map(|height| heights.certified.0.saturating_sub(height.0));
+
     let is_halted = report.as_ref().is_some_and(|report| report.is_halted);
     member.version = report.and_then(|report| report.version);
     member.reachable = match presence.reach {
@@ -51,6 +53,7 @@ pub(crate) fn judge(
         Reach::Down { .. } => Some(false),
         Reach::Unlinked | Reach::Connecting => None,
     };
+
     member.state = match presence.reach {
         Reach::Down { since, is_exact } => {
             member.unreachable_since = Some(show_time(since));
@@ -58,10 +61,12 @@ pub(crate) fn judge(
             MemberState::Unreachable
         }
         Reach::Up if is_starting => MemberState::Starting,
-        _ if standing.has_lost_seat => MemberState::NotVoting,
+        _ if sanctions.has_lost_seat => MemberState::NotVoting,
         Reach::Up if is_halted => MemberState::NotVoting,
-        _ if standing.is_convicted => MemberState::Faulty,
-        Reach::Up if member.height.is_some_and(|it| it < heights.due) => MemberState::Behind,
+        _ if sanctions.is_convicted => MemberState::Faulty,
+        Reach::Up if member.height.is_some_and(|height| height < heights.due) => {
+            MemberState::Behind
+        }
         Reach::Up => MemberState::Up,
         Reach::Connecting => MemberState::Connecting,
         Reach::Unlinked => MemberState::Unlinked,
@@ -78,13 +83,16 @@ pub(crate) fn committee(members: &[MemberHealth], sizes: Sizes) -> CommitteeHeal
         let seated = members.iter().filter(|member| member.seated);
         seated.filter(|member| is_counted(member.state)).count() as u64
     };
+
     let mut committee = CommitteeHealth::default();
     committee.seats = sizes.n as u64;
     committee.quorum = sizes.q as u64;
     committee.faults_tolerated = sizes.f as u64;
+
     committee.failed = count(MemberState::is_failure);
     committee.unobserved = count(|state| matches!(state, Connecting | Unlinked));
     committee.failures_survivable = committee.faults_tolerated.saturating_sub(committee.failed);
+
     let absent = count(|state| matches!(state, Unreachable | Starting | NotVoting));
     committee.has_quorum = absent + committee.quorum <= committee.seats;
     committee
@@ -103,6 +111,7 @@ pub(crate) fn problem(member: &MemberHealth) -> Option<String> {
             "{name} has been unreachable since {since}{earlier}"
         ));
     }
+
     let lag = member.lag.unwrap_or_default();
     match member.state {
         MemberState::Behind if lag == 1 => Some(format!("{name} is 1 block behind")),
@@ -142,14 +151,14 @@ mod tests {
     }
 
     /// Judges a member while height 100 is certified, and height 90 is due.
-    fn judged(presence: Presence, mentioned: Option<u64>, standing: Standing) -> MemberHealth {
+    fn judged(presence: Presence, mentioned: Option<u64>, sanctions: Sanctions) -> MemberHealth {
         let heights = KnownHeights {
             certified: Height(100),
             due: Height(90),
             mentioned: mentioned.map(|it| (ID, Height(it))).into_iter().collect(),
         };
         let mut member = MemberHealth::new(ID, "bob".into());
-        judge(&mut member, &presence, standing, &heights);
+        judge(&mut member, &presence, sanctions, &heights);
         member
     }
 
@@ -174,7 +183,7 @@ mod tests {
             ("an earlier release that fetched", None, Some(50), Up, None),
         ] {
             let reach = Reach::Up;
-            let member = judged(Presence { reach, report }, mentioned, Standing::default());
+            let member = judged(Presence { reach, report }, mentioned, Sanctions::default());
             assert_eq!((member.state, member.lag), (state, lag), "{case}");
             assert_eq!(problem(&member).is_some(), state != Up, "{case}");
             assert!(member.height_is_claimed);
@@ -187,12 +196,12 @@ mod tests {
             [(true, false, NotVoting), (false, true, Faulty)]
         {
             let (reach, report) = (Reach::Up, report(100, false));
-            let standing = Standing {
+            let sanctions = Sanctions {
                 has_lost_seat,
                 is_convicted,
             };
             assert_eq!(
-                judged(Presence { reach, report }, None, standing).state,
+                judged(Presence { reach, report }, None, sanctions).state,
                 state
             );
         }
@@ -212,7 +221,7 @@ mod tests {
             (Reach::Unlinked, Unlinked, None),
         ] {
             let report = report(50, false);
-            let member = judged(Presence { reach, report }, None, Standing::default());
+            let member = judged(Presence { reach, report }, None, Sanctions::default());
             assert_eq!((member.state, problem(&member)), (state, expected));
         }
     }

@@ -126,7 +126,9 @@ impl SharedStatus {
         overview: Overview,
     ) -> Self {
         let executed = watch::Sender::new(tip.header.receipts.size);
-        let provable = certified.clone().filter(|c| c.header.state.is_some());
+        let provable = certified
+            .clone()
+            .filter(|newest| newest.header.state.is_some());
         Self {
             state: Mutex::new(State {
                 overview,
@@ -163,7 +165,9 @@ impl SharedStatus {
     /// for the log to be synced.
     pub(crate) fn set(&self, overview: Overview, held: usize) {
         let mut state = self.state();
-        (state.overview, state.held) = (overview, held);
+        state.overview = overview;
+        state.held = held;
+
         let State {
             overview,
             view,
@@ -208,6 +212,7 @@ impl SharedStatus {
         if let Some(removal) = self.removal() {
             return Some(format!("it was {removal}"));
         }
+
         let view = self.view();
         let position = OwnPosition {
             me,
@@ -249,6 +254,7 @@ impl SharedStatus {
             drop(state);
             return self.fail(RootError::OwnLog { view: view.id() });
         }
+
         state.view = Arc::new(view);
         state.count_convicted();
     }
@@ -273,11 +279,13 @@ impl SharedStatus {
             header: header.clone(),
             digest,
         };
+
         state.uncertified.insert(header.height, header.clone());
         while state.uncertified.len() > UNCERTIFIED_MAX {
             state.uncertified.pop_first();
         }
         drop(state);
+
         self.executed.send_replace(header.receipts.size);
     }
 
@@ -285,6 +293,7 @@ impl SharedStatus {
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let height = certificate.ballot.height;
         self.heights.on_certified(Instant::now(), height);
+
         let mut state = self.state();
         let later = state.uncertified.split_off(&height.next());
         let mut ready = std::mem::replace(&mut state.uncertified, later);
@@ -293,6 +302,7 @@ impl SharedStatus {
         let Some(header) = header.filter(is_same) else {
             return;
         };
+
         let certified = Certified {
             header,
             certificate: certificate.clone(),
@@ -452,9 +462,12 @@ impl SharedStatus {
     pub(crate) fn count_remembered(&self, ledger: &Ledger) {
         let height = Some(ledger.height());
         if self.state().remembered.0 != height {
-            let (counted, ids) = (ledger.remembered_by_account(), ledger.ids_by_account());
+            let counted = ledger.remembered_by_account();
+            let ids = ledger.ids_by_account();
+
             let mut state = self.state();
-            (state.remembered, state.ids) = ((height, counted), ids);
+            state.remembered = (height, counted);
+            state.ids = ids;
         }
     }
 
@@ -504,6 +517,7 @@ impl SharedStatus {
         let mut state = self.state();
         let uncertified = uncertified.into_iter();
         state.uncertified = uncertified.map(|header| (header.height, header)).collect();
+
         // A fault appears twice in the log if it was copied to a newer file before pruning.
         for fault in faults {
             if !state.faults.iter().any(|held| **held == fault) {
@@ -592,6 +606,7 @@ fn of_fork(height: Height, culprits: &[consortium_committee::MemberId]) -> Strin
 /// Explains to the operator that one of our blocks differs from the certified one.
 fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
     let mut what = format!("our state diverged from the ledger at height {height}");
+
     // Show the two digests only if they are comparable. `ours` may already be the header of a later
     // block, and the certified digest is zero if it is unknown.
     if ours.height == height && *certified != Digest::ZERO {
@@ -600,9 +615,12 @@ fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
             ours.digest()
         );
     }
-    if let Some(root) = ours.state.filter(|_| ours.height == height) {
+    if let Some(root) = ours.state
+        && ours.height == height
+    {
         what += &format!("; our state root is {root}");
     }
+
     format!("{what}; {REPAIR}")
 }
 
@@ -627,6 +645,7 @@ pub(crate) fn differing(ours: &Taken, certified: &Taken) -> String {
     } else {
         ("state", "")
     };
+
     format!(
         "the {what} of our snapshot at height {} differs from the certified one (manifest {}, \
          certified {}){first}",

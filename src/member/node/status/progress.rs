@@ -107,6 +107,7 @@ impl Progress {
         let Some((done, of)) = report.measure() else {
             return report;
         };
+
         let rate = rate_meter.per_second(now, done);
         if report.stage != BootstrapStage::Replay {
             report.bytes_per_second = rate.map(|rate| rate.round() as u64);
@@ -178,6 +179,7 @@ impl Progress {
         let mut state = self.state();
         let before = state.report.measure().map(|(_, of)| of);
         note(&mut state.report);
+
         let Some((done, of)) = state.report.measure() else {
             return;
         };
@@ -192,15 +194,19 @@ impl Progress {
 
     /// Updates the progress of the snapshot download.
     pub(crate) fn gathered(&self, assembler: &Assembler) {
-        let (taken, tally) = (assembler.taken(), assembler.tally());
+        let taken = assembler.taken();
+        let tally = assembler.tally();
         let bytes = match tally.segments {
             0 => 0, // The size is not reported until the manifest has arrived.
             _ => taken.bytes,
         };
+
         self.note(|report| {
             report.target_height = Some(taken.height);
-            (report.segments, report.segments_held) = (tally.segments, tally.segments_held);
-            (report.bytes, report.bytes_held) = (bytes, held(bytes, &tally));
+            report.segments = tally.segments;
+            report.segments_held = tally.segments_held;
+            report.bytes = bytes;
+            report.bytes_held = held(bytes, &tally);
         });
     }
 
@@ -208,7 +214,8 @@ impl Progress {
     pub(crate) fn log_replay(&self, height: Height, bytes: u64) {
         self.note(|report| {
             report.target_height = Some(height);
-            (report.bytes_held, report.bytes) = (0, bytes);
+            report.bytes_held = 0;
+            report.bytes = bytes;
         });
         self.enter(BootstrapStage::Restore);
     }
@@ -223,7 +230,10 @@ impl Progress {
     /// Records that replay has reached `height`. `top` is the height at which it will end. Fails if
     /// the start has been cancelled.
     pub(crate) fn replayed(&self, height: Height, top: Height) -> Result<(), NodeError> {
-        self.note(|report| (report.height, report.target_height) = (Some(height), Some(top)));
+        self.note(|report| {
+            report.height = Some(height);
+            report.target_height = Some(top);
+        });
         self.ensure_running()
     }
 

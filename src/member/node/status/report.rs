@@ -38,10 +38,12 @@ impl Report {
         let (height, rest) = bytes.split_first_chunk()?;
         let ([flags, length], rest) = rest.split_first_chunk()?;
         let version = rest.get(..usize::from(*length))?;
+
         // The version is shown in terminals and web pages, so only SemVer's characters may pass.
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b".+-".contains(byte);
         let is_version =
             (1..=VERSION_BYTES_MAX).contains(&version.len()) && version.iter().all(is_allowed);
+
         Some(Self {
             height: Height(u64::from_le_bytes(*height)),
             is_halted: flags & HALTED != 0,

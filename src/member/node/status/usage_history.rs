@@ -69,16 +69,18 @@ impl UsageHistory {
 
     fn add(&self, time_us: u64, used: impl FnOnce() -> BTreeMap<String, u64>) {
         let mut samples = self.samples();
-        let is_recent = |it: &Sample| it.time_us.abs_diff(time_us) < SAMPLE_EVERY_US;
+        let is_recent = |sample: &Sample| sample.time_us.abs_diff(time_us) < SAMPLE_EVERY_US;
         if samples.last().is_some_and(is_recent) {
             return;
         }
+
         // The clock may have been set back.
-        samples.retain(|it| it.time_us < time_us);
+        samples.retain(|sample| sample.time_us < time_us);
         let used = used();
         samples.push(Sample { time_us, used });
         let excess = samples.len().saturating_sub(SAMPLES_MAX);
         samples.drain(..excess);
+
         let text = serde_json::to_vec(&*samples).expect("samples should serialize to JSON");
         drop(samples);
         if let Err(error) = replace_file(&self.path, &text) {
@@ -95,19 +97,24 @@ impl UsageHistory {
         now_us: u64,
         used: u64,
     ) -> Option<f64> {
-        let (samples, key) = (self.samples(), key(resource, account));
+        let samples = self.samples();
+        let key = key(resource, account);
         let slowest = |period_us: u64| {
-            let (mut end_us, mut at_end, mut slowest) = (now_us, used, f64::INFINITY);
+            let mut end_us = now_us;
+            let mut at_end = used;
+            let mut slowest = f64::INFINITY;
             for _ in 0..PERIODS_COUNT {
                 let latest_us = end_us.checked_sub(period_us)?;
-                let start = samples.iter().rfind(|it| it.time_us <= latest_us)?;
+                let start = samples.iter().rfind(|sample| sample.time_us <= latest_us)?;
                 let at_start = start.used.get(&key).copied().unwrap_or(0);
                 let days = (end_us - start.time_us) as f64 / DAY_US as f64;
                 slowest = slowest.min(at_end.saturating_sub(at_start) as f64 / days);
-                (end_us, at_end) = (start.time_us, at_start);
+                end_us = start.time_us;
+                at_end = at_start;
             }
             Some(slowest)
         };
+
         let rates = PERIODS_US.into_iter().filter_map(slowest);
         rates.filter(|rate| *rate > 0.0).reduce(f64::max)
     }

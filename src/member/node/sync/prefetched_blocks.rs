@@ -52,6 +52,7 @@ impl PrefetchedServer {
             self.deferred
                 .applied(self.shared_status.tip().header.height);
         }
+
         tracing::info!(
             bytes,
             "applied the blocks that were fetched with the checkpoint"
@@ -65,6 +66,7 @@ impl PrefetchedServer {
         if let Some(rest) = rest {
             send(&self.net, to, &rest, rest.to_bytes());
         }
+
         let bytes = found.iter().map(|(_, frame)| frame.len()).sum();
         for frames in found.chunks(FRAMES_AT_ONCE) {
             let inputs = self.checks.check_frames(frames.iter().cloned());
@@ -89,6 +91,7 @@ pub(crate) fn takes(
     if !matches!(asked, Message::Request(_) | Message::Fetch(_)) {
         return false;
     }
+
     match requests.try_send((to.to_vec(), asked.clone())) {
         Ok(()) => true,
         Err(TrySendError::Full(_)) => false,

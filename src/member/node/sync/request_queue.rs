@@ -102,6 +102,7 @@ impl RequestSender {
                 waiting.all += 1;
                 return;
             }
+
             if *count == 0 {
                 waiting.of.remove(&member);
             }
@@ -122,6 +123,7 @@ impl RequestQueue {
             while let Ok((member, request)) = self.requests.try_recv() {
                 self.enqueue(member, request);
             }
+
             let mut wait: Option<Duration> = None;
             for member in self.turns() {
                 match may(member) {
@@ -129,6 +131,7 @@ impl RequestQueue {
                     Err(span) => wait = Some(wait.map_or(span, |wait| wait.min(span))),
                 }
             }
+
             let received = match wait {
                 Some(wait) => self.requests.recv_timeout(wait),
                 None => self.requests.recv().map_err(RecvTimeoutError::from),
@@ -149,6 +152,7 @@ impl RequestQueue {
                 .map_or(0, |by_member| by_member.len());
             self.waiting.with(|waiting| waiting.left(member, before));
         }
+
         self.by_member
             .entry(member)
             .or_default()
@@ -174,6 +178,7 @@ impl RequestQueue {
         if by_member.is_empty() {
             self.by_member.remove(&member);
         }
+
         self.last = Some(member);
         self.waiting.with(|waiting| waiting.left(member, 1));
         (member, sync_request)

@@ -123,6 +123,7 @@ impl SyncServer {
         }) {
             let now = self.clock.now();
             let things = sync_request.things();
+
             // Check for a removal when the request is served, and not when it is queued, because
             // the member may be removed while its request waits.
             if let Some(removed_at) = self.mailbox.removed_at(&member) {
@@ -130,6 +131,7 @@ impl SyncServer {
                 quota.spend(&member, things, bytes);
                 continue;
             }
+
             let messages = match sync_request {
                 SyncRequest::Wanted(Wanted::Bootstrap(ask)) => {
                     self.answer_newcomer(now, member, &ask)
@@ -153,6 +155,7 @@ impl SyncServer {
             SyncRequest::LastCertificate => archive.last_certificate().into_iter().collect(),
             SyncRequest::Anchor(_) => Vec::new(),
         };
+
         let mut bytes = 0;
         for message in messages {
             let frame = message.to_bytes();
@@ -169,6 +172,7 @@ impl SyncServer {
         if let Some(taken) = snapshots::leased_by(ask, &catalog) {
             self.shared_leases.hold(now, member, &taken);
         }
+
         if let Some(wanted) = serve::above(ask) {
             return serve::answer(&*self.index, &wanted);
         }

@@ -27,6 +27,7 @@ pub(crate) fn client_key(dir: &Path, identity: &SecretKey) -> Result<SecretKey, 
     if let Some(shared) = keys::client(dir)? {
         return Ok(shared);
     }
+
     // Derive the key from the identity, so that it survives restarts without needing its own file.
     let mut hasher = Hasher::new(Domain::Operation);
     hasher.update(b"client of member\0").update(identity.seed());

@@ -24,9 +24,14 @@ impl UnverifiedVote {
         let (Message::Order(fsm::Message::Vote(claim)) | Message::Persist(claim)) = message else {
             return None;
         };
+
         let is_persist = matches!(message, Message::Persist(_));
+        if is_persist != (claim.ballot.kind == Kind::Persist) {
+            return None;
+        }
+
         let frame = frame.clone();
-        (is_persist == (claim.ballot.kind == Kind::Persist)).then_some(Self { from, claim, frame })
+        Some(Self { from, claim, frame })
     }
 
     /// Returns the member on whose connection the vote arrived.

@@ -112,6 +112,7 @@ impl Mailbox {
                 }
             }
         }
+
         self.reader.wake();
         true
     }

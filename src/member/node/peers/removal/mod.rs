@@ -57,9 +57,11 @@ impl Removal {
         if is_member(register, member) {
             return None;
         }
+
         let entries = register.audit().entries().map(|(_, entry)| entry);
         let entries: Vec<&Entry> = entries.collect();
         let is_about = |entry: &Entry| entry.member == Some(*member);
+
         // Find the member's latest admission, which is the last audit entry that certifies its key.
         // The membership ended at the first removal after that entry. Any later removal only
         // withdrew an invitation to rejoin. If we used its height, the former member could read
@@ -68,6 +70,7 @@ impl Removal {
         let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
         let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;
         let dropped = since.iter().position(drops)?;
+
         Some(Self {
             height: since[dropped].height,
             cause: cause(&since[..dropped], member).unwrap_or(Cause::Unknown),
@@ -92,7 +95,9 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         );
         ends && entry.member == Some(*member)
     })?;
-    let (entry, earlier) = (entries[position], &entries[..position]);
+
+    let entry = entries[position];
+    let earlier = &entries[..position];
     let vote = |entry: &&Entry| {
         let Deed::Ballot(ballot, Say::Passed) = entry.deed else {
             return None;
@@ -100,6 +105,7 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         let passed = entry.height;
         Some(Cause::Vote { ballot, passed })
     };
+
     if let Deed::Convicted(fault) = entry.deed {
         let height = entry.height;
         return Some(Cause::Evidence { fault, height });
@@ -113,6 +119,7 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         let about_replacement = earlier.iter().filter(|other| other.member == entry.by);
         return about_replacement.rev().find_map(vote);
     }
+
     let heir = earlier.iter().rev().find_map(|other| {
         let Deed::Identity(heir) = other.deed else {
             return None;

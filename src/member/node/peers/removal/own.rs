@@ -74,10 +74,13 @@ impl OwnRemoval {
             None
         });
         let mut reported = stored.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok());
-        let is_of_previous_identity = |it: &mut Report| it.removal.cause == Cause::NewIdentity(me);
+
+        let is_of_previous_identity =
+            |report: &mut Report| report.removal.cause == Cause::NewIdentity(me);
         if reported.take_if(is_of_previous_identity).is_some() {
             delete_report(dir);
         }
+
         Self {
             me,
             dir: dir.into(),
@@ -100,8 +103,9 @@ impl OwnRemoval {
         if std::mem::replace(&mut self.height, height) == height {
             return;
         }
+
         self.notices.clear();
-        let outdated = self.reported.take_if(|it| it.received_at < height);
+        let outdated = self.reported.take_if(|report| report.received_at < height);
         if outdated.is_some() {
             delete_report(&self.dir);
         }
@@ -110,21 +114,25 @@ impl OwnRemoval {
     /// Counts a peer's notice. `view` is this member's current view.
     pub(crate) fn on_notice(&mut self, from: MemberId, removal: Removal, view: &View) {
         self.unacknowledged.insert(from);
+
         // If we have applied the block that the notice refers to, trust our own membership state
         // instead, because we may have been admitted again since.
         if self.applied.is_some() || removal.height <= self.height {
             return;
         }
+
         self.notices.insert(from, removal);
         self.notices.retain(|peer, _| view.seat_of(peer).is_some());
         let agreeing = self.notices.values().filter(|other| **other == removal);
+
         // Even if f is 0, require two notices, unless the committee has only one other member.
-        let others = view.seats().iter().filter(|it| it.member != self.me);
+        let others = view.seats().iter().filter(|seat| seat.member != self.me);
         let needed = others.count().clamp(1, view.sizes().f.max(1) + 1);
         let report = Report {
             removal,
             received_at: self.height,
         };
+
         if agreeing.count() >= needed && self.reported != Some(report) {
             self.reported = Some(report);
             if let Err(error) = write_sealed(&self.dir, FILE, &codec::encode(&report)) {
@@ -139,7 +147,8 @@ impl OwnRemoval {
         // Peers send a removed member fewer than `seal_every` blocks beyond the block that removed
         // it. If we have received more blocks than that, the peers must be serving us as an
         // observer.
-        let is_cut_off = |it: &Removal| self.height < it.height.plus(self.seal_every.into());
+        let is_cut_off =
+            |removal: &Removal| self.height < removal.height.plus(self.seal_every.into());
         let reported = self.reported.map(|report| report.removal);
         self.applied.or(reported).filter(is_cut_off)
     }
@@ -147,7 +156,10 @@ impl OwnRemoval {
     /// Returns the peers whose removal notices we should acknowledge now. `certified` is the height
     /// of the newest certified block.
     pub(crate) fn take_acknowledgements(&mut self, certified: Height) -> BTreeSet<MemberId> {
-        if self.applied.is_some_and(|it| it.height <= certified) {
+        if self
+            .applied
+            .is_some_and(|removal| removal.height <= certified)
+        {
             std::mem::take(&mut self.unacknowledged)
         } else {
             BTreeSet::new()

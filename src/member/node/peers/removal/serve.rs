@@ -55,9 +55,10 @@ impl<'a> Truncated<'a> {
     /// `height`. A member that is several views behind needs it to continue fetching, because it
     /// cannot verify the certificates of later views yet.
     fn end_of_view(&self, height: Height) -> Vec<Message> {
-        let (Some(block), Some(last)) = (self.block(height), self.block(self.last)) else {
+        let Some((block, last)) = self.block(height).zip(self.block(self.last)) else {
             return Vec::new();
         };
+
         let newest = last.header.reconfiguration.height;
         serve::answer(self, &Wanted::End(block.header.view, newest))
     }
@@ -65,7 +66,10 @@ impl<'a> Truncated<'a> {
 
 impl Archive for Truncated<'_> {
     fn block(&self, height: Height) -> Option<Block> {
-        (height <= self.last).then(|| self.index.block(height))?
+        if height > self.last {
+            return None;
+        }
+        self.index.block(height)
     }
 
     fn certificate_at_or_after(&self, height: Height) -> Option<Certificate> {
@@ -79,6 +83,9 @@ impl Archive for Truncated<'_> {
         // needs.
         let batch = self.index.batch_place(digest).ok()??;
         let last = self.index.block_place(self.last).ok()??;
-        (batch < last).then(|| self.index.batch(digest))?
+        if batch >= last {
+            return None;
+        }
+        self.index.batch(digest)
     }
 }

@@ -34,12 +34,14 @@ impl Deferred {
     pub(super) fn push(&mut self, now: Time, news: News) {
         let is_result = matches!(news, News::Event(Event::Ordered(..) | Event::Applied(_)));
         self.has_results |= is_result;
+
         let due = match &news {
             News::Saved(Name::Nameless, _) => None,
             News::Saved(..) => Some(now + DELAY_MAX),
             News::Event(_) if is_result => Some(now + DELAY_MAX),
             News::Event(_) | News::Recalled(..) => Some(now),
         };
+
         self.news_due = self.news_due.into_iter().chain(due).min();
         self.news.push(news);
     }
@@ -59,16 +61,20 @@ impl Deferred {
         let is_due = self.news_due.is_some_and(|due| due <= now)
             || self.news.len() >= NEWS_HELD_MAX
             || self.has_results && has_clients();
-        is_due.then(|| {
-            (self.news_due, self.has_results) = (None, false);
-            std::mem::take(&mut self.news)
-        })
+        if !is_due {
+            return None;
+        }
+
+        self.news_due = None;
+        self.has_results = false;
+        Some(std::mem::take(&mut self.news))
     }
 
     /// Puts back updates that the notifier's queue had no room for.
     pub(super) fn restore_news(&mut self, news: Vec<News>) {
         assert!(self.news.is_empty(), "updates must stay in order");
-        (self.news, self.news_due) = (news, Some(Time(0)));
+        self.news = news;
+        self.news_due = Some(Time(0));
     }
 
     /// Holds back a certified height for the executor. Returns the previous one if it is still

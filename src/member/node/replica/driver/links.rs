@@ -66,10 +66,14 @@ impl Driver {
             return false;
         }
         sparse.plan_at = now + PLAN_EVERY;
-        let (replica, net, me) = (&self.replica, &self.ports.net, self.replica.me());
+
+        let replica = &self.replica;
+        let net = &self.ports.net;
+        let me = self.replica.me();
         let overview = replica.overview();
         let seats = replica.view().seats().iter().map(|seat| seat.member);
         let committee: BTreeSet<MemberId> = seats.chain(overview.announced).collect();
+
         // A removed member keeps all links, because any peer may tell it of its removal or
         // readmission.
         sparse.plan = if self.shared_status.removal().is_some() {
@@ -86,11 +90,13 @@ impl Driver {
             };
             sparse.links.plan(now, &situation)
         };
+
         for (member, at) in std::mem::take(&mut sparse.closed) {
             if now - at < CONNECT_MAX {
                 sparse.closed.insert(member, at);
                 continue;
             }
+
             // We do not redial a peer that we do not need, so we cannot tell whether it is down.
             let is_needed = !sparse.plan.unneeded.contains(&member);
             if is_needed && self.register.get(&member).is_some() && sparse.lost.insert(member) {
@@ -99,6 +105,7 @@ impl Driver {
             }
         }
         sparse.lost.retain(|peer| self.others.contains(peer));
+
         sparse.apply(net);
         let candidates = sparse.plan.candidates.clone();
         self.replica
@@ -113,6 +120,7 @@ impl Driver {
         let Some(sparse) = &mut self.sparse else {
             return;
         };
+
         let recipients = match (to, message) {
             // Requests go to the connected members in turn. Count only those that need a new link,
             // or polling would keep every link open.
@@ -127,7 +135,9 @@ impl Driver {
             }
             _ => return,
         };
-        let (now, mut has_new) = (self.clock.now(), false);
+
+        let now = self.clock.now();
+        let mut has_new = false;
         for member in recipients {
             sparse.links.use_link(now, member);
             has_new |= sparse.plan.unneeded.remove(&member);
@@ -140,17 +150,24 @@ impl Driver {
     /// Returns whether `member`, which has just connected, may have restarted. A member with few
     /// links opens new ones all the time, so it assumes this only after a link has failed.
     pub(super) fn may_have_restarted(&self, member: &MemberId) -> bool {
-        let sparse = self.sparse.as_ref().filter(|_| self.is_sparse());
-        sparse.is_none_or(|it| it.closed.contains_key(member) || it.lost.contains(member))
+        match &self.sparse {
+            Some(sparse) if self.is_sparse() => {
+                sparse.closed.contains_key(member) || sparse.lost.contains(member)
+            }
+            Some(_) | None => true,
+        }
     }
 
     /// Reports peers whose links fail or recover. The overlay cannot do this for a member with few
     /// links, because it does not know which links were closed on purpose.
     pub(super) fn on_link_change(&mut self, command: &Command) {
-        let is_sparse = self.is_sparse();
-        let Some(sparse) = self.sparse.as_mut().filter(|_| is_sparse) else {
+        if !self.is_sparse() {
+            return;
+        }
+        let Some(sparse) = &mut self.sparse else {
             return;
         };
+
         let (member, is_up) = if let Command::Connected(member) = command {
             (*member, true)
         } else if let Command::Disconnected(member) = command {
@@ -158,6 +175,7 @@ impl Driver {
         } else {
             return;
         };
+
         let now = self.clock.now();
         if is_up {
             sparse.closed.remove(&member);
@@ -167,6 +185,7 @@ impl Driver {
             }
             return;
         }
+
         let is_needed = !sparse.plan.unneeded.contains(&member);
         if is_needed || !self.ports.net.is_unneeded_by(&member.0) {
             sparse.closed.entry(member).or_insert(now);
@@ -180,8 +199,10 @@ impl Driver {
     /// quorum as reachable if it reached one when it last tried.
     pub(super) fn overview(&self) -> Overview {
         let mut overview = self.replica.overview();
-        let sparse = self.sparse.as_ref().filter(|_| self.is_sparse());
-        if sparse.is_some_and(|sparse| sparse.links.trusts_quorum(self.clock.now())) {
+        if let Some(sparse) = &self.sparse
+            && self.is_sparse()
+            && sparse.links.trusts_quorum(self.clock.now())
+        {
             let reachable = &mut overview.losses.reachable;
             *reachable = self.replica.view().sizes().q.max(*reachable);
         }

@@ -126,6 +126,7 @@ impl Driver {
         if let Some(last) = self.barrier.take_last() {
             self.ports.log.save(last);
         }
+
         self.pass_deferred(AT_ONCE, Runner::Owner);
         self.end_overlay();
     }
@@ -134,8 +135,10 @@ impl Driver {
     fn turn(&mut self, sources: &Sources, runner: Runner) -> Result<Drained, LogError> {
         let height = self.replica.ledger().height();
         self.shared_status.lag.beat(Instant::now(), height);
+
         self.tend_overlay();
         let has_planned = self.tend_links();
+
         let drained = match self.drain(sources, runner.inputs_max())? {
             Drained::Nothing if has_planned || self.is_late() || self.tend_membership(runner) => {
                 Drained::Some
@@ -143,13 +146,18 @@ impl Driver {
             drained @ (Drained::Some | Drained::More) => drained,
             drained @ (Drained::Nothing | Drained::End) => return Ok(drained),
         };
+
         self.finish_turn(runner);
         Ok(drained)
     }
 
     /// Returns when the next turn is needed even if no input arrives.
     fn deadline(&self) -> Option<Time> {
-        let timer = self.timers.next().filter(|_| !self.barrier.is_full());
+        let timer = if self.barrier.is_full() {
+            None
+        } else {
+            self.timers.next()
+        };
         let deadlines = [timer, self.barrier.deadline(), self.deferred.deadline()];
         deadlines.into_iter().flatten().min()
     }
@@ -165,6 +173,7 @@ impl Driver {
             wall: Clock::wall(),
             newest_block: Time(self.replica.ledger().tip().timestamp_us),
         };
+
         self.replica.set_wall(now.monotonic, now.wall);
         let trusted = self.ports.trusted_time.tend(now, &self.shared_status);
         self.replica.set_trusted_time(trusted);
@@ -173,6 +182,7 @@ impl Driver {
     /// Handles the queued inputs, up to `inputs_max`, and then the expired timers.
     fn drain(&mut self, sources: &Sources, inputs_max: usize) -> Result<Drained, LogError> {
         self.read_clocks();
+
         let mut count = 0;
         let mut surplus = 0;
         while count + surplus < inputs_max {
@@ -186,6 +196,7 @@ impl Driver {
                 Err(TryRecvError::Disconnected) => return Ok(Drained::End),
                 Err(TryRecvError::Empty) => {}
             }
+
             // The log is stalled. Leave external inputs in their bounded queues as backpressure.
             if self.barrier.is_full() {
                 return Ok(Drained::of(count));
@@ -193,7 +204,9 @@ impl Driver {
             match sources.inbox.try_recv() {
                 Ok(InboxItem::Inputs(inputs)) => {
                     count += inputs.len();
-                    inputs.into_iter().for_each(|input| self.handle(input));
+                    for input in inputs {
+                        self.handle(input);
+                    }
                 }
                 Ok(InboxItem::Vote(vote)) => {
                     let is_handled = self.on_vote(vote);
@@ -202,17 +215,21 @@ impl Driver {
                 }
                 Ok(InboxItem::Groups(groups)) => {
                     count += groups.len();
-                    groups.into_iter().for_each(|group| self.submit(group));
+                    for group in groups {
+                        self.submit(group);
+                    }
                 }
                 Err(TryRecvError::Disconnected) => return Ok(Drained::End),
                 Err(TryRecvError::Empty) => break,
             }
         }
+
         let has_more = count + surplus >= inputs_max;
         while let Some(timer) = self.timers.due(self.clock.now()) {
             count += 1;
             self.handle(Input::Timer(timer));
         }
+
         Ok(if has_more {
             Drained::More
         } else {
@@ -223,10 +240,12 @@ impl Driver {
     /// Verifies and handles a vote, unless it is surplus. Returns whether the replica got any
     /// input.
     fn on_vote(&mut self, vote: UnverifiedVote) -> bool {
-        let (kind, decided) = (vote.ballot().kind, self.replica.decided());
+        let kind = vote.ballot().kind;
+        let decided = self.replica.decided();
         let earlier = self.surplus_votes.before_vote(vote.from(), kind, decided);
         let has_earlier = earlier.is_some();
         self.verify_surplus(earlier);
+
         if vote.is_surplus(&self.replica) {
             if kind == Kind::Persist {
                 let heights = &self.shared_status.heights;
@@ -235,6 +254,7 @@ impl Driver {
             self.surplus_votes.keep(vote);
             return has_earlier;
         }
+
         for input in self.ports.checks.check_frames([vote.into_frame()]) {
             self.handle(input);
         }
@@ -244,7 +264,7 @@ impl Driver {
     /// Verifies and handles surplus votes that may matter after all.
     fn verify_surplus(&mut self, votes: impl IntoIterator<Item = UnverifiedVote>) {
         let view = self.replica.view().id();
-        for vote in votes.into_iter().filter(|it| it.ballot().view == view) {
+        for vote in votes.into_iter().filter(|vote| vote.ballot().view == view) {
             for input in self.ports.checks.check_frames([vote.into_frame()]) {
                 self.step(input);
             }
@@ -300,6 +320,7 @@ impl Driver {
                 .recall(group.1.digest, answers, &mut self.released);
             return self.carry_out();
         }
+
         let now = self.clock.now();
         self.replica
             .submit_reading(now, group, read_bytes, &mut self.outbox);
@@ -321,6 +342,7 @@ impl Driver {
         {
             return;
         }
+
         if let Input::Command(Command::Connected(member)) = &input
             && self.may_have_restarted(member)
         {
@@ -329,6 +351,7 @@ impl Driver {
         if let Input::Command(command) = &input {
             self.on_link_change(command);
         }
+
         let now = self.clock.now();
         if let Input::Message {
             from,
@@ -341,6 +364,7 @@ impl Driver {
         {
             self.outbox.emit(Event::TooFar);
         }
+
         let instant = Instant::now();
         self.shared_status.lag.on_input(instant, &input);
         self.shared_status.heights.on_input(instant, &input);
@@ -369,6 +393,7 @@ impl Driver {
                 Output::Cancel(timer) => self.timers.cancel(&timer),
             }
         }
+
         self.carry_out();
     }
 
@@ -377,6 +402,7 @@ impl Driver {
         if self.released.is_empty() {
             return;
         }
+
         let now = self.clock.now();
         for released in std::mem::take(&mut self.released) {
             match released {
@@ -419,14 +445,18 @@ impl Driver {
                 }
             }
         }
+
         self.ports.flush();
     }
 
     fn send(&mut self, to: To<MemberId>, message: &Message) {
-        if let (To::One(member), Message::Overlay(_)) = (to, message) {
+        if let To::One(member) = to
+            && matches!(message, Message::Overlay(_))
+        {
             let may_be_lost = message.may_be_datagram(self.replica.hosted_overlay());
             return send_overlay(&self.ports.net, member, message, may_be_lost);
         }
+
         self.open_links(to, message);
         let frame = message.to_bytes();
         match to {
@@ -447,6 +477,7 @@ impl Driver {
         if Arc::ptr_eq(register, &self.register) {
             return;
         }
+
         let before = std::mem::replace(&mut self.register, Arc::clone(register));
         self.ports.checks.use_rules(self.register.rules_in_effect());
         self.others = others(&self.register, &self.observers, &self.replica);
@@ -464,9 +495,11 @@ impl Driver {
         if std::mem::replace(&mut self.tended, heights) == heights && runner != Runner::Owner {
             return false;
         }
+
         if let Some(work) = self.ports.membership.call_for_next_identity(&self.replica) {
             self.ports.keys(work);
         }
+
         let restricted =
             self.ports
                 .membership
@@ -485,12 +518,14 @@ impl Driver {
         while let Some(job) = self.replica.take_job(self.clock.now()) {
             self.ports.compute(job);
         }
+
         let now = self.clock.now();
         self.ports.is_quiet = self.replica.is_quiet();
         self.pass_deferred(if self.ports.is_quiet { now } else { AT_ONCE }, runner);
         if let Some(group) = self.barrier.take_group(now) {
             self.ports.log.save(group);
         }
+
         self.shared_status.set(self.overview(), self.barrier.held());
         self.shared_status.count_remembered(self.replica.ledger());
         self.shared_status.refuses(self.replica.untimely());
@@ -505,6 +540,7 @@ impl Driver {
             self.deferred.restore_news(news);
             self.ports.is_quiet = false;
         }
+
         self.pass_certified(now);
     }
 

@@ -84,6 +84,7 @@ impl Driver {
             } => (*from, true),
             Input::Command(_) | Input::Message { .. } | Input::Timer(_) => return false,
         };
+
         let shares = self.ports.net.shares_overlay(&member.0);
         let replica = &mut self.replica;
         replica.set_shares_overlay(now, member, shares, &mut self.outbox);
@@ -92,10 +93,12 @@ impl Driver {
 
     /// Publishes user events, and periodically publishes and saves the overlay's state.
     pub(super) fn tend_overlay(&mut self) {
-        let (now, ports) = (self.clock.now(), &mut self.overlay);
+        let now = self.clock.now();
+        let ports = &mut self.overlay;
         while let Some((origin, event)) = self.replica.take_user_event() {
             ports.board.record_event(origin, event);
         }
+
         if now - ports.shown >= SHOW_EVERY {
             ports.shown = now;
             let me = self.replica.me();
@@ -104,11 +107,12 @@ impl Driver {
                 .board
                 .publish(OverlayState::at(self.replica.hosted_overlay(), ids));
         }
+
         if now - ports.saved >= SAVE_EVERY {
             ports.saved = now;
             let newest = self.replica.take_overlay_kept().or(ports.unsaved.take());
-            if let Some(Err(TrySendError::Full(bytes))) =
-                newest.map(|bytes| ports.to_keeper.try_send(bytes))
+            if let Some(bytes) = newest
+                && let Err(TrySendError::Full(bytes)) = ports.to_keeper.try_send(bytes)
             {
                 ports.unsaved = Some(bytes);
             }
@@ -122,6 +126,7 @@ impl Driver {
             let now = self.clock.now();
             self.replica
                 .tell_overlay(now, Notice::Leave, &mut self.outbox);
+
             // Send the leave message directly, because outputs that wait for a log sync are no
             // longer released during shutdown. This is safe, since the message does not depend on
             // any log record.
@@ -135,6 +140,7 @@ impl Driver {
                 }
             }
         }
+
         self.overlay.farewell.take();
         let unsaved = self.overlay.unsaved.take();
         if let Some(bytes) = self.replica.take_overlay_kept().or(unsaved) {

@@ -44,7 +44,11 @@ impl SurplusVotes {
     ) -> Option<UnverifiedVote> {
         let held = self.0.get(&(from, kind))?;
         let is_open = kind == Kind::Write && held.ballot().height > decided;
-        is_open.then(|| self.0.remove(&(from, kind)))?
+        if !is_open {
+            return None;
+        }
+
+        self.0.remove(&(from, kind))
     }
 
     /// Removes and returns the votes that the replica must see before `input`.
@@ -82,6 +86,7 @@ impl SurplusVotes {
             | Input::Command(Command::Disconnected(from)) => from,
             Input::Message { .. } | Input::Command(_) | Input::Timer(_) => return Vec::new(),
         };
+
         let kinds = [Kind::Write, Kind::Accept, Kind::Persist].into_iter();
         kinds
             .filter_map(|kind| self.0.remove(&(*member, kind)))

@@ -82,6 +82,7 @@ impl Driver {
     pub(crate) fn run(mut self, sources: Sources, wakeup: &Arc<Wakeup>) -> Result<(), LogError> {
         wakeup.own();
         self.start();
+
         let turns = Arc::new(Turns {
             state: Mutex::new(Some(State {
                 driver: self,
@@ -96,6 +97,7 @@ impl Driver {
         });
         let shared: Arc<dyn SharedWork> = turns.clone();
         wakeup.share(Arc::downgrade(&shared));
+
         let _stop = Stop(&turns);
         loop {
             match turns.own_turn() {
@@ -137,6 +139,7 @@ impl Turns {
             .lock()
             .expect("an earlier turn must not have panicked");
         let state = state.as_mut().expect("only this thread stops the driver");
+
         let drained = match state.outcome.take() {
             Some(outcome) => outcome.map(|()| Drained::End),
             None => self.turn(state, Runner::Owner),
@@ -145,6 +148,7 @@ impl Turns {
             // The driver is unlocked for a moment before it is dropped.
             state.outcome = Some(Ok(()));
         }
+
         match drained {
             Ok(Drained::Some | Drained::More) => {
                 state.wakes_at = Time(0);
@@ -193,16 +197,19 @@ impl Turns {
             let Some(state) = locked.as_mut().filter(|state| state.outcome.is_none()) else {
                 return false;
             };
+
             match self.turn(state, Runner::Helper) {
                 Ok(Drained::Some | Drained::Nothing | Drained::More) => {}
                 Ok(Drained::End) => state.outcome = Some(Ok(())),
                 Err(error) => state.outcome = Some(Err(error)),
             }
+
             state.was_helped = true;
             let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
             state.wakes_at = sooner.unwrap_or(state.wakes_at);
             let must_hand_over = state.outcome.is_some() || !self.is_light();
             drop(locked);
+
             if sooner.is_some() {
                 self.wakeup.wake();
             }

@@ -129,6 +129,7 @@ impl WriteBehind {
             self.table_writer.affirm()?;
             self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
         }
+
         self.table_writer.limit_unsynced(UNSYNCED_BYTES_MAX);
         loop {
             let is_open = self.receive(notes);
@@ -136,12 +137,14 @@ impl WriteBehind {
                 let place = "tables".into();
                 return Err(TableError::Damaged { place, what });
             }
+
             if !is_open {
                 // The member no longer votes, and should stop soon.
                 self.table_writer.limit_unsynced(usize::MAX);
                 let height = self.table_writer.commit()?;
                 return height.map_or(Ok(()), |_| self.table_writer.flush());
             }
+
             let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= Instant::now());
             if self.commit.is_none() && (is_due(self.commit_due()) || self.is_urgent()) {
                 self.begin_commit()?;
@@ -162,8 +165,12 @@ impl WriteBehind {
                 let now = Instant::now();
                 self.oldest_at.get_or_insert(now);
                 self.idle_at = now + IDLE;
+
                 let waiting = notes.try_iter().take(TABLE_NOTES_MAX).flatten();
-                (first.into_iter().chain(waiting)).for_each(|note| self.take(note));
+                for note in first.into_iter().chain(waiting) {
+                    self.take(note);
+                }
+
                 thread::park_timeout(GATHER.min(self.time_to_work()));
                 true
             }
@@ -209,6 +216,7 @@ impl WriteBehind {
         self.oldest_at = None;
         // Pruning comes after the commit, because the database must have reached the pruned blocks.
         let pruning = self.resaved.take();
+
         if self.table_writer.begin_commit()? {
             self.stagger = random_stagger();
             let bytes = self.table_writer.unwritten_bytes();
@@ -227,10 +235,14 @@ impl WriteBehind {
         while self.table_writer.unwritten_bytes() > 0 && self.is_overtaken() {
             self.table_writer.write_pages(STEP_BYTES)?;
         }
-        let is_written = self.table_writer.unwritten_bytes() == 0;
-        let Some(commit) = self.commit.take_if(|_| is_written) else {
+
+        if self.table_writer.unwritten_bytes() > 0 {
+            return Ok(());
+        }
+        let Some(commit) = self.commit.take() else {
             return Ok(());
         };
+
         if let Some(height) = self.table_writer.finish_commit()? {
             self.table_writer.flush()?;
             tracing::debug!(%height, "tables committed");
@@ -297,7 +309,8 @@ impl WriteBehind {
     /// files. At most one such request is outstanding.
     fn ask(&mut self, file: u64) {
         if file > self.asked.max(1) && !self.is_asking {
-            (self.asked, self.is_asking) = (file, true);
+            self.asked = file;
+            self.is_asking = true;
             let settle = ToReplica::Command(Command::Settle(file));
             self.to_replica.send(settle).ok(); // fails only during shutdown
         }
@@ -312,6 +325,7 @@ impl WriteBehind {
             self.pruning.get_or_insert(pruning);
             return Ok(());
         };
+
         self.table_writer.flush()?;
         let floor = pruning.floor;
         tracing::info!(

@@ -109,6 +109,7 @@ impl Lag {
             state.is_settled = false;
         }
         state.beat = now;
+
         if applied != state.applied {
             state.applied = applied;
             state.applied_at = now;
@@ -153,15 +154,18 @@ impl Lag {
         if let Some(why) = state.elsewhere(now, position) {
             return Some(why);
         }
+
         state.count(now, position.view.sizes().f);
         let is_stuck = !position.is_live && now.duration_since(state.applied_at) >= STUCK;
         if state.due > position.applied && !is_stuck {
-            let (top, applied) = (state.top, position.applied);
+            let top = state.top;
+            let applied = position.applied;
             let distance = top.0 - applied.0;
             return Some(format!(
                 "{distance} blocks behind the others, at height {applied} of {top}"
             ));
         }
+
         if !state.is_settled && position.is_live {
             let (heard, needed) = state.heard(now, position);
             if heard < needed {
@@ -172,6 +176,7 @@ impl Lag {
             }
             state.is_settled = state.due <= position.applied;
         }
+
         None
     }
 
@@ -196,6 +201,7 @@ impl State {
         if height <= self.top {
             return;
         }
+
         let known = self.top.max(self.applied);
         let is_old = !self.is_settled || height.0 > known.0.saturating_add(NEAR);
         self.top = height;
@@ -204,6 +210,7 @@ impl State {
             self.fresh.clear();
             return;
         }
+
         self.fresh.push_back((now, height));
         if self.fresh.len() > FRESH_MAX {
             self.due = self
@@ -217,10 +224,11 @@ impl State {
     /// Also ends the expired grace periods.
     fn count(&mut self, now: Instant, faulty: usize) {
         let mut said: Vec<Height> = self.said.values().copied().collect();
-        said.sort_unstable_by(|a, b| b.cmp(a));
+        said.sort_unstable_by(|one, other| other.cmp(one));
         if let Some(height) = said.get(faulty) {
             self.rise(now, *height);
         }
+
         while let Some((since, height)) = self.fresh.front()
             && now.duration_since(*since) >= GRACE
         {
@@ -236,12 +244,14 @@ impl State {
             // We could not read the peer's messages until now, so it has not been silent.
             self.linked.entry(member).and_modify(|since| *since = now);
         }
+
         let grace = if self.is_settled {
             GRACE
         } else {
             Duration::ZERO
         };
         let is_old = |since: &Instant| now.duration_since(*since) >= grace;
+
         // Count peers outside the committee only if too few committee members are reachable. Those
         // peers are less trustworthy: any number of them may be faulty, whereas at most f committee
         // members are.
@@ -258,11 +268,13 @@ impl State {
     /// share a correct member, so at least one member of that quorum then knows of every certified
     /// block.
     fn heard(&self, now: Instant, position: &OwnPosition<'_>) -> (usize, usize) {
-        let (seats, me) = (position.view.seats(), position.me);
+        let seats = position.view.seats();
+        let me = position.me;
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;
         let is_known = |member: &MemberId| {
             self.said.contains_key(member) || self.linked.get(member).is_some_and(is_silent)
         };
+
         let others: BTreeSet<MemberId> = seats.iter().map(|seat| seat.member).collect();
         let is_seated = others.contains(&me);
         let heard = others

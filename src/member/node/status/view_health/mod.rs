@@ -32,16 +32,19 @@ pub(crate) struct ViewHealth {
 impl ViewHealth {
     /// Processes a periodic report from the replica, and logs any change of the condition.
     pub(crate) fn update(&mut self, overview: &Overview, view: &View) {
-        let (sizes, now) = (view.sizes(), Instant::now());
+        let sizes = view.sizes();
+        let now = Instant::now();
         if overview.losses.reachable >= sizes.q {
             self.no_quorum_since = None;
         } else {
             self.no_quorum_since.get_or_insert(now);
         }
+
         let (condition, reason) = self.judge(overview, view);
         if condition == self.logged {
             return;
         }
+
         self.logged = condition;
         let reason = reason.unwrap_or_default();
         match condition {
@@ -65,8 +68,10 @@ impl ViewHealth {
         if view.id() != ViewId(overview.view) {
             return (Condition::Live, None); // The view is changing.
         }
+
         if losses.is_dead(&view.sizes()) {
-            let (count, who) = (losses.lost.len(), names(&losses.lost));
+            let count = losses.lost.len();
+            let who = names(&losses.lost);
             let why = format!(
                 "{count} of {n} seats have lost their keys ({who}). A quorum needs {q} seats \
                  (committee members) that can sign, so this view can never order another \
@@ -74,6 +79,7 @@ impl ViewHealth {
             );
             return (Condition::Dead, Some(why));
         }
+
         if self.convicted > f {
             let count = self.convicted;
             let why = format!(
@@ -84,13 +90,15 @@ impl ViewHealth {
             );
             return (Condition::Dead, Some(why));
         }
+
         let no_quorum_since = self.no_quorum_since.map(|since| since.elapsed());
         match no_quorum_since.filter(|long| *long >= STALLED_AFTER) {
             None => (Condition::Live, None),
             Some(long) => {
-                let (k, seconds) = (losses.reachable, long.as_secs());
+                let reachable = losses.reachable;
+                let seconds = long.as_secs();
                 let why = format!(
-                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. \
+                    "no quorum: {reachable} of {n} seats reachable, {q} needed, for {seconds} s. \
                      Start the members that are down, or fix this member's network \
                      connection. A seat is a place on the committee. To see which members are \
                      down, run consortium status"

@@ -98,13 +98,17 @@ pub(crate) fn held(
             Err(error) => return Err(error.into()),
         }
     }
-    let damaged = { snapshot_store.packs() }.forget_damaged(&|| !progress.is_ended())?;
+
+    let damaged = snapshot_store
+        .packs()
+        .forget_damaged(&|| !progress.is_ended())?;
     if damaged > 0 {
         tracing::warn!(
             damaged,
             "some segments on disk are damaged; fetching them again"
         );
     }
+
     let target: Option<Target> = read(folder, TARGET)?;
     let mut pages = Vec::new();
     if target.is_some() {
@@ -112,6 +116,7 @@ pub(crate) fn held(
             pages.push(page);
         }
     }
+
     Ok(Held {
         steps,
         target: target.map(Box::new),

@@ -84,6 +84,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
     let local = wanted(setup.data)?.unwrap_or_default();
     setup.progress.note(|told| told.height = Some(local));
     let snapshot_store = SnapshotStore::open(setup.data, &|| !setup.progress.is_ended())?;
+
     let (inputs, received) = sync_channel(INPUTS_MAX);
     let links = inputs.clone();
     let [a, b, c, d, e, f, g, h, ..] = setup.seed;
@@ -102,6 +103,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         move |frame| drop(inputs.send(Arrival::Frame(frame))), // fails only during shutdown
         move |event| drop(links.send(Arrival::Link(event))),
     )?;
+
     let me = MemberId::of(&setup.identity.public());
     let options = Options {
         me,
@@ -114,6 +116,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
     };
     let folder = setup.data.join(BOOTSTRAP);
     let machine = machine(options, &snapshot_store, &folder, setup.progress)?;
+
     let ended = thread::scope(|scope| {
         let mut driver = Driver {
             flusher: Some(PackFlusher::start(scope, snapshot_store.packs())),
@@ -134,10 +137,12 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
             refusing: BTreeSet::new(),
             is_over: false,
         };
+
         let ended = driver.run(prepared.notices, &received);
         driver.stop_flusher().and(ended)?;
         Ok(driver.state_sync.into_prefetched())
     });
+
     drop(received); // Unblock any network thread that is waiting for room.
     net.shutdown();
     ended
@@ -204,11 +209,13 @@ impl Driver<'_> {
     fn run(&mut self, notices: Vec<Notice>, received: &Receiver<Arrival>) -> Result<(), NodeError> {
         tracing::info!("fetching a checkpoint from the other members");
         self.report_progress();
+
         for notice in notices {
             self.state_sync
                 .tell_overlay(self.clock.now(), Command::Notice(notice));
         }
         self.state_sync.start(self.clock.now());
+
         loop {
             let now = self.clock.now();
             self.carry_out()?;
@@ -216,11 +223,13 @@ impl Driver<'_> {
                 self.state_sync.on_timer(self.clock.now(), timer);
                 self.carry_out()?;
             }
+
             self.report_progress();
             if self.is_over {
                 return Ok(());
             }
             self.progress.ensure_running()?;
+
             let wait = self
                 .timers
                 .next()
@@ -276,7 +285,9 @@ impl Driver<'_> {
                 reason: error.to_string(),
             },
         };
-        let (now, stock) = (self.clock.now(), self.snapshot_store);
+
+        let now = self.clock.now();
+        let stock = self.snapshot_store;
         while let Some(action) = self.state_sync.next_action(now, stock).map_err(failed)? {
             match action {
                 Action::Write(write) => self.write(write)?,
@@ -293,7 +304,8 @@ impl Driver<'_> {
     }
 
     fn write(&mut self, write: Write) -> Result<(), NodeError> {
-        let (store, folder) = (self.snapshot_store, &self.folder);
+        let store = self.snapshot_store;
+        let folder = &self.folder;
         match write {
             Write::Step(step) => snapshot_store::add_step(store, &step)?,
             Write::ForgetSteps(view) => forget_steps(view, view, store)?,
@@ -312,7 +324,8 @@ impl Driver<'_> {
             }
             Write::Proof(proof) => {
                 snapshot_store::certify(store, &proof)?;
-                let (height, bytes) = (proof.body.height, proof.body.bytes);
+                let height = proof.body.height;
+                let bytes = proof.body.bytes;
                 let tally = self.state_sync.machine().tally();
                 tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
             }
@@ -334,6 +347,7 @@ impl Driver<'_> {
         if self.quota.admit(self.clock.now(), who).is_err() {
             return; // It will ask again.
         }
+
         let server = Server {
             stock: self.snapshot_store,
             catalog: &self.snapshot_store.catalog(),
@@ -348,7 +362,9 @@ impl Driver<'_> {
 
     /// Sends a message, and returns the number of bytes that count towards the receiver's quota.
     fn send(&self, to: MemberId, message: &Message) -> usize {
-        if let (Message::Overlay(_), Some(overlay)) = (message, self.state_sync.overlay()) {
+        if matches!(message, Message::Overlay(_))
+            && let Some(overlay) = self.state_sync.overlay()
+        {
             send_overlay(
                 self.net,
                 to,
@@ -357,6 +373,7 @@ impl Driver<'_> {
             );
             return 0;
         }
+
         let frame = message.to_bytes();
         let bytes = frame.len();
         send(self.net, &[to], message, frame);
@@ -425,31 +442,37 @@ impl Driver<'_> {
 
     fn peers(&self, contacts: &[Contact]) -> Vec<net::Peer> {
         let mut peers = BTreeMap::new();
+
         // The saved list is used until we have verified a view that began after it was made.
         let opening = self.state_sync.machine().views().newest().view.opening();
         let saved = self
             .saved_contacts
             .iter()
-            .filter(|it| it.height >= opening.height);
+            .filter(|saved| saved.height >= opening.height);
         let saved = saved
-            .flat_map(|it| &it.members)
-            .map(|it| (it.identity, &it.name, &it.address));
+            .flat_map(|saved| &saved.members)
+            .map(|contact| (contact.identity, &contact.name, &contact.address));
         let verified = contacts
             .iter()
-            .map(|it| (it.identity, &it.name, &it.address));
+            .map(|contact| (contact.identity, &contact.name, &contact.address));
+
         for (key, name, address) in verified.chain(saved) {
-            let id = MemberId::of(&key);
-            let (address, id) = (
-                self.neighbours.address_of(&id, name, address).to_owned(),
-                id.0,
-            );
+            let member = MemberId::of(&key);
+            let address = self
+                .neighbours
+                .address_of(&member, name, address)
+                .to_owned();
+            let id = member.0;
             peers.insert(id, net::Peer { id, key, address });
         }
+
         for observer in &self.neighbours.observers {
-            let (id, key) = (MemberId::of(&observer.key).0, observer.key);
+            let id = MemberId::of(&observer.key).0;
+            let key = observer.key;
             let address = observer.address.clone();
             peers.entry(id).or_insert(net::Peer { id, key, address });
         }
+
         peers.remove(&self.me.0);
         peers.into_values().collect()
     }
@@ -458,6 +481,7 @@ impl Driver<'_> {
     fn report_progress(&mut self) {
         let view = self.state_sync.machine().views().newest().view.id();
         self.progress.note(|told| told.view = Some(view));
+
         let Some(assembler) = self.state_sync.machine().gathering() else {
             return;
         };
@@ -465,10 +489,12 @@ impl Driver<'_> {
         if self.logged_at.elapsed() < PROGRESS_EVERY || self.progress.is_shown() {
             return;
         }
+
         let tally = assembler.tally();
         let seconds = self.logged_at.elapsed().as_secs_f64();
         let rate = gained(self.logged_bytes, tally.bytes_received) as f64 / seconds / 1e6;
-        (self.logged_at, self.logged_bytes) = (Instant::now(), tally.bytes_received);
+        self.logged_at = Instant::now();
+        self.logged_bytes = tally.bytes_received;
         tracing::info!(
             segments = tally.segments_held,
             of = tally.segments,

@@ -42,6 +42,7 @@ impl<'scope> PackFlusher<'scope> {
         if self.bytes < SYNC_BYTES {
             return true;
         }
+
         self.bytes = 0;
         !matches!(
             self.requests.try_send(()),
