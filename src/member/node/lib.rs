@@ -19,8 +19,9 @@
 //! 8. Starting and stopping: `start`, `launch`, and then `compat` and `testing`.
 //!
 //! Invariants:
-//! - One thread owns the replica.
+//! - Only one thread at a time runs the replica. Enforced by `Turns`.
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
+//!   Enforced by `SaveBarrier`.
 
 #[doc(hidden)]
 pub mod access;

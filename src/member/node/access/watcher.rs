@@ -4,9 +4,12 @@
 //! and also if a file is replaced through a symbolic link, as certificate managers do.
 //!
 //! Invariants:
-//! - If a file cannot be loaded, what was loaded before stays in force.
+//! - If a file cannot be loaded, what was loaded before stays in force. Tested by
+//!   `a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails`.
 //! - Credentials are required as soon as there is a token file, even if it cannot be loaded.
-//! - A problem is logged when it appears, and not again while it lasts.
+//!   Enforced by `load_tokens`.
+//! - A problem is logged when it appears, and not again while it lasts. Tested by
+//!   `a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

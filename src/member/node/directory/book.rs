@@ -5,8 +5,10 @@
 //!
 //! Invariants:
 //! - A statement is added only if the current identity of the company that it concerns signed it.
-//! - There is at most one statement for each key that the ledger has named.
-//! - A grant counts only while its key has the name that it had when the grant was signed.
+//!   Tested by `only_a_newer_grant_of_the_clients_own_member_changes_its_scopes`.
+//! - There is at most one statement for each key that the ledger has named. Enforced by `Book`.
+//! - A grant counts only while its key has the name that it had when the grant was signed. Tested
+//!   by `a_grant_does_not_outlive_its_naming_or_its_ledger`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,8 +5,9 @@
 //! and relays them, so they outlast the disk of the member that signed them. `book` decides which
 //! statements count, `gossip` spreads them, and `state` applies them.
 //!
-//! Invariant: frames go only to peers that report that they know them, because earlier releases
-//! count an unknown frame as a fault.
+//! Invariants:
+//! - A frame goes only to a peer that has sent such a frame or reports that it knows them, because
+//!   earlier releases count an unknown frame as a fault. Enforced by `capable_peers`.
 
 mod book;
 mod gossip;

@@ -9,7 +9,9 @@
 //! value that arrives after the `forget` is therefore rejected, and a value that arrives just
 //! before it is erased when the key is settled.
 //!
-//! Invariant: a file belongs to a version whose size class admits its value.
+//! Invariants:
+//! - A file belongs to a version whose size class admits its value. Tested by
+//!   `a_value_is_stored_only_for_a_version_whose_size_class_admits_it`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,10 @@
 //!
 //! Invariants:
 //! - A value of a version is never erased merely because the state lacks it. The state may lag, and
-//!   a directory that was set aside is the operator's safety copy.
-//! - No symbolic link leads the sweep into another directory.
+//!   a directory that was set aside is the operator's safety copy. Tested by
+//!   `a_value_that_the_state_lacks_is_kept`.
+//! - No symbolic link leads the sweep into another directory. Tested by
+//!   `a_symbolic_link_is_not_followed`.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -238,4 +240,72 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
         .flatten()
         .map(|entry| entry.path());
     paths.filter(is_aside).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use consortium_application::Application;
+    use consortium_application::records::Records;
+
+    use super::*;
+
+    /// Stores a value under `number` in the directory `values`, and returns the path of its file.
+    fn store(values: &Path, number: u64) -> PathBuf {
+        let salted = Salted {
+            key: "p/a".into(),
+            salt: [1; 32],
+            value: "value".into(),
+        };
+        let files = Files(values.into());
+        files.write(number, &salted).expect("a disk");
+
+        let name = Name::Value(number, salted.digest());
+        files.path(&Place::of(&salted.key), name)
+    }
+
+    /// Sweeps the directory `values` for a member whose state is empty.
+    fn sweep(values: &Path, kind: Kind) {
+        let data = tempfile::tempdir().expect("a directory");
+        let state = Records::new().reader();
+        let files = Files(data.path().join(FOLDER));
+        let holdings = Holdings::new(files, Box::new(move || Arc::clone(&state)));
+
+        let mut sweep = Sweep {
+            files: Files(values.into()),
+            kind,
+            left: Vec::new(),
+            idle: Duration::ZERO,
+            next: Instant::now(),
+        };
+        sweep.advance(&holdings).expect("a disk");
+    }
+
+    #[test]
+    fn a_value_that_the_state_lacks_is_kept() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let values = dir.path().join("values");
+        let file = store(&values, 1);
+
+        for kind in [Kind::Versions, Kind::Foreign] {
+            sweep(&values, kind);
+            assert!(file.exists());
+        }
+    }
+
+    #[test]
+    fn a_symbolic_link_is_not_followed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let values = dir.path().join("values");
+        let file = store(&values, 0);
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink(&values, &link).expect("a link");
+
+        sweep(&link, Kind::Proposed);
+        assert!(file.exists());
+
+        sweep(&values, Kind::Proposed);
+        assert!(!file.exists(), "no agreement has this value");
+    }
 }

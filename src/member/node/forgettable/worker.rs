@@ -7,9 +7,11 @@
 //! in each step.
 //!
 //! Invariants:
-//! - All keys are checked after a start and after a queue overflowed.
-//! - A member that lags fetches nothing, because it may not know what was forgotten.
-//! - No member receives more than its share of bytes and time.
+//! - All keys are checked after a start and after a queue overflowed. Enforced by `sweep_on`.
+//! - A member that lags requests no value of a version, because it may not know what was forgotten.
+//!   Enforced by `ask`.
+//! - A peer that has used up its share of bytes and time is not served again in the same second.
+//!   Enforced by `on_frame`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

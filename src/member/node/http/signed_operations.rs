@@ -1,13 +1,15 @@
 //! Signs JSON operations on behalf of HTTP callers that have no key of their own.
 //!
 //! Invariants:
-//! - The transaction's sequence number is derived from the caller's `id` and the signing
-//!   key. If several members share that key, a caller can retry at any of them without executing
-//!   the operation twice.
-//! - The expiry marks the transaction as having an id exactly if the caller gave one.
+//! - The transaction's sequence number is derived from the caller's `id` and the signing key. If
+//!   several members share that key, a caller can retry at any of them without executing the
+//!   operation twice. Tested by `the_same_key_and_id_give_the_same_sequence_number`.
+//! - The expiry marks the transaction as having an id exactly if the caller gave one. Tested by
+//!   `only_an_id_gets_a_rounded_expiry`.
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
-//!   operation that contains such a value is not signed.
-//! - Nothing that only a reader of a confidential space may sign is signed for a caller.
+//!   operation that contains such a value is not signed. Enforced by `check_forgettable`.
+//! - Nothing that only a reader of a confidential space may sign is signed for a caller. Enforced
+//!   by `sign_with`.
 
 use consortium_api::{self as api, Refusal};
 use consortium_application::Service;
@@ -153,6 +155,18 @@ fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_same_key_and_id_give_the_same_sequence_number() {
+        let number = |seed, id| {
+            let key = SecretKey::from_seed([seed; 32]).public();
+            sequence(&key, Some(id)).expect("an id needs no randomness")
+        };
+
+        assert_eq!(number(1, "a"), number(1, "a"));
+        assert_ne!(number(1, "a"), number(1, "b"));
+        assert_ne!(number(1, "a"), number(2, "a"));
+    }
 
     #[test]
     fn only_an_id_gets_a_rounded_expiry() {

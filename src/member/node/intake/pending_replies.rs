@@ -10,7 +10,9 @@
 //!
 //! Invariants:
 //! - A submission is answered at most once. Enforced by `PendingReply`.
-//! - A response never claims a stage that has not been reached.
+//! - A response never claims a stage that has not been reached. Tested by
+//!   `submissions_that_share_transactions_are_each_answered_when_all_of_theirs_are_ordered`. Tested
+//!   by `a_stalled_log_stops_neither_timers_nor_the_network`.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};

@@ -7,10 +7,10 @@
 //! the driver, which knows whether a quorum still needs them.
 //!
 //! Invariants:
-//! - Only verified inputs reach the replica.
-//! - One peer's frames on one connection stay in order.
+//! - Only verified inputs reach the replica. Enforced by `check_frames`. Enforced by `admit`.
+//! - One peer's frames on one connection stay in order. Enforced by `on_frame`.
 //! - Every queue is bounded. If a queue is full, a peer has to wait and a client is told that we
-//!   are busy.
+//!   are busy. Enforced by `IntakeThreads`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -4,8 +4,10 @@
 //! state from disk, and then starts the threads.
 //!
 //! Invariants:
-//! - No vote is sent before the consensus key is bound to its log.
-//! - The data is fully checked before the first of the member's threads starts.
+//! - No vote is sent before the consensus key is bound to its log. Enforced by
+//!   `start_with_progress`.
+//! - The state is recovered and checked before the threads of the running member start. Enforced by
+//!   `start_with_progress`.
 
 pub(crate) mod launch;
 pub(crate) mod member_files;

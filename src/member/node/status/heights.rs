@@ -1,8 +1,9 @@
 //! Tracks the heights from which the members' lags are calculated.
 //!
 //! Invariants:
-//! - Only a verified certificate raises the height against which lags are measured.
-//! - What a peer claims affects only that peer's own entry.
+//! - Only a verified certificate raises the height against which lags are measured. Tested by
+//!   `only_certified_heights_become_due_and_only_after_the_grace_period`.
+//! - What a peer claims affects only that peer's own entry. Enforced by `on_mentioned`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

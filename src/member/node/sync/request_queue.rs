@@ -5,9 +5,12 @@
 //! again.
 //!
 //! Invariants:
-//! - One member cannot fill the queue.
-//! - A member that has exceeded its bandwidth does not delay the others.
-//! - If a new member restarts its bootstrap, its earlier requests are discarded.
+//! - One member cannot fill the queue. Tested by
+//!   `one_member_fills_no_queue_and_its_place_is_free_again_once_it_was_heard`.
+//! - A member that has exceeded its bandwidth does not delay the others. Tested by
+//!   `who_has_to_wait_holds_nobody_back_and_loses_nothing`.
+//! - If a new member restarts its bootstrap, its earlier requests are discarded. Tested by
+//!   `who_begins_anew_is_not_given_what_it_asked_before`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};

@@ -11,7 +11,9 @@
 //!
 //! Invariants:
 //! - Nothing that a former member sends reaches the replica, the overlay or the forgettable values.
-//! - Only `serve` and the notice in `frames` send anything to a former member.
+//!   Tested by `a_former_member_can_only_ask_for_blocks_and_batches`.
+//! - Only `serve` and the notice in `frames` send anything to a former member. Tested by
+//!   `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
 
 pub(crate) mod frames;
 pub(crate) mod own;

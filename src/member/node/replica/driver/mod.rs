@@ -5,9 +5,11 @@
 //! therefore share one disk sync and one wake-up. `turns` decides which thread runs a turn.
 //!
 //! Invariants (see `machine` and `host::save_barrier`):
-//! - Outputs are executed in order.
+//! - Messages and events are released in order, except that bulk messages may overtake. Tested by
+//!   `bulk_overtakes_and_votes_do_not`.
 //! - An output waits until the log records before it are durable. Only bulk messages are exempt.
-//! - A failed log write stops the member, and is never retried.
+//!   Tested by `nothing_after_a_save_leaves_before_it_is_durable`.
+//! - A failed log write stops the member, and is never retried. Enforced by `own_turn`.
 
 mod deferred;
 mod links;

@@ -7,8 +7,10 @@
 //!
 //! Invariants:
 //! - An unverified vote never reaches the replica, so it is never counted or stored as evidence.
-//! - A member can replace only its own surplus votes, and only those at decided heights.
-//! - At most three votes are kept for each committee member.
+//!   Tested by `a_late_vote_is_shown_to_its_signer_only_if_it_is_valid`.
+//! - A member can replace only its own surplus votes, and only those at decided heights. Tested by
+//!   `a_kept_vote_is_released_before_any_input_for_which_it_could_matter`.
+//! - At most three votes are kept for each committee member. Enforced by `SurplusVotes`.
 
 use std::collections::BTreeMap;
 

@@ -8,12 +8,14 @@
 //! can work in parallel with it.
 //!
 //! Invariants:
-//! - One turn runs at a time, and every queued input is seen by a turn.
+//! - One turn runs at a time, and every queued input is seen by a turn. Enforced by `Turns`.
 //! - A turn never syncs the log or runs the application, so neither can delay a timer or the
 //!   network. It does sync a small file on rare occasions, such as an upgrade or our removal.
+//!   Tested by `a_stalled_log_stops_neither_timers_nor_the_network`.
 //! - Only the `replica` thread waits for a turn or for the notifier's queue. Any thread that runs a
-//!   turn would wait if the queue of the log, the executor or another worker were full.
-//! - No turn starts after the driver has found a reason to stop.
+//!   turn would wait if the queue of the log, the executor or another worker were full. Enforced by
+//!   `help_with_turns`. Enforced by `pass_deferred`.
+//! - No turn starts after the driver has found a reason to stop. Asserted in `turn`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -170,6 +172,8 @@ impl Turns {
     }
 
     fn turn(&self, state: &mut State, runner: Runner) -> Result<Drained, LogError> {
+        assert!(state.outcome.is_none(), "no turn may follow a stop");
+
         self.has_input.swap(false, Ordering::SeqCst);
         let drained = state.driver.turn(&state.sources, runner);
         let is_quiet = state.driver.ports.is_quiet && !matches!(drained, Ok(Drained::More));
