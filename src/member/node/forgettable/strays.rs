@@ -6,8 +6,10 @@
 //!
 //! Invariants:
 //! - A value of a version is never erased merely because the state lacks it. The state may lag, and
-//!   a directory that was set aside is the operator's safety copy.
-//! - No symbolic link leads the sweep into another directory.
+//!   a directory that was set aside is the operator's safety copy. Tested by
+//!   `a_value_that_the_state_lacks_is_kept`.
+//! - No symbolic link leads the sweep into another directory. Tested by
+//!   `a_symbolic_link_is_not_followed`.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -70,6 +72,7 @@ impl Strays {
             all.push((aside.join(FOLDER), versions));
             all.push((aside.join(PROPOSED_FOLDER), Kind::Proposed));
         }
+
         let sweep = |(path, kind)| Sweep {
             files: Files(path),
             kind,
@@ -87,11 +90,14 @@ impl Strays {
     /// Continues the sweep of one directory, and looks for missing values of open agreements.
     pub(super) fn step(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
         self.ask(holdings, net)?;
+
         self.sweeps.rotate_left(1);
         let now = Instant::now();
         let mut sweeps = self.sweeps.iter_mut();
-        let due = sweeps.find(|it| !it.left.is_empty() || it.next <= now);
-        due.map_or(Ok(()), |sweep| sweep.advance(holdings))
+        match sweeps.find(|sweep| !sweep.left.is_empty() || sweep.next <= now) {
+            Some(sweep) => sweep.advance(holdings),
+            None => Ok(()),
+        }
     }
 
     /// Asks a peer for missing values of open agreements, if it is time for that.
@@ -100,14 +106,17 @@ impl Strays {
             return Ok(());
         }
         self.asked = Instant::now();
+
         let requests = holdings
             .proposed
             .requests(&*holdings.state(), &mut self.sought)?;
         if requests.is_empty() {
             return Ok(());
         }
+
         // A fixed order of peers could coincide with the order of the pages.
-        let (peers, random) = (net.connected(), RandomState::new().hash_one(()) as usize);
+        let peers = net.connected();
+        let random = RandomState::new().hash_one(()) as usize;
         if let Some(peer) = peers.get(random % peers.len().max(1)) {
             for request in requests {
                 net.send(*peer, Lane::Bulk, request.to_bytes());
@@ -121,16 +130,18 @@ impl Sweep {
     fn advance(&mut self, holdings: &Holdings) -> io::Result<()> {
         let began = Instant::now();
         if self.left.is_empty() {
-            (self.idle, self.next) = (Duration::ZERO, began + PAUSE);
+            self.idle = Duration::ZERO;
+            self.next = began + PAUSE;
             if is_directory(&self.files.0) {
                 let places = self
                     .files
                     .places()
-                    .filter_map(|it| it.map(Result::ok).transpose());
+                    .filter_map(|place| place.map(Result::ok).transpose());
                 self.left = places.collect::<io::Result<_>>()?;
             }
             self.idle = began.elapsed();
         }
+
         while let Some(place) = self.left.pop() {
             let visited = Instant::now();
             if !self.visit(holdings, &place)? {
@@ -140,6 +151,7 @@ impl Sweep {
                 break;
             }
         }
+
         self.next = Instant::now() + PAUSE.max(self.idle * IDLE_FACTOR);
         Ok(())
     }
@@ -151,11 +163,12 @@ impl Sweep {
         if !folders().all(is_directory) {
             return Ok(false);
         }
+
         let mut is_empty = true;
         for name in self.files.names(place)? {
-            let is_file = fs::symlink_metadata(self.files.path(place, name));
+            let metadata = fs::symlink_metadata(self.files.path(place, name));
             let is_obsolete = match name {
-                _ if !is_file.is_ok_and(|it| it.is_file()) => false,
+                _ if !metadata.is_ok_and(|metadata| metadata.is_file()) => false,
                 Name::Value(number, digest) => match self.files.read(place, number, digest) {
                     Ok(Some(salted)) => self.is_obsolete(holdings, number, &salted)?,
                     Ok(None) => true,
@@ -165,15 +178,19 @@ impl Sweep {
                 },
                 Name::Floor(_) | Name::Work => true,
             };
+
             if is_obsolete && !work.is_symlink() {
                 let _lock = holdings.proposed.lock();
                 self.files.erase(place, name)?;
             }
             is_empty &= is_obsolete;
         }
+
         let _lock = holdings.proposed.lock();
         // This fails for a directory that still has a file.
-        folders().for_each(|folder| drop(fs::remove_dir(folder)));
+        for folder in folders() {
+            fs::remove_dir(folder).ok();
+        }
         Ok(is_empty)
     }
 
@@ -185,21 +202,22 @@ impl Sweep {
         if self.kind == Kind::Proposed && is_proposed(&*state, &salted.key, &salted.digest()) {
             return Ok(false);
         }
+
         if matches!(holdings.take(salted)?, Found::Held(()) | Found::Forgotten) {
             return Ok(true);
         }
+
         Ok(match self.kind {
             Kind::Proposed => state.height() >= number,
-            Kind::Versions => {
-                StandIns::of(&*state, &salted.key).is_some_and(|it| number < it.floor())
-            }
+            Kind::Versions => StandIns::of(&*state, &salted.key)
+                .is_some_and(|stand_ins| number < stand_ins.floor()),
             Kind::Foreign => false,
         })
     }
 }
 
 fn is_directory(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok_and(|it| it.is_dir())
+    fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir())
 }
 
 /// Returns the directories `DATA.replaced-N`. If `data` is a link, they are next to its target.
@@ -212,9 +230,82 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
     let is_aside = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_prefix(&start));
-        number.is_some_and(|it| it.parse::<u32>().is_ok()) && is_directory(path)
+        number.is_some_and(|number| number.parse::<u32>().is_ok()) && is_directory(path)
     };
+
     let entries = data.parent().and_then(|parent| fs::read_dir(parent).ok());
-    let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
+    let paths = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     paths.filter(is_aside).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use consortium_application::Application;
+    use consortium_application::records::Records;
+
+    use super::*;
+
+    /// Stores a value under `number` in the directory `values`, and returns the path of its file.
+    fn store(values: &Path, number: u64) -> PathBuf {
+        let salted = Salted {
+            key: "p/a".into(),
+            salt: [1; 32],
+            value: "value".into(),
+        };
+        let files = Files(values.into());
+        files.write(number, &salted).expect("a disk");
+
+        let name = Name::Value(number, salted.digest());
+        files.path(&Place::of(&salted.key), name)
+    }
+
+    /// Sweeps the directory `values` for a member whose state is empty.
+    fn sweep(values: &Path, kind: Kind) {
+        let data = tempfile::tempdir().expect("a directory");
+        let state = Records::new().reader();
+        let files = Files(data.path().join(FOLDER));
+        let holdings = Holdings::new(files, Box::new(move || Arc::clone(&state)));
+
+        let mut sweep = Sweep {
+            files: Files(values.into()),
+            kind,
+            left: Vec::new(),
+            idle: Duration::ZERO,
+            next: Instant::now(),
+        };
+        sweep.advance(&holdings).expect("a disk");
+    }
+
+    #[test]
+    fn a_value_that_the_state_lacks_is_kept() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let values = dir.path().join("values");
+        let file = store(&values, 1);
+
+        for kind in [Kind::Versions, Kind::Foreign] {
+            sweep(&values, kind);
+            assert!(file.exists());
+        }
+    }
+
+    #[test]
+    fn a_symbolic_link_is_not_followed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let values = dir.path().join("values");
+        let file = store(&values, 0);
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink(&values, &link).expect("a link");
+
+        sweep(&link, Kind::Proposed);
+        assert!(file.exists());
+
+        sweep(&values, Kind::Proposed);
+        assert!(!file.exists(), "no agreement has this value");
+    }
 }

@@ -1,8 +1,9 @@
 //! Tracks the heights from which the members' lags are calculated.
 //!
 //! Invariants:
-//! - Only a verified certificate raises the height against which lags are measured.
-//! - What a peer claims affects only that peer's own entry.
+//! - Only a verified certificate raises the height against which lags are measured. Tested by
+//!   `only_certified_heights_become_due_and_only_after_the_grace_period`.
+//! - What a peer claims affects only that peer's own entry. Enforced by `on_mentioned`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -60,6 +61,7 @@ impl Heights {
         let Input::Message { from, message } = input else {
             return;
         };
+
         if let Some(height) = proved(message).map(|ballot| ballot.height) {
             self.on_certified(now, height);
             self.on_mentioned(*from, height);
@@ -74,6 +76,7 @@ impl Heights {
         if height <= state.known.certified {
             return;
         }
+
         state.known.certified = height;
         state.expire(now);
         match state.recent.back_mut() {

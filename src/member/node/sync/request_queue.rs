@@ -5,9 +5,12 @@
 //! again.
 //!
 //! Invariants:
-//! - One member cannot fill the queue.
-//! - A member that has exceeded its bandwidth does not delay the others.
-//! - If a new member restarts its bootstrap, its earlier requests are discarded.
+//! - One member cannot fill the queue. Tested by
+//!   `one_member_fills_no_queue_and_its_place_is_free_again_once_it_was_heard`.
+//! - A member that has exceeded its bandwidth does not delay the others. Tested by
+//!   `who_has_to_wait_holds_nobody_back_and_loses_nothing`.
+//! - If a new member restarts its bootstrap, its earlier requests are discarded. Tested by
+//!   `who_begins_anew_is_not_given_what_it_asked_before`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -102,6 +105,7 @@ impl RequestSender {
                 waiting.all += 1;
                 return;
             }
+
             if *count == 0 {
                 waiting.of.remove(&member);
             }
@@ -122,6 +126,7 @@ impl RequestQueue {
             while let Ok((member, request)) = self.requests.try_recv() {
                 self.enqueue(member, request);
             }
+
             let mut wait: Option<Duration> = None;
             for member in self.turns() {
                 match may(member) {
@@ -129,6 +134,7 @@ impl RequestQueue {
                     Err(span) => wait = Some(wait.map_or(span, |wait| wait.min(span))),
                 }
             }
+
             let received = match wait {
                 Some(wait) => self.requests.recv_timeout(wait),
                 None => self.requests.recv().map_err(RecvTimeoutError::from),
@@ -149,6 +155,7 @@ impl RequestQueue {
                 .map_or(0, |by_member| by_member.len());
             self.waiting.with(|waiting| waiting.left(member, before));
         }
+
         self.by_member
             .entry(member)
             .or_default()
@@ -174,6 +181,7 @@ impl RequestQueue {
         if by_member.is_empty() {
             self.by_member.remove(&member);
         }
+
         self.last = Some(member);
         self.waiting.with(|waiting| waiting.left(member, 1));
         (member, sync_request)

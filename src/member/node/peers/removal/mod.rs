@@ -11,7 +11,9 @@
 //!
 //! Invariants:
 //! - Nothing that a former member sends reaches the replica, the overlay or the forgettable values.
-//! - Only `serve` and the notice in `frames` send anything to a former member.
+//!   Tested by `a_former_member_can_only_ask_for_blocks_and_batches`.
+//! - Only `serve` and the notice in `frames` send anything to a former member. Tested by
+//!   `a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks`.
 
 pub(crate) mod frames;
 pub(crate) mod own;
@@ -57,9 +59,11 @@ impl Removal {
         if is_member(register, member) {
             return None;
         }
+
         let entries = register.audit().entries().map(|(_, entry)| entry);
         let entries: Vec<&Entry> = entries.collect();
         let is_about = |entry: &Entry| entry.member == Some(*member);
+
         // Find the member's latest admission, which is the last audit entry that certifies its key.
         // The membership ended at the first removal after that entry. Any later removal only
         // withdrew an invitation to rejoin. If we used its height, the former member could read
@@ -68,6 +72,7 @@ impl Removal {
         let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
         let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;
         let dropped = since.iter().position(drops)?;
+
         Some(Self {
             height: since[dropped].height,
             cause: cause(&since[..dropped], member).unwrap_or(Cause::Unknown),
@@ -92,7 +97,9 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         );
         ends && entry.member == Some(*member)
     })?;
-    let (entry, earlier) = (entries[position], &entries[..position]);
+
+    let entry = entries[position];
+    let earlier = &entries[..position];
     let vote = |entry: &&Entry| {
         let Deed::Ballot(ballot, Say::Passed) = entry.deed else {
             return None;
@@ -100,6 +107,7 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         let passed = entry.height;
         Some(Cause::Vote { ballot, passed })
     };
+
     if let Deed::Convicted(fault) = entry.deed {
         let height = entry.height;
         return Some(Cause::Evidence { fault, height });
@@ -113,6 +121,7 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         let about_replacement = earlier.iter().filter(|other| other.member == entry.by);
         return about_replacement.rev().find_map(vote);
     }
+
     let heir = earlier.iter().rev().find_map(|other| {
         let Deed::Identity(heir) = other.deed else {
             return None;

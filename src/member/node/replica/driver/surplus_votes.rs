@@ -7,8 +7,10 @@
 //!
 //! Invariants:
 //! - An unverified vote never reaches the replica, so it is never counted or stored as evidence.
-//! - A member can replace only its own surplus votes, and only those at decided heights.
-//! - At most three votes are kept for each committee member.
+//!   Tested by `a_late_vote_is_shown_to_its_signer_only_if_it_is_valid`.
+//! - A member can replace only its own surplus votes, and only those at decided heights. Tested by
+//!   `a_kept_vote_is_released_before_any_input_for_which_it_could_matter`.
+//! - At most three votes are kept for each committee member. Enforced by `SurplusVotes`.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +46,11 @@ impl SurplusVotes {
     ) -> Option<UnverifiedVote> {
         let held = self.0.get(&(from, kind))?;
         let is_open = kind == Kind::Write && held.ballot().height > decided;
-        is_open.then(|| self.0.remove(&(from, kind)))?
+        if !is_open {
+            return None;
+        }
+
+        self.0.remove(&(from, kind))
     }
 
     /// Removes and returns the votes that the replica must see before `input`.
@@ -82,6 +88,7 @@ impl SurplusVotes {
             | Input::Command(Command::Disconnected(from)) => from,
             Input::Message { .. } | Input::Command(_) | Input::Timer(_) => return Vec::new(),
         };
+
         let kinds = [Kind::Write, Kind::Accept, Kind::Persist].into_iter();
         kinds
             .filter_map(|kind| self.0.remove(&(*member, kind)))

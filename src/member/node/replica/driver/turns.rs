@@ -8,12 +8,14 @@
 //! can work in parallel with it.
 //!
 //! Invariants:
-//! - One turn runs at a time, and every queued input is seen by a turn.
+//! - One turn runs at a time, and every queued input is seen by a turn. Enforced by `Turns`.
 //! - A turn never syncs the log or runs the application, so neither can delay a timer or the
 //!   network. It does sync a small file on rare occasions, such as an upgrade or our removal.
+//!   Tested by `a_stalled_log_stops_neither_timers_nor_the_network`.
 //! - Only the `replica` thread waits for a turn or for the notifier's queue. Any thread that runs a
-//!   turn would wait if the queue of the log, the executor or another worker were full.
-//! - No turn starts after the driver has found a reason to stop.
+//!   turn would wait if the queue of the log, the executor or another worker were full. Enforced by
+//!   `help_with_turns`. Enforced by `pass_deferred`.
+//! - No turn starts after the driver has found a reason to stop. Asserted in `turn`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -82,6 +84,7 @@ impl Driver {
     pub(crate) fn run(mut self, sources: Sources, wakeup: &Arc<Wakeup>) -> Result<(), LogError> {
         wakeup.own();
         self.start();
+
         let turns = Arc::new(Turns {
             state: Mutex::new(Some(State {
                 driver: self,
@@ -96,6 +99,7 @@ impl Driver {
         });
         let shared: Arc<dyn SharedWork> = turns.clone();
         wakeup.share(Arc::downgrade(&shared));
+
         let _stop = Stop(&turns);
         loop {
             match turns.own_turn() {
@@ -137,6 +141,7 @@ impl Turns {
             .lock()
             .expect("an earlier turn must not have panicked");
         let state = state.as_mut().expect("only this thread stops the driver");
+
         let drained = match state.outcome.take() {
             Some(outcome) => outcome.map(|()| Drained::End),
             None => self.turn(state, Runner::Owner),
@@ -145,6 +150,7 @@ impl Turns {
             // The driver is unlocked for a moment before it is dropped.
             state.outcome = Some(Ok(()));
         }
+
         match drained {
             Ok(Drained::Some | Drained::More) => {
                 state.wakes_at = Time(0);
@@ -166,6 +172,8 @@ impl Turns {
     }
 
     fn turn(&self, state: &mut State, runner: Runner) -> Result<Drained, LogError> {
+        assert!(state.outcome.is_none(), "no turn may follow a stop");
+
         self.has_input.swap(false, Ordering::SeqCst);
         let drained = state.driver.turn(&state.sources, runner);
         let is_quiet = state.driver.ports.is_quiet && !matches!(drained, Ok(Drained::More));
@@ -193,16 +201,19 @@ impl Turns {
             let Some(state) = locked.as_mut().filter(|state| state.outcome.is_none()) else {
                 return false;
             };
+
             match self.turn(state, Runner::Helper) {
                 Ok(Drained::Some | Drained::Nothing | Drained::More) => {}
                 Ok(Drained::End) => state.outcome = Some(Ok(())),
                 Err(error) => state.outcome = Some(Err(error)),
             }
+
             state.was_helped = true;
             let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
             state.wakes_at = sooner.unwrap_or(state.wakes_at);
             let must_hand_over = state.outcome.is_some() || !self.is_light();
             drop(locked);
+
             if sooner.is_some() {
                 self.wakeup.wake();
             }
