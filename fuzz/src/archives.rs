@@ -20,8 +20,8 @@ use crate::budget::{Budget, Cost};
 use crate::fixture::{self, GENESIS};
 use crate::{Run, Target, input};
 
-// These modules are private to `consortium-offline`, so their source files are included
-// directly. This works because they depend only on public types.
+// These modules are private to `consortium-offline` and `consortium-datadir`, so their source files
+// are included directly. This works because they depend only on public types.
 #[path = "../../src/member/datadir/books/anchor.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod anchor;

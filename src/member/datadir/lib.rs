@@ -9,7 +9,8 @@
 //! |---|---|
 //! | The settings in `member.toml` | [`config`] |
 //! | The identity key and the consensus keys | [`keys`] |
-//! | The genesis file, and the state of an earlier ledger | [`read_genesis`], [`predecessor_state`] |
+//! | The genesis file | [`read_genesis`] |
+//! | The state that a ledger inherits from an earlier one | [`predecessor_state`] |
 //! | The last known members, in `members.json` | [`contacts`] |
 //! | The operator's secret for the HTTP API | [`access`] |
 //! | The index of the log, the local database and the snapshots | [`store`] |

@@ -1,25 +1,33 @@
 //! A member as a process, which drives the replica with real disks, sockets, threads and clocks.
 //!
 //! [`run`] runs the member in a directory together with its HTTP API. [`Node::start`] starts one
-//! without HTTP, and a [`Handle`] gives access to it. `messages` describes the threads and their
-//! queues.
+//! without HTTP, and a [`Handle`] gives access to it. The files in that directory are defined in
+//! [`consortium_datadir`], and this crate has only what a running member needs.
 //!
-//! A module imports only from modules that come before it in this order:
+//! A module imports only from the modules above it in this table:
 //!
-//! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`, `links`,
-//!    `unverified_vote`, `engine_name`.
-//! 2. Files: `config`, `contacts`, `keys`, `identity`, `predecessor_state`, `store`.
-//! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
-//! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`,
-//!    `trusted_time`.
-//! 5. Threads: `intake`, `overlay`, `forgettable` with `books`, `directory`, `sync`, `replica`.
-//! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
-//!    `single_member`.
-//! 7. Access to a running member: `handle`, `http`, `http_server`, `access`.
-//! 8. Starting and stopping: `start`, `launch`, and then `compat` and `testing`.
+//! | Module | Subject |
+//! |---|---|
+//! | `threads` | The list of threads, and the messages and queues between them |
+//! | `peers` | Which peers the member connects to, and how it treats removed members |
+//! | `status` | What the threads publish about the member, and the progress of its startup |
+//! | `clock` | The monotonic clock, timers, and the check that the date is plausible |
+//! | `jobs` | The reports of `share`, `apply`, `archive` and `deliver` |
+//! | `intake` | Verifying frames and submissions, and the clients that wait for a result |
+//! | `overlay` | The files and the thread of the gossip overlay |
+//! | `forgettable` | Storing, fetching and erasing forgettable values |
+//! | `directory` | The members' API addresses, and the scopes of their clients |
+//! | `sync` | Fetching a checkpoint, and serving stored data to other members |
+//! | `replica` | The driver of the replica, and the threads that execute its outputs |
+//! | `recovery` | Rebuilding the state from the data directory at startup |
+//! | `handle` | The in-process interface to a running member |
+//! | `access` | The certificate and the tokens that protect the HTTP API |
+//! | `http` | The responses of the HTTP API, including health checks and metrics |
+//! | `start` | Checking the member's files, starting its threads, and shutting down |
 //!
 //! Invariants:
-//! - One thread owns the replica.
+//! - Only one thread runs the replica at a time. Under load that is the `replica` thread, but while
+//!   the ledger is quiet, the threads that bring inputs take turns (`replica::driver::turns`).
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
 
 #[doc(hidden)]

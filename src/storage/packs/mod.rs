@@ -2,8 +2,8 @@
 //!
 //! Consecutive snapshots share most of their segments, so each segment is stored once under its
 //! digest. Segments are appended to pack files (see `record` for the format), and an in-memory
-//! index is rebuilt from the record headers at startup. `node::store::snapshot_store` tracks which
-//! segments each snapshot uses.
+//! index is rebuilt from the record headers at startup. `datadir::store::snapshot_store` tracks
+//! which segments each snapshot uses.
 //!
 //! Invariants:
 //! - A pack is append-only, and only the process that created it writes to it. Bytes after its last

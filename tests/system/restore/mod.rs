@@ -3,7 +3,7 @@
 //! Source: `docs/operate/recover.md`. In: folders that go for good.
 //! Out: what the members say, a ledger that goes on with everything that was put.
 //! Holds: every value that was acknowledged is read from the successor.
-//! Elsewhere: the state file (`node::recovery::predecessor_state`), members that come
+//! Elsewhere: the state file (`datadir::predecessor_state`), members that come
 //! back (`views.rs`).
 
 mod business;

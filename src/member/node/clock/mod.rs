@@ -2,6 +2,9 @@
 //!
 //! Timers use the monotonic clock, so setting the system time does not affect them. Only timestamps
 //! follow the wall clock.
+//!
+//! `timers` holds the deadlines of one state machine, and `trusted_time` decides whether the wall
+//! clock is plausible.
 
 pub(crate) mod timers;
 pub mod trusted_time;

@@ -1,6 +1,6 @@
-//! The thread that owns the replica, and the threads that execute its outputs.
+//! The driver that runs the replica, and the threads that execute its outputs.
 //!
-//! `node::messages` describes the queues between them.
+//! `threads::messages` describes the queues between them.
 
 pub(super) mod caught_up;
 pub(super) mod checkpointer;

@@ -1,4 +1,4 @@
-//! Moves a running member to its next identity key (see `keys::succession` for the files).
+//! Moves a running member to its next identity key (`datadir::keys::succession` has the files).
 //!
 //! The ledger treats the new identity as a member that joins the next committee, and the old one as
 //! a member that leaves. A small committee needs both at once: the old one must vote until its view

@@ -1,4 +1,4 @@
-//! Applies the choice of links (`node::links`) to the network, the overlay and the member's status.
+//! Applies the choice of links (`peers::links`) to the network, the overlay and the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 

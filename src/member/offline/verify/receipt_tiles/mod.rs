@@ -7,7 +7,7 @@
 //!
 //! The levels are checked from the top down, because each full tile must hash to one entry in the
 //! tile above it. Below a tile that differs, only the shape of the rows is checked.
-//! `store::receipt_tiles` describes the layout.
+//! `datadir::store::receipt_tiles` describes the layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
