@@ -199,8 +199,12 @@ const VOTE_TAGS: &[&str] = &[
 // The rules
 
 #[test]
-fn the_modules_of_node_do_not_import_each_other_in_a_circle() {
-    fail(import_cycle("node", &SOURCES).into_iter());
+fn the_modules_of_node_and_datadir_do_not_import_each_other_in_a_circle() {
+    for home in ["node", "datadir"] {
+        let has_files = SOURCES.iter().any(|s| s.home() == Some(home));
+        assert!(has_files, "the crate {home} has moved");
+        fail(import_cycle(home, &SOURCES).into_iter());
+    }
 }
 
 #[test]
