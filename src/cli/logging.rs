@@ -224,17 +224,21 @@ mod tests {
     #[test]
     fn every_module_with_a_target_exists() {
         let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        for (module, _) in TARGETS.iter().filter(|(module, _)| module.contains("::")) {
+        // A crate is either directly in `src`, or in the directory of a family such as `member`.
+        let entries = fs::read_dir(&src).expect("the source directory");
+        let mut parents: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        parents.push(src);
+
+        for (module, _) in TARGETS {
             let path = module
-                .replace("consortium::", "")
                 .replace("consortium_replica", "consortium")
                 .replace("consortium_", "")
                 .replace("::", "/");
-            let path = src.join(path);
-            assert!(
-                path.is_dir() || path.with_extension("rs").is_file(),
-                "{module} has moved"
-            );
+            let exists = parents.iter().any(|parent| {
+                let path = parent.join(&path);
+                path.is_dir() || path.with_extension("rs").is_file()
+            });
+            assert!(exists, "{module} has moved");
         }
     }
 }
