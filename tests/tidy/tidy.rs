@@ -36,6 +36,9 @@ const DETERMINISTIC: &[&str] = &[
     "rules",
 ];
 
+/// The crates whose top-level modules may not import each other in a cycle.
+const ACYCLIC: [&str; 2] = ["node", "datadir"];
+
 const COLUMNS_MAX: usize = 100;
 
 /// Clocks and system randomness, which deterministic crates may not use even in their tests.
@@ -204,8 +207,10 @@ const VOTE_TAGS: &[&str] = &[
 // The rules
 
 #[test]
-fn the_modules_of_node_do_not_import_each_other_in_a_circle() {
-    fail(import_cycle("node", &SOURCES).into_iter());
+fn the_modules_of_node_and_datadir_do_not_import_each_other_in_a_circle() {
+    for home in ACYCLIC {
+        fail(import_cycle(home, &SOURCES).into_iter());
+    }
 }
 
 /// A rule that selects files by path would otherwise check nothing after they have moved.
