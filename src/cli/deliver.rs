@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir::has_keys;
 use consortium_deliver::{
-    Command, Halt, Plan, Receiver, Report, Selection, Standing, Store, StoreError, Webhook,
+    Command, DeliveryStatus, Halt, Plan, Receiver, Report, Selection, Store, StoreError, Webhook,
     WebhookError,
 };
 
@@ -281,7 +281,7 @@ impl Report for Job {
         say(format!("note: {}", terminal::line(text)));
     }
 
-    fn standing(&self, standing: &Standing) {
+    fn standing(&self, standing: &DeliveryStatus) {
         self.problem(standing.problem.clone());
         self.gauge("blocked_seconds", standing.blocked_for.as_secs());
         if let Some(lag) = standing.lag {

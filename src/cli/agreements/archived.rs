@@ -12,7 +12,7 @@ use crate::cli::confidential::explain;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, say};
 use crate::cli::reads::archive::Archive;
-use crate::cli::reads::source::Source;
+use crate::cli::reads::source::ReadSource;
 use crate::cli::signing::Signing;
 use crate::client::confidential::Opener;
 use crate::crypto::Digest;
@@ -36,7 +36,7 @@ pub(super) async fn run(
     };
 
     let chain = archive.genesis.chain();
-    let source = Source::Archive(Box::new(archive));
+    let source = ReadSource::Archive(Box::new(archive));
 
     if let Some(path) = proof {
         let page = source.first(query).await?;

@@ -16,8 +16,8 @@ use consortium_api::Role;
 use consortium_bench::etcd::{self, Etcd};
 use consortium_bench::report::{Baseline, Beside, Delay, Figures, Ratios, Report};
 use consortium_bench::{
-    BenchError, Flood, Keys, Ledger, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step, SubmitTo,
-    TempDir,
+    BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
+    SubmitTo, TempDir,
 };
 use consortium_datadir::member_dir::read_genesis;
 
@@ -334,7 +334,7 @@ impl Bench<'_> {
             }),
             None => None,
         };
-        let ledger = Ledger {
+        let ledger = LedgerTarget {
             apis: targets.apis(),
             genesis: targets.genesis.as_ref(),
             local: targets

@@ -4,16 +4,16 @@ use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
 use crate::cli::failure::Failure;
 use crate::cli::output::{say, table};
-use crate::cli::reads::source::Source;
+use crate::cli::reads::source::ReadSource;
 use crate::cli::records::{quota, show};
 use crate::cli::terminal;
 use crate::client::{AskError, Page, closing_query, dropped_at};
 
 /// Returns the closings that overlap `range`.
-pub(crate) async fn closings(source: &Source, range: Range) -> Result<Vec<Closing>, Failure> {
+pub(crate) async fn closings(source: &ReadSource, range: Range) -> Result<Vec<Closing>, Failure> {
     let query = Query::Closings(range).limited(LIMIT_MAX);
     let mut next = None;
-    if let Source::Members(reader) = source {
+    if let ReadSource::Members(reader) = source {
         let asked = reader
             .targets
             .asks()
@@ -79,7 +79,7 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
 
 /// Looks at the listing after `page`, which could not be read. If it is proved to begin in a closed
 /// prefix within the listed one, returns that closing, and a page from which to continue after it.
-pub(crate) async fn skip(source: &Source, page: &Page) -> Option<(Closing, Page)> {
+pub(crate) async fn skip(source: &ReadSource, page: &Page) -> Option<(Closing, Page)> {
     let next = page.query.after(&page.answer)?;
     let (Query::List(range, _) | Query::Diff(range, ..)) = &next else {
         return None;

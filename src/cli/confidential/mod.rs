@@ -25,7 +25,7 @@ use super::args::Common;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
-use super::reads::source::{ArchiveOption, Source};
+use super::reads::source::{ArchiveOption, ReadSource};
 use super::records::{key_of, show};
 use super::signing::{self, Signing};
 use super::target::Targets;
@@ -86,7 +86,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             source,
         } => {
             let key = key_of(key, *hex)?;
-            let source = Source::of_keys(common, source, true, &key).await?;
+            let source = ReadSource::of_keys(common, source, true, &key).await?;
             let reader = reader.required()?.of(common, &source, &key)?;
 
             let mut file = reader.disclose(&key, *version).await?;

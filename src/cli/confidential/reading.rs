@@ -16,7 +16,7 @@ use crate::blocks::{Chance, Genesis};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{say, short};
-use crate::cli::reads::source::Source;
+use crate::cli::reads::source::ReadSource;
 use crate::cli::reads::{GetArgs, Printed};
 use crate::cli::records::show;
 use crate::cli::signing::Signing;
@@ -99,7 +99,7 @@ impl ReadAs {
     pub(crate) fn of<'a>(
         &self,
         common: &Common,
-        source: &'a Source,
+        source: &'a ReadSource,
         prefix: &[u8],
     ) -> Result<Decrypter<'a>, Failure> {
         let secret = self.secret(common, source.genesis(), prefix)?;
@@ -133,7 +133,7 @@ pub(in crate::cli) async fn get(
         return Ok(None);
     }
 
-    let source = Source::of_keys(common, &args.source, false, key).await?;
+    let source = ReadSource::of_keys(common, &args.source, false, key).await?;
     let decrypter = args.reader.of(common, &source, key)?;
     if !decrypter.is_confidential(key).await? {
         return Ok(None);
@@ -169,28 +169,28 @@ pub(in crate::cli) async fn get(
     Ok(Some((printed, source.chance().await)))
 }
 
-impl Pages for &Source {
+impl Pages for &ReadSource {
     type Error = Failure;
 
     async fn first(&self, query: Query) -> Result<Page, Failure> {
-        Source::first(self, query).await
+        ReadSource::first(self, query).await
     }
 
     async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
-        Source::next(self, page).await
+        ReadSource::next(self, page).await
     }
 
     async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, Failure> {
         match self {
-            Source::Members(reader) => {
+            ReadSource::Members(reader) => {
                 let fetched = Fetched::ask(reader.targets.asks(), key, stand_in).await;
                 fetched.map_err(|error| reader.targets.request_failed(&error))
             }
-            Source::Archive(archive) => {
+            ReadSource::Archive(archive) => {
                 let envelope = archive.forgettable(key, stand_in)?;
                 Ok(envelope.map_or(Fetched::Absent, Fetched::Envelope))
             }
-            Source::Book(book) => book.forgettable(key, stand_in),
+            ReadSource::Book(book) => book.forgettable(key, stand_in),
         }
     }
 }
@@ -198,9 +198,9 @@ impl Pages for &Source {
 /// Reads pages and events, and decrypts what the named reader may read. Without a reader, it only
 /// keeps hidden names from being sent to the members.
 pub(crate) struct Decrypter<'a> {
-    source: &'a Source,
+    source: &'a ReadSource,
     /// `None` if the ledger cannot have confidential spaces, or they cannot be verified.
-    opener: Option<Opener<&'a Source>>,
+    opener: Option<Opener<&'a ReadSource>>,
     name: Option<String>,
     /// The hidden prefix that events must match.
     hidden: Option<Bytes>,
@@ -407,7 +407,7 @@ impl<'a> Decrypter<'a> {
             .map(|agreement| agreement.proposer.client))
     }
 
-    fn reader(&self) -> Option<&Opener<&'a Source>> {
+    fn reader(&self) -> Option<&Opener<&'a ReadSource>> {
         match self.name {
             Some(_) => self.opener.as_ref(),
             None => None,
@@ -424,7 +424,7 @@ impl<'a> Decrypter<'a> {
 
     async fn whole(
         &self,
-        opener: &Opener<&Source>,
+        opener: &Opener<&ReadSource>,
         query: Query,
         limit: Option<u64>,
     ) -> Result<Page, Failure> {

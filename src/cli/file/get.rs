@@ -15,7 +15,7 @@ use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
 use crate::cli::packaged;
-use crate::cli::reads::source::{ArchiveOption, Source};
+use crate::cli::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::records::show;
 use crate::cli::verify::attachment;
 use crate::client::Page;
@@ -103,7 +103,7 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
     }
 
     let key = Bytes::from(args.key.clone().unwrap_or_default());
-    let source = Source::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
+    let source = ReadSource::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), args.at)).await?;
 
@@ -138,7 +138,7 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
 /// Writes a proof that shows the document's value, even if the ledger has it only in a hidden form.
 async fn write_proof(
     path: &Path,
-    source: &Source,
+    source: &ReadSource,
     pages: &Decrypter<'_>,
     page: &Page,
     key: &Bytes,
@@ -150,7 +150,7 @@ async fn write_proof(
         source.complete(file.proof_mut()).await?;
         file.to_json()
     } else if digest_in(held).is_some() {
-        let Source::Members(reader) = source else {
+        let ReadSource::Members(reader) = source else {
             let what = "the proof of a forgettable document needs a running member";
             return Err(Failure::usage(what, "omit --archive or --proof"));
         };

@@ -23,7 +23,7 @@ use serde::Serialize;
 
 pub(super) use self::agreed::agreed;
 use self::proved::Progress;
-use self::source::{ArchiveOption, Source};
+use self::source::{ArchiveOption, ReadSource};
 pub(crate) use self::tail::{TailArgs, retained, tail};
 use super::args::{BlockArgs, Command, Common};
 use super::confidential::reading::{self, ReadAs};
@@ -175,9 +175,9 @@ async fn of_archive(
     key: &[u8],
     args: &GetArgs,
 ) -> Result<(Printed, Option<Chance>), Failure> {
-    let source = Source::of_keys(common, &args.source, true, key).await?;
+    let source = ReadSource::of_keys(common, &args.source, true, key).await?;
     let mut in_map = None;
-    if let Source::Archive(archive) = &source {
+    if let ReadSource::Archive(archive) = &source {
         in_map = archive.value(key)?;
     }
     let (proof, mut value) = match in_map {

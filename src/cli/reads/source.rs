@@ -29,14 +29,14 @@ pub(crate) struct ArchiveOption {
 }
 
 /// The members or the archive that a command reads.
-pub(crate) enum Source {
+pub(crate) enum ReadSource {
     Members(Box<Reader>),
     Archive(Box<Archive>),
     /// One closed prefix in an archive.
     Book(Box<Book>),
 }
 
-impl Source {
+impl ReadSource {
     /// Returns the archive in `from`, or else the members. If `is_certified` is set, the members'
     /// responses must be verifiable. An archive's always are.
     pub(crate) async fn find(
@@ -50,7 +50,7 @@ impl Source {
         })
     }
 
-    /// Like [`Source::find`], for a command that reads only keys that start with `prefix`. If the
+    /// Like [`ReadSource::find`], for a command that reads only keys that start with `prefix`. If the
     /// archive has them as closed books, no block needs to be executed.
     pub(crate) async fn of_keys(
         common: &Common,

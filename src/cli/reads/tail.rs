@@ -26,7 +26,7 @@ use super::super::spreadsheet::Separator;
 use super::super::target::{QUICK, Targets};
 use super::archive::Archive;
 use super::events::EventPrinter;
-use super::source::{ArchiveOption, Source};
+use super::source::{ArchiveOption, ReadSource};
 use super::{changes, proved};
 use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::{TABLES, Who};
@@ -147,7 +147,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     let mut source = None;
     let mut decrypter = None;
     if args.reader.concerns(&prefix) {
-        let source = source.insert(Source::find(common, &args.source, false).await?);
+        let source = source.insert(ReadSource::find(common, &args.source, false).await?);
         decrypter = Some(args.reader.of(common, source, &prefix)?);
     }
 

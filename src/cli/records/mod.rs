@@ -19,7 +19,7 @@ use super::args::Common;
 use super::confidential::reading::ReadAs;
 use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
-use super::reads::source::{ArchiveOption, Source};
+use super::reads::source::{ArchiveOption, ReadSource};
 use super::spreadsheet::Separator;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
@@ -126,9 +126,9 @@ impl Reading {
     }
 
     /// Returns the members or the archive that these options select for the keys under `prefix`.
-    async fn source(&self, common: &Common, prefix: &[u8]) -> Result<Source, Failure> {
+    async fn source(&self, common: &Common, prefix: &[u8]) -> Result<ReadSource, Failure> {
         let is_certified = self.certified || self.proof.is_some();
-        Source::of_keys(common, &self.source, is_certified, prefix).await
+        ReadSource::of_keys(common, &self.source, is_certified, prefix).await
     }
 
     /// Returns how many items to request after `count` have been received.

@@ -18,7 +18,7 @@ use super::super::failure::{Exit, Failure};
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say, warn};
 use super::super::reads::listing::Listing;
-use super::super::reads::source::{self, Source};
+use super::super::reads::source::{self, ReadSource};
 use super::super::reads::{Lookup, proved};
 use super::super::target::Targets;
 use super::{Reading, key_of, show};
@@ -65,7 +65,7 @@ impl Reader {
 /// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
 async fn print_all(
     common: &Common,
-    source: &Source,
+    source: &ReadSource,
     pages: &Decrypter<'_>,
     query: Query,
     how: &Reading,
@@ -136,7 +136,7 @@ struct Walked {
 /// Passes `page` and the pages after it to `visit`.
 async fn walk(
     common: &Common,
-    source: &Source,
+    source: &ReadSource,
     pages: &Decrypter<'_>,
     mut page: Page,
     how: &Reading,
@@ -189,7 +189,7 @@ async fn walk(
 
 /// Replaces the salted digests in `page` with their forgettable values. A digest stays if its value
 /// is missing, because one writer must not be able to block the export of a whole space.
-async fn reveal(source: &Source, page: &mut Page) -> Result<(), Failure> {
+async fn reveal(source: &ReadSource, page: &mut Page) -> Result<(), Failure> {
     let height = page.height;
     let reveal = async |Entry { key, version, .. }: &mut Entry| {
         let version = version
@@ -291,7 +291,7 @@ pub(super) async fn history(
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let key = key_of(&args.key, args.hex)?;
     let is_certified = args.certified || args.proof.is_some();
-    let source = Source::of_keys(common, &args.source, is_certified, &key).await?;
+    let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {

@@ -18,7 +18,7 @@ use super::super::confidential::spaces::{self, NewReaders, ReaderChanges, Reader
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
-use super::super::reads::source::Source;
+use super::super::reads::source::ReadSource;
 use super::super::rejection::rejection;
 use super::super::rules::revision::{Switch, as_stored};
 use super::super::rules::warnings::Access;
@@ -471,10 +471,10 @@ async fn prepare_rules(
 }
 
 /// Returns the members, and what they say about the revision of new rules.
-async fn members(common: &Common) -> Result<(Source, Option<Switch>), Failure> {
+async fn members(common: &Common) -> Result<(ReadSource, Option<Switch>), Failure> {
     let reader = Reader::find(common, false).await?;
     let switch = Switch::ask(&reader.targets).await;
-    Ok((Source::Members(Box::new(reader)), switch))
+    Ok((ReadSource::Members(Box::new(reader)), switch))
 }
 
 fn no_space() -> Failure {

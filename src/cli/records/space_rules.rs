@@ -15,7 +15,7 @@ use super::super::failure::Failure;
 use super::super::next_step::{Piece, next, on_ledger};
 use super::super::output::{self, Output, say};
 use super::super::reads::listing::Listing;
-use super::super::reads::source::Source;
+use super::super::reads::source::ReadSource;
 use super::super::rules::revision::Switch;
 use super::super::rules::warnings::{self, Access};
 use super::super::terminal;
@@ -62,7 +62,7 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     }
     listing.finish(source.chance().await)?;
 
-    if let Source::Members(reader) = &source
+    if let ReadSource::Members(reader) = &source
         && !sets.is_empty()
         && let Some(switch) = Switch::ask(&reader.targets).await
     {
@@ -85,13 +85,13 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
 
 /// Returns the rules of the space at `prefix`, if it has any, from a state as new as `listed`.
 async fn current(
-    source: &Source,
+    source: &ReadSource,
     prefix: &Bytes,
     listed: &Page,
 ) -> Result<Option<RuleVersion>, Failure> {
     let query = Query::Rules(prefix.clone(), None);
     let mut page = None;
-    if let Source::Members(reader) = source {
+    if let ReadSource::Members(reader) = source {
         match reader
             .targets
             .asks()
@@ -152,7 +152,7 @@ pub(super) async fn print_past(
 /// Prints `page`, and writes its proof if `how` asks for that.
 async fn start(
     common: &Common,
-    source: &Source,
+    source: &ReadSource,
     page: &Page,
     how: &Reading,
 ) -> Result<Listing, Failure> {
@@ -232,12 +232,12 @@ pub(super) fn access(space: &Space) -> Access<'_> {
 /// Prints the warnings about `rules` in the space `own`, which need not exist yet. If it
 /// does not, `hides_names` says whether it will hide the names of its keys.
 pub(super) async fn warn(
-    source: &Source,
+    source: &ReadSource,
     rules: &RuleSet,
     own: Access<'_>,
     hides_names: Option<bool>,
 ) -> Result<(), Failure> {
-    if let Source::Members(reader) = source {
+    if let ReadSource::Members(reader) = source {
         let members = reader.targets.asks();
         let found = members.rule_warnings(rules, own.prefix, hides_names, &reader.rules);
         for warning in found.await {

@@ -12,7 +12,7 @@ use consortium_rules::{Context, Reason, RuleSet, Steps, Stopped, Stored};
 
 use super::super::failure::Failure;
 use super::super::output::say;
-use super::super::reads::source::Source;
+use super::super::reads::source::ReadSource;
 use super::super::terminal;
 use crate::application::records::{Entry, LIMIT_MAX, Mode, Query, Range, Space, digest_in};
 use crate::client::Page;
@@ -146,7 +146,7 @@ pub(in crate::cli) struct Report {
 /// Warns about the entries of `space` that `rules` would freeze. Unless `is_thorough` is set, it
 /// tries a limited number. A failure to read them is reported too, but does not stop the command.
 pub(in crate::cli) async fn warn(
-    source: &Source,
+    source: &ReadSource,
     rules: &RuleSet,
     space: &Space,
     is_thorough: bool,
@@ -181,7 +181,7 @@ pub(in crate::cli) async fn warn(
 impl Report {
     async fn try_all(
         &mut self,
-        source: &Source,
+        source: &ReadSource,
         rules: &RuleSet,
         prefix: &Bytes,
     ) -> Result<(), Failure> {
@@ -203,7 +203,7 @@ impl Report {
 
     async fn try_one(
         &mut self,
-        source: &Source,
+        source: &ReadSource,
         rules: &RuleSet,
         entry: &Entry,
         write: &mut Rewrite,

@@ -31,7 +31,7 @@ use crate::client::{Client, Options};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::postgres::apply::{self, Checked, SqlOptions};
 use crate::postgres::share::{self, Choice};
-use crate::postgres::{Address, Halt, Ledger};
+use crate::postgres::{Address, Halt, LedgerReader};
 
 /// The arguments that both commands share.
 #[derive(Debug, Args)]
@@ -358,7 +358,7 @@ fn sql_options(args: &ApplyArgs, member: Option<String>) -> Result<SqlOptions, F
 /// Returns the way to report over HTTP, if there is a client `key` to sign the reports.
 fn remote(
     targets: &Targets,
-    ledger: &Ledger,
+    ledger: &LedgerReader,
     key: Option<&str>,
 ) -> Result<Option<Remote>, Failure> {
     let secret = key.map(client_key).transpose()?;
@@ -423,7 +423,7 @@ impl DatabaseArgs {
     }
 }
 
-fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
+fn ledger(common: &Common) -> Result<(Targets, LedgerReader), Failure> {
     let targets = Targets::find(common)?;
     let rules = targets.trust()?.clone();
     if targets.application() != records::PLUGIN.name {
@@ -437,7 +437,7 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
         ));
     }
 
-    let ledger = Ledger {
+    let ledger = LedgerReader {
         members: targets.asks().clone(),
         rules,
         keyring: None,

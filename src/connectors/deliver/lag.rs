@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use consortium_client::{Members, Rules, other_ledger};
 use tokio::time::{Instant, sleep};
 
-use crate::{Lag, Plan, Standing};
+use crate::{DeliveryStatus, Lag, Plan};
 
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
@@ -73,7 +73,7 @@ pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infa
                 Lag { age, transactions }
             });
 
-            Standing {
+            DeliveryStatus {
                 lag,
                 blocked_for: progress
                     .blocked_since

@@ -76,12 +76,12 @@ pub trait Report {
     fn note(&self, text: &str);
 
     /// Records a measurement, which is taken every few seconds.
-    fn standing(&self, standing: &Standing);
+    fn standing(&self, standing: &DeliveryStatus);
 }
 
 /// One measurement of a delivery.
 #[derive(Clone, Debug, Default)]
-pub struct Standing {
+pub struct DeliveryStatus {
     /// How far the delivery is behind the ledger, or `None` if no member has responded.
     pub lag: Option<Lag>,
     /// How long the current event or gap has been holding up the delivery.

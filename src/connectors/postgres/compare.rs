@@ -23,7 +23,7 @@ const CERTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The members to query, and the rules for verifying their responses.
 #[derive(Clone)]
-pub struct Ledger {
+pub struct LedgerReader {
     /// The members to read from.
     pub members: Members,
     /// The rules that responses are verified against.
@@ -46,7 +46,7 @@ pub(super) type Opened = Result<(String, Bytes), String>;
 
 /// The entries under a key prefix as they are stored, which are fetched one page at a time.
 pub(super) struct StoredEntries {
-    ledger: Ledger,
+    ledger: LedgerReader,
     state: State,
     next: Option<Query>,
     entries: VecDeque<(Bytes, Version)>,
@@ -71,7 +71,7 @@ impl State {
     }
 }
 
-impl Ledger {
+impl LedgerReader {
     /// Runs `query`, retrying until the response is from a state that is recent enough.
     pub(super) async fn page(&self, query: &Query, state: State) -> Result<Page, Halt> {
         let (State::Since(height) | State::At(height)) = state;

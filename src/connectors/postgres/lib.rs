@@ -19,7 +19,7 @@ mod pgoutput;
 mod replication;
 pub mod share;
 
-pub use self::compare::Ledger;
+pub use self::compare::LedgerReader;
 pub use self::connect::Address;
 pub use self::halt::Halt;
 pub use self::lag::{Applying, Lag, Report, Sharing};

@@ -30,7 +30,7 @@ const CHECKPOINT_POLL: Duration = Duration::from_millis(250);
 const FLOOD_MARGIN: Duration = Duration::from_millis(300);
 
 /// The running ledger to measure.
-pub struct Ledger<'a> {
+pub struct LedgerTarget<'a> {
     pub apis: Vec<Api>,
     pub genesis: Option<&'a Genesis>,
     /// The members whose processes and directories are known to be on this machine.
@@ -53,11 +53,11 @@ pub enum SubmitTo {
 pub struct Flood {
     /// The number of transactions in flight.
     pub clients: u32,
-    /// The members' addresses. They must not share connections with those of the [`Ledger`].
+    /// The members' addresses. They must not share connections with those of the [`LedgerTarget`].
     pub apis: Vec<Api>,
 }
 
-impl<'a> Ledger<'a> {
+impl<'a> LedgerTarget<'a> {
     /// Applies `load`, and then checks that each acknowledged transaction executed exactly once.
     pub fn measure(
         self,

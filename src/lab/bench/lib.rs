@@ -28,7 +28,7 @@ mod workload;
 use futures_util::future::LocalBoxFuture;
 
 pub use self::error::BenchError;
-pub use self::ledger::{Flood, Ledger, SubmitTo};
+pub use self::ledger::{Flood, LedgerTarget, SubmitTo};
 pub use self::load::{Load, Pace, Progress};
 pub use self::profile::{Profile, Step};
 pub use self::relay::Relay;

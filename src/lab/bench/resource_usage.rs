@@ -10,7 +10,7 @@ use consortium_client::Api;
 use futures_util::future::join_all;
 
 use super::threads::{self, Threads};
-use crate::Ledger;
+use crate::LedgerTarget;
 
 /// The length of a clock tick in `/proc`. Linux always reports 100 ticks per second to user space.
 pub(crate) const TICK_US: f64 = 10_000.0;
@@ -56,7 +56,7 @@ pub(crate) struct Reading {
 }
 
 impl Gauge {
-    pub(crate) fn of(ledger: &Ledger<'_>) -> Self {
+    pub(crate) fn of(ledger: &LedgerTarget<'_>) -> Self {
         let known = ledger.local.iter();
         // A recorded process id may be stale, so check that it still belongs to a `start` command.
         let runs = |pid: &u32| {

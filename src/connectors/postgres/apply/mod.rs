@@ -53,7 +53,7 @@ pub use self::sql::{SqlOptions, table_for};
 pub use self::table::Condition;
 use self::watch::Applied;
 use self::writer::Writer;
-use super::compare::Ledger;
+use super::compare::LedgerReader;
 use super::halt::{persist, plain};
 use super::{Address, Halt, Report};
 
@@ -69,7 +69,7 @@ pub struct Plan<'a> {
     /// The destination database.
     pub address: Address,
     /// The members to read from, and the rules for verifying their responses.
-    pub ledger: Ledger,
+    pub ledger: LedgerReader,
     /// The members and audiences whose tables are excluded (`--except`).
     pub excepted: BTreeSet<String>,
     /// The database schemas that the operator has chosen, by member (`--schema`).

@@ -8,7 +8,7 @@ use consortium_application::records::{Query, Range};
 use consortium_tables::{audience_of, split_owner};
 
 use super::super::Halt;
-use super::super::compare::{Ledger, State};
+use super::super::compare::{LedgerReader, State};
 use super::source::SourceSession;
 
 /// Selects the names that no running `share` has locked, and whether each has a slot.
@@ -26,7 +26,7 @@ fn member_of(owner: &str) -> &str {
 }
 
 /// Returns all audiences of the member of `owner`, as `MEMBER/AUDIENCE`.
-pub(super) async fn audiences(ledger: &Ledger, owner: &str) -> Result<Vec<String>, Halt> {
+pub(super) async fn audiences(ledger: &LedgerReader, owner: &str) -> Result<Vec<String>, Halt> {
     let prefix = format!("_private/{}/_tables/", member_of(owner));
     let mut found = Vec::new();
     let mut next = Some(Query::Spaces(Range::of(prefix)));

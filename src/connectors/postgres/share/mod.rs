@@ -66,7 +66,7 @@ use self::outbox::Backlog;
 pub use self::restriction::Restriction;
 use self::source::SourceSession;
 use self::watch::Poll;
-use super::compare::Ledger;
+use super::compare::LedgerReader;
 use super::halt::persist;
 use super::lag::Milestones;
 use super::{Address, Halt, Report};
@@ -103,7 +103,7 @@ pub struct Plan<'a> {
     /// The readers of the audience (`--for`), if there is one.
     pub readers: Vec<Who>,
     /// The members to read from, and the rules for verifying their responses.
-    pub ledger: Ledger,
+    pub ledger: LedgerReader,
     /// The ledger client, which signs as the owner or as one of the owner's clients. It sends one
     /// signed group of transactions at a time, so that the operations stay in order.
     pub client: Client,
@@ -176,7 +176,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 /// Drops the slot and the publications that `share` created. Returns whether any of them existed.
 pub async fn end(
     address: &Address,
-    ledger: &Ledger,
+    ledger: &LedgerReader,
     owner: &str,
     report: &dyn Report,
 ) -> Result<bool, Halt> {

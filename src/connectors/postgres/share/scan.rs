@@ -23,7 +23,7 @@ use tokio_postgres::types::{PgLsn, Type};
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 
 use super::super::Halt;
-use super::super::compare::{Ledger, State};
+use super::super::compare::{LedgerReader, State};
 use super::super::connect::quoted;
 use super::catalog::Part;
 use super::obstacles::Obstacle;
@@ -113,7 +113,7 @@ pub(super) struct ScannedRow(SimpleQueryRow);
 /// The state that all scanners of a process share.
 pub(super) struct Scanners {
     source: SourceSession,
-    ledger: Ledger,
+    ledger: LedgerReader,
     owner: String,
     turns: Semaphore,
     findings: mpsc::Sender<Finding>,
@@ -178,7 +178,7 @@ impl Scanners {
     /// `source` must be a session that nothing else uses.
     pub(super) async fn new(
         source: SourceSession,
-        ledger: &Ledger,
+        ledger: &LedgerReader,
         owner: &str,
     ) -> Result<(Arc<Self>, mpsc::Receiver<Finding>), Halt> {
         // Without these settings, the planner may read a whole table or index to find a few pages.

@@ -14,7 +14,7 @@ use consortium_confidential::Names;
 use consortium_tables::{Place, Schema, space_of};
 
 use super::super::Halt;
-use super::super::compare::{Ledger, State};
+use super::super::compare::{LedgerReader, State};
 use super::super::connect::quoted;
 use super::super::halt::plain;
 use super::Plan;
@@ -164,7 +164,7 @@ pub(super) async fn of_new_tables(
         }
     }
 
-    let ledger = Ledger {
+    let ledger = LedgerReader {
         keyring: Some(Keyring::new(&plan.client, None)),
         ..plan.ledger.clone()
     };
@@ -261,7 +261,7 @@ impl Protection {
 /// Returns the tables of `audience`, or `None` if our key cannot read all of its space. The whole
 /// space is read because its keys are hidden, and a renamed table's earlier name is unknown.
 async fn entries_of(
-    ledger: &Ledger,
+    ledger: &LedgerReader,
     source: &SourceSession,
     audience: &str,
 ) -> Result<Option<Entries>, Halt> {

@@ -19,7 +19,7 @@ use tokio_postgres::types::Type;
 use super::row::{NO_READER, as_text, hex};
 use super::{json, problem_of};
 use crate::compare::State;
-use crate::{Halt, Ledger};
+use crate::{Halt, LedgerReader};
 
 const FORGETTABLE: &str =
     "the agreement has a forgettable value, which only `consortium agreement show` displays";
@@ -280,7 +280,7 @@ pub(super) async fn expire(client: &Client, time_us: u64) -> Result<(), Halt> {
 /// Lists the open agreements of `member` from the height `floor` on, and looks up what has become
 /// of the others that the table shows as open.
 pub(super) async fn reload(
-    ledger: &Ledger,
+    ledger: &LedgerReader,
     client: &Client,
     member: &str,
     floor: u64,

@@ -16,7 +16,7 @@ use tokio_postgres::types::Type;
 use super::row::{Row, as_text};
 use super::table::{Table, retry};
 use crate::compare::State;
-use crate::{Halt, Ledger};
+use crate::{Halt, LedgerReader};
 
 /// For how long, and at what interval, the first page is requested again if its state is too old.
 const RECENT_WITHIN: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 
 /// The pages of one listing. It skips the closed prefixes that no member serves.
 pub(super) struct Listing<'a> {
-    ledger: &'a Ledger,
+    ledger: &'a LedgerReader,
     /// The page that [`Listing::take`] returns next.
     page: Option<Page>,
     /// The state that is listed.
@@ -44,7 +44,7 @@ pub(super) struct Taken {
 impl<'a> Listing<'a> {
     /// Lists `prefix` in a state that is not older than `recent`, as of the height `at` if given.
     pub(super) async fn start(
-        ledger: &'a Ledger,
+        ledger: &'a LedgerReader,
         prefix: &str,
         recent: &Page,
         at: Option<u64>,
@@ -102,7 +102,7 @@ impl<'a> Listing<'a> {
 
     /// Fetches the page that follows `before`.
     pub(super) async fn advance(&mut self, mut before: Page) -> Result<(), Halt> {
-        let Ledger { members, rules, .. } = self.ledger;
+        let LedgerReader { members, rules, .. } = self.ledger;
         while let Some(query) = before.query.after(&before.answer) {
             match members.next_page(&before, rules).await {
                 Ok(page) => {

@@ -16,7 +16,7 @@ use tokio_postgres::Row;
 use crate::apply::sql::problem_of;
 use crate::compare::State;
 use crate::halt::plain;
-use crate::{Halt, Ledger};
+use crate::{Halt, LedgerReader};
 
 /// The columns of `consortium.requests` that [`Request::of`] reads.
 pub(super) const COLUMNS: &str =
@@ -107,7 +107,7 @@ impl Request {
     /// in a state of at least the height `floor`.
     pub(super) async fn operation(
         &self,
-        ledger: &Ledger,
+        ledger: &LedgerReader,
         keyring: &Keyring,
         floor: u64,
     ) -> Result<Bytes, Unsent> {
@@ -174,7 +174,7 @@ impl Arguments {
 
 /// Returns the acceptance of an agreement, after the same checks as in `Keyring::accept`.
 async fn accept(
-    ledger: &Ledger,
+    ledger: &LedgerReader,
     keyring: &Keyring,
     id: Digest,
     floor: u64,

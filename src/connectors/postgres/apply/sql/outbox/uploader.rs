@@ -18,7 +18,7 @@ use super::request::{COLUMNS, Request, Unsent};
 use crate::apply::Plan;
 use crate::apply::sql::Signals;
 use crate::compare::State;
-use crate::{Halt, Ledger};
+use crate::{Halt, LedgerReader};
 
 /// The pause before a failed upload is repeated, and between checks if nothing wakes the task.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -79,7 +79,7 @@ pub(in crate::apply::sql) async fn upload(
     }
 }
 
-async fn upload_one(ledger: &Ledger, keyring: &Keyring, row: &Row) -> Result<(), Unsent> {
+async fn upload_one(ledger: &LedgerReader, keyring: &Keyring, row: &Row) -> Result<(), Unsent> {
     let request = Request::of(row);
     let executed = row.get("executed");
     let height = Height(row.get::<_, i64>("height").cast_unsigned());
