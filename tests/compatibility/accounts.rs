@@ -1,7 +1,7 @@
 //! A ledger of accounts with transfers, on the state of the key-value machine.
 //!
 //! A program written against the first format, of commit c4c1c58. It is never changed, so that the
-//! compiler holds what programs of others rely on; `tests/compatibility.rs` runs it.
+//! compiler holds what programs of others rely on; `tests/compatibility/` runs it.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 //!
 //! Source: `docs/use/postgres.md`. In: SQL, words. Out: what stands in the copies, what is said.
 //! Elsewhere: half an hour of faults, and figures (`examples/campaign`); the README's walk
-//! (`tests/system/docs.rs`).
+//! (`tests/system/docs/`).
 #![cfg(feature = "postgres")]
 
 use std::path::Path;

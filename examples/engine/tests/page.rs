@@ -1,7 +1,7 @@
 //! Runs the commands of the page about writing an engine, with the program of this package.
 //!
 //! The page is `docs/use/write-an-engine.md`.
-//! `tests/system/docs.rs` explains how the blocks of a page are run.
+//! `tests/system/docs/` explains how the blocks of a page are run.
 
 use std::fs;
 use std::path::Path;

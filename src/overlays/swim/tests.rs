@@ -1,4 +1,4 @@
-//! One member of `swim`, given packets that are made by hand. Whole groups: `lab/swim/tests.rs`.
+//! One member of `swim`, given packets that are made by hand. Whole groups: `experiments/swim/tests.rs`.
 
 use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Digest, Domain, PublicKey, Signature};
