@@ -1,4 +1,4 @@
-//! One member of `swim`, given packets that are made by hand. Whole groups: `experiments/swim/tests.rs`.
+//! Tests of one member of `swim`. Those of whole groups are in `experiments/swim/tests.rs`.
 
 use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Digest, Domain, PublicKey, Signature};
