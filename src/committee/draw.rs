@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - No member gets two seats. Tested by `a_seat_goes_to_the_first_free_member_of_its_ring`.
+//!   Asserted in `draw`.
 //! - The result depends only on the seed, the member IDs, their weights and the number of seats,
 //!   and not on the order of the input. Tested by
 //!   `a_committee_is_the_same_for_every_order_of_the_list`.
@@ -159,7 +160,9 @@ impl Candidates {
         let mut committee = Vec::with_capacity(seats);
         for ring in (0..).take(seats.min(free.len())) {
             let index = earliest(seed, ring, &free);
-            committee.push(free.swap_remove(index).member);
+            let member = free.swap_remove(index).member;
+            assert!(!committee.contains(&member), "no member may get two seats");
+            committee.push(member);
         }
 
         assert_eq!(

@@ -18,7 +18,8 @@
 //!   `sign`.
 //! - No vote or STOP-DATA is signed after the log has been found to be rolled back. Enforced by
 //!   `check_floor`. Tested by
-//!   `a_voter_whose_log_was_rolled_back_signs_nothing_and_its_record_says_so_for_good`.
+//!   `a_voter_whose_log_was_rolled_back_signs_nothing_and_its_record_says_so_for_good`. Asserted in
+//!   `sign`.
 
 use bytes::Bytes;
 use consortium_crypto::internal::vouch;

@@ -201,6 +201,10 @@ impl Core {
             self.is_synchronised || self.bound.is_empty(),
             "only the current term's SYNC may bind a height"
         );
+        assert!(
+            self.recall.lapse().is_none() || self.voter.is_none(),
+            "a member whose log was rolled back must not keep its voter"
+        );
 
         if let Some(voter) = &self.voter
             && !mutants::is(Mutant::LockLowered)

@@ -456,12 +456,17 @@ impl Ordering {
 
     /// Passes an event to the `normal` machine, and enables or disables voting to match its state.
     fn normal(&mut self, now: Time, event: &normal::Event, out: &mut Outbox<Self>) {
+        let was_failed = matches!(self.normal_state(), NormalState::Failed {});
         let mut scene = self.core.scene(now, out);
         #[cfg(test)]
         let before = self.normal.state().name();
         self.normal.handle_with_context(event, &mut scene);
         #[cfg(test)]
         tests::edges::saw(before, &|| format!("{event:?}"), self.state());
+        assert!(
+            !was_failed || matches!(self.normal_state(), NormalState::Failed {}),
+            "a failed member must not resume"
+        );
 
         let may_vote = self.normal_state().votes();
         if may_vote == self.core.may_vote {
@@ -608,11 +613,16 @@ impl Ordering {
     }
 
     fn generate(&mut self, event: &view::Event) {
+        let was_over = matches!(self.generation.state(), view::State::Over {});
         #[cfg(test)]
         let before = self.generation.state().name();
         self.generation.handle(event);
         #[cfg(test)]
         tests::edges::saw(before, &|| format!("{event:?}"), self.view_state().0);
+        assert!(
+            !was_over || matches!(self.generation.state(), view::State::Over {}),
+            "a view that is over must not resume"
+        );
     }
 
     /// Handles a change in the connection to the committee member `seat`. `is_up` is true if the

@@ -9,7 +9,8 @@
 //! - Only the states `follower`, `leader` and `checkpointing` send WRITE and ACCEPT. Asserted in
 //!   `save_before`.
 //! - `failed` is final. Tested by
-//!   `every_pair_of_the_normal_machine_has_an_outcome_and_its_picture_is_true`.
+//!   `every_pair_of_the_normal_machine_has_an_outcome_and_its_picture_is_true`. Asserted in
+//!   `normal`.
 //! - An event that does not apply in the current state is ignored and counted. Enforced by
 //!   `running`.
 //!

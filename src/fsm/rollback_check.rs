@@ -13,7 +13,7 @@
 //! - We sign no new vote or STOP-DATA until a quorum, including us, has responded. A newly created
 //!   key is exempt. Asserted in `save_before`. Asserted in `install`.
 //! - After a rollback is detected, we do not vote again in this view, even after a restart. Tested
-//!   by `a_log_that_was_rolled_back_signs_nothing_any_more`.
+//!   by `a_log_that_was_rolled_back_signs_nothing_any_more`. Asserted in `assert_invariants`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

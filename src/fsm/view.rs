@@ -13,7 +13,8 @@
 //!   Enforced by `take`.
 //! - The deadline is a block height, so it does not depend on clocks. Enforced by `Assembly`.
 //! - `over` is final. Tested by
-//!   `every_pair_of_the_view_machine_has_an_outcome_and_its_picture_is_true`.
+//!   `every_pair_of_the_view_machine_has_an_outcome_and_its_picture_is_true`. Asserted in
+//!   `generate`.
 //!
 //! A test checks that this table lists exactly the transitions that change the state:
 //!

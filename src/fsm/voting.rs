@@ -86,7 +86,8 @@ impl Scene<'_> {
             return self.fault(vote.seat, None);
         }
 
-        // The first proposal of a term stands. A second one proves that the leader equivocates.
+        // Only the first proposal of a term counts. A different one proves that the leader
+        // equivocates.
         let instance = self.instance(ballot.height);
         match instance.propose(vote.clone()) {
             Counted::Conflict(votes) => return self.fault(vote.seat, Some(votes)),

@@ -10,7 +10,7 @@
 //! - A leaf never moves or changes after it is appended. Tested by
 //!   `every_tree_up_to_seventy_leaves_agrees_with_the_definition`.
 //! - Only the roots of complete subtrees are stored, so a stored node never changes. Enforced by
-//!   `append_with`.
+//!   `append_with`. Asserted in `put`.
 
 mod group;
 mod several;

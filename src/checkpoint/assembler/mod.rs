@@ -17,7 +17,8 @@
 //!   the manifest. Enforced by `restore_page`. Enforced by `segment`.
 //! - A segment that is already held is never requested. Asserted in `choose`.
 //! - A server that sends invalid data is banned. Enforced by `convict`.
-//! - The requests and bytes outstanding at each server are bounded. Enforced by `room`.
+//! - The requests and bytes outstanding at each server are bounded. Enforced by `room`. Asserted in
+//!   `ask`.
 
 mod bits;
 mod contract;
