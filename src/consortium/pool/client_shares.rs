@@ -16,7 +16,7 @@
 //!   batches that are restored from the log are exempt. Asserted in `admit`.
 //! - A client within its fair share is never rejected because of other clients. Tested by
 //!   `nobody_within_its_fair_share_is_refused_for_what_others_have`.
-//! - Each submission is counted once, from its admission until it is released. Enforced by
+//! - Each submission is counted once, from its admission until it is released. Asserted in
 //!   `account`.
 
 use std::collections::btree_map::Entry;
@@ -319,9 +319,8 @@ impl Admitted {
     }
 
     fn account(&mut self, name: GroupName, held: Account) {
-        if self.groups.insert(name, held).is_some() {
-            return;
-        }
+        let before = self.groups.insert(name, held);
+        assert!(before.is_none(), "a submission must not be counted twice");
 
         self.express_count += usize::from(held.is_express);
         let tally = self.tally_mut(held.class);

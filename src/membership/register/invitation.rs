@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - A key that was invited under a name can join under no other, and likewise for an address.
-//!   Tested by `a_key_that_was_invited_under_a_name_joins_under_no_other`. Tested by
+//!   Tested by `a_key_that_was_invited_under_a_name_joins_under_no_other` and
 //!   `a_key_that_was_invited_with_an_address_joins_with_no_other`.
 //! - The ballot is independent of the key's requests, and of the other ballots about the key.
 //!   Tested by `votes_for_one_name_count_for_no_other_name_and_for_no_request`.

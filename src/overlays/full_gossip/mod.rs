@@ -21,8 +21,8 @@
 //!   `a_broadcast_reaches_every_member_that_is_connected_through_others`.
 //! - One origin cannot use up another origin's rate limit. Tested by
 //!   `a_flood_of_one_origin_is_cut_and_the_others_are_heard`.
-//! - Memory is bounded by the size of the list and the limits in this module. Enforced by `Seen`.
-//!   Enforced by `Store`. Enforced by `Wants`.
+//! - Memory is bounded by the size of the list and the limits in this module. Enforced by `Seen`,
+//!   `Store` and `Wants`.
 
 pub(super) mod seen;
 pub(super) mod store;

@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - The views contain only known peers. Asserted in `add`.
-//! - The views contain no duplicates. Enforced by `reserve`.
+//! - The passive view contains no duplicates. Enforced by `reserve`.
+//! - No peer is in both views. Asserted in `round`.
 //! - Both ends of an edge eventually agree that it exists. Tested by
 //!   `both_ends_agree_on_every_edge_and_all_are_joined`.
 //! - An observer never evicts a member from an active view. Enforced by `add`.
@@ -412,6 +413,11 @@ impl Mesh for HyParView {
     }
 
     fn round(&mut self, post: &mut Post) {
+        assert!(
+            self.passive.iter().all(|id| !self.active.contains_key(id)),
+            "a peer must not be in both views"
+        );
+
         self.round += 1;
         self.refused.clear();
         for (id, _) in self.asked.extract_if(.., |_, until| *until <= post.now) {

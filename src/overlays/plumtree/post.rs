@@ -11,7 +11,7 @@
 //! - A frame is charged to its link's rate limit before any signature is verified. Enforced by
 //!   `open`.
 //! - Per-peer state is bounded by the lists of members and observers. Enforced by
-//!   `forget_strangers`.
+//!   `forget_strangers`. Asserted in `link`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -353,6 +353,11 @@ impl Post {
         } else {
             (self.down.insert(id), OverlayOutput::Suspect(id))
         };
+        assert!(
+            self.down.len() <= self.members.len() + self.observers.len(),
+            "only the links of known peers are tracked"
+        );
+
         if is_news && self.is_listed(&id) {
             self.out.push(output);
         }

@@ -12,7 +12,7 @@
 //! Invariants:
 //! - A broadcast is delivered once and relayed down the tree once. Asserted in `mark`.
 //! - Without failures, each member and observer receives exactly one copy. Tested by
-//!   `a_broadcast_reaches_everybody_in_one_copy_each`. Tested by
+//!   `a_broadcast_reaches_everybody_in_one_copy_each` and
 //!   `observers_get_one_copy_each_pass_it_on_and_outlive_whom_they_follow`.
 
 use std::collections::{BTreeMap, VecDeque};

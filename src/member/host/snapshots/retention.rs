@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - The snapshot that a new member would download is retained, with every newer certified one.
-//!   Tested by `what_newcomers_need_stays_until_a_certified_block_names_the_checkpoint`.
+//!   Tested by `what_newcomers_need_stays_until_a_certified_block_names_the_checkpoint`. Asserted
+//!   in `apply`.
 //! - A certified snapshot that a new member is downloading (a *leased* snapshot) is retained.
 //!   Tested by `a_snapshot_that_a_newcomer_fetches_stays_with_the_log_above_it_as_long_as_it_does`.
 //! - All blocks above the oldest retained certified snapshot are retained. Asserted in `apply`.
@@ -68,6 +69,13 @@ impl Retention {
             {
                 offered.get_or_insert(height);
             }
+        }
+
+        if let Some(offered) = &offered {
+            assert!(
+                retained.contains(offered),
+                "the offered snapshot must be retained"
+            );
         }
 
         // Until some snapshot is usable, new members need all blocks.
