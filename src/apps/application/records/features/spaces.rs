@@ -231,7 +231,11 @@ impl Step<'_, '_> {
 
         if self.has(Feature::ReservedNames) {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
+        }
+        if self.has(Feature::ConfidentialSpaces) {
             self.check_private_prefix(&space.prefix, is_confidential)?;
+        }
+        if self.has(Feature::Removals) {
             self.check_not_removed(None)?;
             if self.removals.overlaps_claim(&space.prefix) {
                 let why = "a member is creating a space that overlaps this prefix";

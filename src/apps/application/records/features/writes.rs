@@ -242,11 +242,12 @@ impl Step<'_, '_> {
 
         if self.has(Feature::Quotas) {
             self.check_quota_write(key, head.as_ref(), new)?;
-            if key.starts_with(PRIVATE.as_bytes()) {
-                self.check_envelope(key, signed)?;
-            }
         } else if new.is_some() && self.draft.is_full() {
             return Err(bare_outcome(kv::Code::Full));
+        }
+
+        if self.has(Feature::ConfidentialSpaces) && key.starts_with(PRIVATE.as_bytes()) {
+            self.check_envelope(key, signed)?;
         }
 
         Ok(head)
