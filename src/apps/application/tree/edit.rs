@@ -11,9 +11,9 @@
 //! - Untouched subtrees are shared with the old tree, unless they are merged with a neighbour.
 //!   Tested by `reopening_reads_no_values_and_saving_writes_only_what_has_changed`.
 //! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row. Tested by
-//!   `batches_of_edits_do_what_they_do_to_a_plain_map`.
+//!   `batches_of_edits_do_what_they_do_to_a_plain_map`. Asserted in `add_leaf`.
 //! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
-//!   Enforced by `cut` and `apply`.
+//!   Enforced by `apply`. Asserted in `cut`.
 
 use std::ops::Range;
 
@@ -177,14 +177,24 @@ fn rewrite_leaves(
 
         let mut rest = &rows[..];
         while let (bytes, Some(separator)) = first_leaf(rest) {
-            leaves.add_rows(&rest[..bytes]);
+            add_leaf(&mut leaves, &rest[..bytes]);
             origins.push(Origin::new(visit.position, 0, Some(separator), fences));
             rest = &rest[bytes..];
         }
-        leaves.add_rows(rest);
+        add_leaf(&mut leaves, rest);
     }
 
     Rewritten::all(origins, leaves.finish())
+}
+
+/// Adds a leaf with the encoded `rows`, which [`first_leaf`] has measured.
+fn add_leaf(leaves: &mut NewLeaves<'_>, rows: &[u8]) {
+    if rows.len() > LEAF_BYTES_MAX {
+        let second_row = rows_in(rows).nth(1);
+        assert!(second_row.is_none(), "an oversized leaf must have one row");
+    }
+
+    leaves.add_rows(rows);
 }
 
 /// Rewrites the inner levels.
@@ -282,6 +292,8 @@ impl ParentEditor<'_> {
     fn cut(&mut self, position: Position, children: &[Placed<'_>]) {
         let count = children.len();
         let share = count.div_ceil(count.div_ceil(CHILDREN_MAX));
+        assert!(share <= CHILDREN_MAX, "the children must fit in one page");
+
         for (index, children) in children.chunks(share).enumerate() {
             let bounds = Bounds::new(children.iter().map(|child| child.low));
             let below = children.iter().map(|child| child.node.clone());
