@@ -7,7 +7,7 @@
 //! - Each accepted batch is completed exactly once, in submission order. Tested by
 //!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`.
 //! - A batch is reported as successful only after the sync that covers it. Tested by
-//!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`.
+//!   `group_commit_answers_every_batch_once_in_order_and_only_when_durable`. Asserted in `finish`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -279,6 +279,11 @@ impl<M: Medium> Writer<M> {
         }
 
         let synced = self.log.sync();
+        if synced.is_ok() {
+            let active = &self.log.active;
+            assert_eq!(active.durable, active.end, "a sync must cover the group");
+        }
+
         for (appended, done) in group {
             // A sync error takes precedence over an append error, because after a failed sync none
             // of these records is known to be durable.
