@@ -29,7 +29,7 @@
 //! - Only one thread runs the replica at a time. Under load that is the `replica` thread, but while
 //!   the ledger is quiet, the threads that bring inputs take turns. Enforced by `Turns`.
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
-//!   Enforced by `SaveBarrier`.
+//!   Only bulk messages are exempt. Enforced by `SaveBarrier`.
 
 #[doc(hidden)]
 pub mod access;

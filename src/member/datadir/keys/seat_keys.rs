@@ -10,7 +10,7 @@
 //!   `one_key_answers_one_call_also_after_a_restart`.
 //! - A secret key is erased before the next view starts, unless that view reuses it or the key is
 //!   still waiting for admission. Tested by
-//!   `a_seat_that_is_lost_or_carried_over_leaves_one_key_or_none`.
+//!   `a_seat_that_is_lost_or_carried_over_leaves_one_key_or_none`. Asserted in `enter`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -164,6 +164,10 @@ impl SeatKeys {
                 self.erase_used()?;
             }
         }
+
+        let (is_reused, _) = self.seated(view);
+        let has_used_key = self.present.as_ref().is_some_and(|key| key.is_bound);
+        assert!(is_reused || !has_used_key, "an obsolete key must be gone");
 
         self.bind(view)?;
         Ok(self.entered(view))

@@ -12,7 +12,7 @@
 //! - A submission is answered at most once. Enforced by `PendingReply`.
 //! - A response never claims a stage that has not been reached. Tested by
 //!   `submissions_that_share_transactions_are_each_answered_when_all_of_theirs_are_ordered`. Tested
-//!   by `a_stalled_log_stops_neither_timers_nor_the_network`.
+//!   by `a_stalled_log_stops_neither_timers_nor_the_network`. Asserted in `answer`.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -189,6 +189,8 @@ impl PendingReply {
     }
 
     fn answer(self, certificate: Option<Certificate>) {
+        assert_eq!(self.unsettled, 0, "every transaction must be settled");
+
         let mut transactions = Vec::with_capacity(self.transactions.len());
         let all = self.transactions.into_iter();
         transactions.extend(all.filter_map(|asked| Some((asked.sequence, asked.settled?))));

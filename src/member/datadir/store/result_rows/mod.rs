@@ -118,7 +118,7 @@ fn encode(height: Height, kept: &[StoredResult]) -> Vec<u8> {
 }
 
 fn put(height: Height, before: &StoredResult, result: &StoredResult, row: &mut Vec<u8>) {
-    // The flags come first in the row, but are known only at the end.
+    // The flags precede the result's fields, but are known only after those have been written.
     let at = row.len();
     row.push(0);
     let mut same = 0;
