@@ -160,6 +160,7 @@ mod tests {
             ),
             ("put a 'a\\b'", ["put", "a", "a\\b"]),
             ("put a \"\"", ["put", "a", ""]),
+            ("put 'café 1' \"5 €\"", ["put", "café 1", "5 €"]),
         ] {
             assert_eq!(split(line), want, "{line}");
         }

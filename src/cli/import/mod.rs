@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - No write is signed unless every row has passed the checks. Tested by
-//!   `nothing_is_written_unless_every_row_passes`.
+//!   `nothing_is_written_unless_every_row_passes`. Asserted in `start_pass`.
 //! - Each write is conditional on the key's version, so it cannot take effect twice, even if an
 //!   earlier run's transaction is still under way. Enforced by `operation_of`. Tested by
 //!   `a_killed_import_is_finished_without_writing_a_row_twice`.

@@ -150,6 +150,8 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn start_pass(&mut self, mode: Mode, total: u64) {
+        assert_eq!(self.problems, 0, "no pass starts after a row has failed");
+
         self.mode = mode;
         self.counts = Counts::default();
 

@@ -188,7 +188,7 @@ fn agreement(agreement: &Agreement, time_us: u64) -> String {
     let by = agreement
         .closed_by
         .as_ref()
-        .map(|closing| format!(" by {}", stamp(closing)))
+        .map(|closed_by| format!(" by {}", stamp(closed_by)))
         .unwrap_or_default();
     let state = match agreement.state_at(time_us) {
         AgreementState::Open => format!("was still open until {deadline}, and had not executed"),
