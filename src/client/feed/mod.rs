@@ -10,7 +10,7 @@
 //! - Nothing that a writer stores ends the feed. Only a failed request does. Enforced by `effects`
 //!   and `Decrypter`.
 //! - Progress is stored in the `Feed`, so no change is lost if a call fails or is cancelled.
-//!   Enforced by `advance`.
+//!   Enforced by `advance`. Asserted in `queue`.
 
 mod change;
 #[cfg(feature = "confidential")]
@@ -276,6 +276,7 @@ impl Feed {
             }
             None => self.position = after,
         }
+        assert!(self.ready.is_empty(), "no queued change may be overwritten");
         self.ready = changes;
         self.removals_height = height;
         Ok(())

@@ -11,8 +11,8 @@
 //! - At most f + 1 requests are in flight, not counting those that we have stopped waiting for.
 //!   Tested by `at_most_one_more_than_the_faulty_are_asked_at_once`.
 //! - A member that denies access is not asked again, and the denial is reported as a rejection only
-//!   if no member can have accepted the transactions before. Enforced by `next_request` and
-//!   `fallback_error`.
+//!   if no member can have accepted the transactions before. Asserted in `next_request`. Enforced
+//!   by `fallback_error`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -267,6 +267,10 @@ impl<'a> Routing<'a> {
         ];
         let others: Vec<usize> = others.into_iter().flatten().copied().collect();
         let member = self.stats.member_order().pick(Instant::now(), &others)?;
+        assert!(
+            !self.denied.contains(&member),
+            "a member that denied access is not asked again"
+        );
         self.busy.push(member);
         self.first.get_or_insert(member);
 

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - Frames are never interleaved, because a sender writes only while the task is between frames.
 //!   Tested by `flushed_payloads_stay_in_order_with_those_that_the_connections_task_writes`.
+//!   Asserted in `write`.
 //! - A sender never blocks. Whatever the socket does not accept at once is left to the task.
 //!   Enforced by `NonBlocking`.
 
@@ -77,6 +78,11 @@ impl Outgoing {
     }
 
     pub(super) async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+        assert!(
+            !lock(&self.0).is_idle,
+            "the task must shut out senders before it writes"
+        );
+
         self.poll(|stream, task| stream.poll_write(task, bytes))
             .await
     }
