@@ -14,7 +14,8 @@
 //!   Tested by `thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones`.
 //! - Checkpoints that are newer than our member's are not counted, so a forged one cannot displace
 //!   the others. Tested by
-//!   `thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones`.
+//!   `thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones`. Asserted in
+//!   `thin`.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -60,6 +61,13 @@ pub(super) fn thin(
     if obsolete.is_empty() {
         return Ok(());
     }
+
+    let counted = listing.checkpoints.range(..=ours);
+    let remaining = counted.filter(|height| !obsolete.contains(height)).count();
+    assert!(
+        remaining >= keep.get(),
+        "the requested number of checkpoints must remain, not counting those newer than ours"
+    );
 
     let mut used = BTreeSet::new();
     let mut required = Vec::new();
