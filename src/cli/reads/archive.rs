@@ -15,6 +15,7 @@ use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome
 use crate::application::records::closed::Source;
 use crate::application::records::{self, Phase, Query, Range, digest_in};
 use crate::application::{QueryError, Service, offers, ordered_json, ordered_keys};
+use crate::blocks::Feature;
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, Header, time};
 use crate::cli::args::Common;
@@ -296,7 +297,8 @@ impl Archive {
         };
 
         // Older verifiers expect the map's proof of an absence.
-        let is_enough = value.is_some() || source.is_none() || self.genesis.version < 4;
+        let is_enough =
+            value.is_some() || source.is_none() || !self.genesis.rules().has(Feature::Closings);
         Ok(is_enough.then_some((proof, value)))
     }
 

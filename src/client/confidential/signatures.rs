@@ -20,6 +20,7 @@ use consortium_api::Submitted;
 use consortium_application::records::{
     ConfidentialSpace, Operation, Query, READERS_MAX, ReaderChange, StoredSignature, Who,
 };
+use consortium_blocks::Feature;
 use consortium_confidential::{ReadingKey, ReadingSecret};
 use consortium_crypto::{Digest, PublicKey, SignBytes, Signature, Verifier, sha256};
 
@@ -117,7 +118,9 @@ impl Keyring {
     /// can show that, because the members could deny an upgrade.
     fn is_strict(&self) -> bool {
         let genesis = self.client().shared.rules.genesis();
-        genesis.is_some_and(|genesis| genesis.version >= 4 && genesis.successor_of.is_none())
+        genesis.is_some_and(|genesis| {
+            genesis.rules().has(Feature::SignedReaders) && genesis.successor_of.is_none()
+        })
     }
 
     fn signature(&self, statement: &SignBytes) -> Signature {

@@ -12,6 +12,7 @@ use consortium_api::{CLOSED_CODE, ForgettableValue, Records, first_key};
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
 use consortium_application::{Service, offers};
+use consortium_blocks::Feature;
 use consortium_blocks::proof::{Proof, StateProof};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -101,7 +102,9 @@ impl CertifiedValue {
             .entries
             .pop()
             .and_then(|entry| entry.version?.value);
-        let is_older = rules.genesis().is_some_and(|genesis| genesis.version < 4);
+        let is_older = rules
+            .genesis()
+            .is_some_and(|genesis| !genesis.rules().has(Feature::Closings));
         if let Some(mut absence) = absence
             && is_older
             && value.is_none()

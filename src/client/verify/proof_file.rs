@@ -11,7 +11,7 @@ use std::io::{BufRead, Read};
 
 use consortium_application::{Service, offers};
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof, ProofError};
-use consortium_blocks::{Chance, Genesis, Step, ViewChain};
+use consortium_blocks::{Chance, Feature, Genesis, Step, ViewChain};
 use consortium_consensus::{ChoiceError, EngineChoice};
 use consortium_crypto::{PublicKey, Verifier};
 
@@ -198,7 +198,7 @@ fn check_text(
              consensus engine guarantees",
         ));
     }
-    if genesis.version >= 4 && is_map_absence(&proof, &shown, genesis) {
+    if genesis.rules().has(Feature::Closings) && is_map_absence(&proof, &shown, genesis) {
         return Err(unproved(
             "the proof does not show that the key is absent, because the key may be closed",
         ));

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
 use consortium_application::records::Query;
 use consortium_application::{Registry, Service};
-use consortium_blocks::OUTCOME_BYTES_MAX;
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
+use consortium_blocks::{Feature, OUTCOME_BYTES_MAX};
 use consortium_blocks::{Genesis, Header, Step, ViewChain, codec};
 use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, View, ViewId};
 use consortium_crypto::{Digest, Domain, Verifier};
@@ -595,7 +595,7 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
                 let mut page = Page::of(Proof::State(proof.clone()), &rules)?;
                 // This is how `get` proves a key that is absent or closed.
                 if let Query::Get(read, None) = page.query
-                    && genesis.version >= 4
+                    && genesis.rules().has(Feature::Closings)
                 {
                     key = read;
                     value = page

@@ -102,7 +102,9 @@ impl MemberAnswers {
     /// Returns whether the ledger can have keys from before `_private/` was reserved.
     pub(super) fn has_older_data(&self) -> bool {
         let genesis = self.rules.genesis();
-        genesis.is_none_or(|genesis| genesis.version < 3 || genesis.successor_of.is_some())
+        genesis.is_none_or(|genesis| {
+            !genesis.rules().has(Feature::ConfidentialSpaces) || genesis.successor_of.is_some()
+        })
     }
 
     /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
