@@ -50,8 +50,8 @@ impl ReadSource {
         })
     }
 
-    /// Like [`ReadSource::find`], for a command that reads only keys that start with `prefix`. If the
-    /// archive has them as closed books, no block needs to be executed.
+    /// Like [`ReadSource::find`], for a command that reads only keys that start with `prefix`. If
+    /// the archive has them as closed books, no block needs to be executed.
     pub(crate) async fn of_keys(
         common: &Common,
         from: &ArchiveOption,
