@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs `./test`, and prints the processor time of each test, including the processes that it starts.
+"""Runs `./test`, and prints the processor time of each test and of the processes that it starts.
 
     .ci/processor_times.py [ARGUMENT...]     passes the arguments to ./test
 

@@ -267,7 +267,7 @@ impl TableWriter {
         })
     }
 
-    /// See [`SavedState::use_pages`].
+    /// See `SavedState::use_pages`.
     pub fn use_pages(
         &mut self,
         application: &mut dyn Paged,
@@ -459,12 +459,12 @@ impl TableWriter {
         Ok(true)
     }
 
-    /// See [`SavedState::unwritten_bytes`].
+    /// See `SavedState::unwritten_bytes`.
     pub fn unwritten_bytes(&self) -> usize {
         self.state.unwritten_bytes()
     }
 
-    /// See [`SavedState::write_pages`].
+    /// See `SavedState::write_pages`.
     pub fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
         self.state.write_pages(bytes_max)
     }
