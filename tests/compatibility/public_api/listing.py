@@ -22,6 +22,15 @@ KEYWORDS = {
     "type_alias": "type",
 }
 
+# A program cannot notice that a type without a public name has moved. Such a type keeps its first
+# path in the list, so that a removed line always means a broken promise.
+FIRST_PATHS = {
+    "consortium_client::verify::event_verifier::CheckedBlock": (
+        "consortium_client::event_verifier::CheckedBlock"
+    ),
+    "consortium_datadir::store::proofs::LookupError": "consortium_node::store::proofs::LookupError",
+}
+
 
 def members(workspace: Workspace, item: Json) -> list[Json]:
     """Returns an item's fields, variants, and own methods and constants."""
@@ -68,7 +77,8 @@ def lines(workspace: Workspace) -> Iterator[str]:
         queue.extend((f"{path}::{member['name']}", member) for member in members(workspace, item))
         for key in mentioned(inner):
             if key in workspace.index and key not in homes:
-                homes[key] = "::".join(workspace.definitions[key]["path"])
+                definition = "::".join(workspace.definitions[key]["path"])
+                homes[key] = FIRST_PATHS.get(definition, definition)
                 queue.append((homes[key], workspace.index[key]))
 
 
