@@ -46,7 +46,7 @@ pub(super) enum Lock {
 /// A session in which [`BEGIN`] has started a transaction.
 pub(super) struct Snapshot<'a> {
     pub(super) client: &'a Client,
-    /// Whether the check goes on with the other tables after one was altered.
+    /// Whether the check continues with the other tables after one was altered.
     is_final: bool,
     has_altered_table: Cell<bool>,
 }

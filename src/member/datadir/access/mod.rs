@@ -29,9 +29,9 @@ pub const SECRET_PREFIX: &str = "consortium_";
 pub struct AccessError {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// The problem with it.
     pub reason: String,
-    /// What the operator should do.
+    /// The next step for the operator.
     pub help: String,
 }
 

@@ -1,4 +1,4 @@
-//! What a member's threads share: the messages between them, their queues, and the member's
+//! The state that threads share: the messages between them, their queues, and the member's
 //! identity.
 //!
 //! `messages` lists the threads, and `start` starts them.
