@@ -43,7 +43,7 @@ fn setup(i: usize) -> OverlaySetup {
     }
 }
 
-/// What a broadcast of member `i` looks like on a link.
+/// Returns the bytes that a broadcast of member `i` has on a link.
 fn pushed(i: usize, counter: u64, content: &[u8]) -> Bytes {
     let seal = Seal::new("full-gossip", &setup(i));
     let content = Bytes::copy_from_slice(content);

@@ -2,7 +2,7 @@
 //!
 //! Source: `docs/reference/command-line.md`. In: words, signals. Out: histories, digests, exit
 //! codes. Holds: what was acknowledged is in every member's history once, at its place.
-//! Elsewhere: what is refused (`refusals/`), verbs (`cli.rs`), faults under load (`chaos.rs`).
+//! Errors are tested in `refusals/`, commands in `cli.rs`, and faults under load in `chaos.rs`.
 
 use std::fs;
 

@@ -2,7 +2,7 @@
 //!
 //! Source: `src/api/openapi.json`. In: JSON to one member or several. Out: one place on the ledger.
 //! Holds: the members of a `dev` sign with one key, so an id means the same at each of them.
-//! Elsewhere: ids of a client that signs by itself (`cli.rs`), the key's file (`datadir::keys`).
+//! `cli.rs` tests the ids of a client that signs by itself, and `datadir::keys` tests the key file.
 
 use std::collections::BTreeSet;
 use std::fs;

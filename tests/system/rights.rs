@@ -4,7 +4,7 @@
 //! Source: `docs/operate/keys-and-ports.md`, 'Files and rights'.
 //! In: folders with rights taken away. Out: exit 1, and a remedy that costs nothing.
 //! Holds: the program under test never runs as root.
-//! Elsewhere: folders that are damaged (`refusals/`).
+//! Damaged directories are tested in `refusals/`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};

@@ -163,7 +163,7 @@ impl Pool {
             .filter(|account| all.costly.contains_key(account));
         all.resting.extend(executing);
 
-        // A rest is of no use unless another account can take the turn.
+        // Pausing a costly account helps only if another account is active.
         let is_other_active = all
             .active
             .iter()

@@ -2,7 +2,7 @@
 //!
 //! In: a page; of the test that takes this file in, the program that the page is about:
 //! `NAME`, `PROGRAM`, `root`. Out: what the commands said.
-//! Elsewhere: the marks of blocks, and which pages there are (`tests/system/docs/`).
+//! `tests/system/docs/mod.rs` lists the pages, and explains the marks of their code blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

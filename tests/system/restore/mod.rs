@@ -3,8 +3,7 @@
 //! Source: `docs/operate/recover.md`. In: folders that go for good.
 //! Out: what the members say, a ledger that goes on with everything that was put.
 //! Holds: every value that was acknowledged is read from the successor.
-//! Elsewhere: the state file (`datadir::predecessor_state`), members that come
-//! back (`views.rs`).
+//! The state file is tested in `datadir::predecessor_state`, and returning members in `views.rs`.
 
 mod business;
 

@@ -46,7 +46,7 @@ pub struct Notes {
     pub times_us: BTreeMap<Height, u64>,
     /// The names that members and applicants chose, and whether they were ever admitted.
     pub names: BTreeMap<MemberId, (String, bool)>,
-    /// What the ballots proposed, by the digest that they name.
+    /// The ballots' proposals, indexed by the digest that each ballot names.
     pub proposals: BTreeMap<Digest, Proposal>,
     /// The addresses that members announced. Rows of earlier releases end before this field.
     #[serde(skip)]
