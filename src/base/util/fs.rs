@@ -2,10 +2,13 @@
 //!
 //! The bytes go to a temporary file (the draft), which is synced and then renamed. The directory is
 //! synced last, because a rename is not durable before that.
+//!
+//! A running member and a command can write the same file at the same time. Each writer therefore
+//! locks the draft, so that it never renames a draft that another writer is still filling.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The permissions of a file that [`write_then_rename`] writes.
@@ -20,20 +23,14 @@ pub enum FileMode {
 /// Writes `bytes` to the temporary file `draft`, and durably renames that file to `path`.
 ///
 /// Both paths must be in the same directory. A failed write leaves the draft behind, and the next
-/// write overwrites it. Writers that can run at the same time must use different drafts.
+/// write overwrites it. Writers that use the same draft take turns, and the last one wins.
 pub fn write_then_rename(
     draft: &Path,
     path: &Path,
     bytes: &[u8],
     mode: FileMode,
 ) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    if mode == FileMode::OwnerOnly {
-        options.mode(0o600);
-    }
-    options.write(true).create(true).truncate(true);
-
-    let mut file = options.open(draft)?;
+    let mut file = lock_empty_draft(draft, mode)?;
     if mode == FileMode::Inherit
         && let Ok(existing) = fs::metadata(path)
     {
@@ -45,6 +42,43 @@ pub fn write_then_rename(
 
     fs::rename(draft, path)?;
     sync_parent(path)
+}
+
+/// Opens `draft`, waits until no other writer uses it, and empties it.
+///
+/// The lock ends when the returned file is closed.
+fn lock_empty_draft(draft: &Path, mode: FileMode) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    if mode == FileMode::OwnerOnly {
+        options.mode(0o600);
+    }
+    options.write(true).create(true).truncate(false);
+
+    loop {
+        let file = options.open(draft)?;
+        match file.lock() {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            // Some network file systems have no locks. A single writer is still safe there.
+            Err(_) => {}
+        }
+
+        // The writer that we waited for has renamed its draft, so our file may now be the real one.
+        if is_still_at(&file, draft)? {
+            file.set_len(0)?;
+            return Ok(file);
+        }
+    }
+}
+
+/// Returns whether `path` still names the open `file`.
+fn is_still_at(file: &File, path: &Path) -> io::Result<bool> {
+    let opened = file.metadata()?;
+    match fs::metadata(path) {
+        Ok(named) => Ok(named.dev() == opened.dev() && named.ino() == opened.ino()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Creates or replaces the file at `path`, and returns when the change is durable.
@@ -96,6 +130,37 @@ mod tests {
         fs::create_dir(draft_path(&path)).expect("the name is free");
         replace_file(&path, b"new").expect_err("the temporary file cannot be created");
         assert_eq!(fs::read(&path).expect("it is readable"), b"old");
+    }
+
+    #[test]
+    fn concurrent_writers_all_succeed_and_never_mix_their_contents() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = &dir.path().join("members.json");
+
+        std::thread::scope(|scope| {
+            for writer in 1..=4u8 {
+                scope.spawn(move || {
+                    for _ in 0..50 {
+                        let contents = vec![writer; usize::from(writer) * 1_000];
+                        replace_file(path, &contents).expect("every write succeeds");
+
+                        let stored = fs::read(path).expect("it is readable");
+                        assert_eq!(stored, vec![stored[0]; usize::from(stored[0]) * 1_000]);
+                    }
+                });
+            }
+        });
+
+        assert!(!draft_path(path).exists());
+    }
+
+    #[test]
+    fn a_longer_leftover_draft_leaves_no_trace() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("member.toml");
+        fs::write(draft_path(&path), b"left by a crash").expect("it is writable");
+        replace_file(&path, b"new").expect("it is writable");
+        assert_eq!(fs::read(&path).expect("it is readable"), b"new");
     }
 
     #[test]
