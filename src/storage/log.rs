@@ -423,7 +423,6 @@ pub(super) fn start<M: Medium>(
         file.write_at(0, &header.encode())?;
         file.sync()?;
         medium.rename(&spare, &name)?;
-        medium.sync_names()?;
         Ok(file)
     };
 
@@ -437,6 +436,10 @@ pub(super) fn start<M: Medium>(
         }
         failed(&name, "start")(source)
     })?;
+
+    // The new file now records where the previous one ends, so that one must not grow any more. An
+    // error here is therefore fatal, even if the disk is merely full.
+    medium.sync_names().map_err(failed(&name, "start"))?;
 
     pool.expect(number + 1);
     Ok(Active {
