@@ -437,8 +437,11 @@ impl<M: Medium> Packs<M> {
 
         let name = pack_name(number);
         let file = self.medium.create(&name).map_err(failed(&name, "create"))?;
-        file.write_at(0, &pack_head(number))
-            .map_err(failed(&name, "write"))?;
+        if let Err(error) = file.write_at(0, &pack_head(number)) {
+            // The next attempt creates a file with the same name, so that name must be free.
+            self.medium.remove(&name).ok();
+            return Err(failed(&name, "write")(error));
+        }
 
         let pack = Pack {
             file: Arc::new(file),

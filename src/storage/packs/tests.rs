@@ -154,6 +154,27 @@ fn a_sync_aside_that_fails_is_told_and_leaves_all_to_the_next() {
 }
 
 #[test]
+fn appending_resumes_after_the_disk_was_too_full_for_a_new_pack() {
+    let disk = SimulatedDisk::default();
+    let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+    let all = segments(1, 100);
+    disk.set_faults(Faults {
+        bytes_max: Some(0),
+        ..Faults::default()
+    });
+    let full = packs.append(&all[0].0, &all[0].1);
+    assert!(
+        matches!(full, Err(PackError::Io { act: "write", .. })),
+        "{full:?}"
+    );
+
+    disk.set_faults(Faults::default());
+    store(&packs, &all);
+    let reopened = Packs::open_on(disk.durable_copy()).expect("it opens");
+    assert_holds(&reopened, &all);
+}
+
+#[test]
 fn what_nobody_refers_to_makes_room() {
     let dir = tempfile::tempdir().expect("a folder");
     let packs = Packs::open(dir.path()).expect("an empty folder opens");
