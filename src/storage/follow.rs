@@ -77,45 +77,67 @@ impl Follower {
                 return Ok(());
             };
 
-            let start = |file| Position {
-                file,
-                offset: FILE_HEADER_BYTES,
-            };
             let at = match self.at {
                 Some(at) if at.file >= *first => at,
-                Some(_) | None => start(*first),
+                Some(_) | None => start_of(*first),
             };
 
             let next = numbers.iter().copied().find(|number| *number > at.file);
-            // A file is complete before its successor is created, and the successor's header
-            // records where it ends.
-            let end = match next {
-                None => None,
-                Some(next) if next == at.file + 1 => {
-                    Some(read_header(&self.medium, next, Some(self.store))?.previous_end)
-                }
-                Some(_) => return Err(LogError::Missing { file: at.file + 1 }),
-            };
-
-            let (at, is_over) = self.file(at, visit)?;
-            self.at = Some(at);
-            if !is_over {
-                return Ok(());
+            match self.finish_file(at, next, visit) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                // The writer may have removed the file since we listed it, or may be filling it
+                // with zeros in order to reuse it.
+                Err(_) if self.is_pruned(at.file) => {}
+                Err(error) => return Err(error),
             }
-
-            // The last file may still grow, so the cursor stays in it.
-            let Some(end) = end else {
-                return Ok(());
-            };
-            if at.offset < end {
-                return Err(LogError::Damaged {
-                    file: at.file,
-                    offset: at.offset,
-                    what: "records are missing at the end of this file",
-                });
-            }
-            self.at = Some(start(at.file + 1));
         }
+    }
+
+    /// Moves the cursor from `at` towards the end of its file, which the file `next` follows.
+    /// Returns whether it has arrived in that next file.
+    fn finish_file(
+        &mut self,
+        at: Position,
+        next: Option<u64>,
+        visit: &mut dyn FnMut(Record<'_>) -> bool,
+    ) -> Result<bool, LogError> {
+        // A file is complete before its successor is created, and the successor's header records
+        // where it ends.
+        let end = match next {
+            None => None,
+            Some(next) if next == at.file + 1 => {
+                Some(read_header(&self.medium, next, Some(self.store))?.previous_end)
+            }
+            Some(_) => return Err(LogError::Missing { file: at.file + 1 }),
+        };
+
+        let (at, is_over) = self.file(at, visit)?;
+        self.at = Some(at);
+        if !is_over {
+            return Ok(false);
+        }
+
+        // The last file may still grow, so the cursor stays in it.
+        let Some(end) = end else {
+            return Ok(false);
+        };
+        if at.offset < end {
+            return Err(LogError::Damaged {
+                file: at.file,
+                offset: at.offset,
+                what: "records are missing at the end of this file",
+            });
+        }
+
+        self.at = Some(start_of(at.file + 1));
+        Ok(true)
+    }
+
+    /// Returns whether the log now begins after the file with this number.
+    fn is_pruned(&self, file: u64) -> bool {
+        self.numbers()
+            .is_ok_and(|numbers| numbers.first().is_some_and(|first| *first > file))
     }
 
     /// Visits the records of one file, from the position `at`. Returns the new position, and
@@ -186,5 +208,13 @@ impl Follower {
     fn numbers(&self) -> Result<Vec<u64>, LogError> {
         let names = self.medium.names().map_err(failed("directory", "list"))?;
         Ok(log_numbers(&names))
+    }
+}
+
+/// Returns the position of the first record in a file.
+fn start_of(file: u64) -> Position {
+    Position {
+        file,
+        offset: FILE_HEADER_BYTES,
     }
 }

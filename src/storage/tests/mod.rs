@@ -12,6 +12,7 @@ use super::simulated::{Crash, Faults, SimulatedDisk};
 use super::verify::verify_on;
 use super::*;
 
+mod concurrent;
 mod full_directory;
 mod growth;
 mod short;
