@@ -13,6 +13,7 @@ use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use consortium_util::fs::replace_file;
 
@@ -21,6 +22,10 @@ const LOCK_FILE: &str = "LOCK";
 const STORE_HEAD: &str = "consortium store 1";
 /// The start of the first line if the directory has a [`Requirement`].
 const REQUIRING_HEAD: &str = "consortium store 2, for ledger format ";
+/// How often, and how long each time, we wait for a process that is only testing the lock. Such a
+/// test takes microseconds, unless a busy machine suspends that process in the middle of it.
+const LOCK_ATTEMPTS: u32 = 200;
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The rules of the ledger that a program must support to use a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,7 +215,17 @@ impl Store {
     }
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "another process releases the lock, and no event announces that"
+)]
 fn lock(dir: &Path) -> Result<File, StoreError> {
+    lock_with(dir, || std::thread::sleep(LOCK_PAUSE))
+}
+
+/// Locks `dir`. [`Store::is_owned`] briefly holds a shared lock, which must not be mistaken for an
+/// owner, so this calls `pause` and tries again if the lock is only shared.
+fn lock_with(dir: &Path, pause: impl Fn()) -> Result<File, StoreError> {
     let path = dir.join(LOCK_FILE);
     let file = OpenOptions::new()
         .write(true)
@@ -219,11 +234,15 @@ fn lock(dir: &Path) -> Result<File, StoreError> {
         .open(&path)
         .map_err(failed(&path))?;
 
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.into() }),
-        Err(TryLockError::Error(source)) => Err(StoreError::Io { path, source }),
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if Store::is_owned(dir) => break,
+            Err(TryLockError::WouldBlock) => pause(),
+            Err(TryLockError::Error(source)) => return Err(StoreError::Io { path, source }),
+        }
     }
+    Err(StoreError::InUse { dir: dir.into() })
 }
 
 fn id_text(id: StoreId, requirement: Option<Requirement>) -> String {
@@ -284,4 +303,25 @@ pub(super) fn remove(path: &Path) -> io::Result<bool> {
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |source| StoreError::Io { path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_only_tests_the_lock_does_not_prevent_a_start() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let tester = File::create(dir.path().join(LOCK_FILE)).expect("it is writable");
+        tester.lock_shared().expect("nobody holds it");
+
+        let owner = lock_with(dir.path(), || tester.unlock().expect("it is ours"));
+        let _owner = owner.expect("the directory has no owner");
+
+        let second = lock_with(dir.path(), || panic!("an owner is not waited for"));
+        assert!(
+            matches!(second, Err(StoreError::InUse { .. })),
+            "{second:?}"
+        );
+    }
 }
