@@ -319,12 +319,12 @@ impl<'a> Walk<'a> {
 
         let opening = extent.opening;
         if (opening.first, opening.last) != (first, last) {
-            let first = opening.first;
-            let last = opening.last;
             let what = format!(
-                "it contains the blocks from {first} to {last}, which does not match its name"
+                "it contains the blocks from {} to {}, which does not match its name",
+                opening.first, opening.last
             );
-            self.breaks(&name, first, what);
+            self.breaks(&name, opening.first, what);
+            // The next object continues from this one's name, whatever blocks this one contains.
             self.skip(last);
             return Ok(());
         }

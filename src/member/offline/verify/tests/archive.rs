@@ -189,6 +189,19 @@ fn a_cut_a_swapped_and_an_empty_object_are_found() {
 }
 
 #[test]
+fn the_objects_after_a_misnamed_extent_are_still_checked_and_not_blamed() {
+    let archived = Archived::new();
+    let extents = archived.names(".extent");
+    let later = archived.read(&extents[2]).to_vec();
+
+    let misnamed = archived.changed(&extents[0], |_| later.clone());
+    let blamed = Vec::from_iter(misnamed.faults.iter().map(|fault| &fault.file));
+    assert_eq!(blamed, [&extents[0]], "{:?}", misnamed.faults);
+    let skipped = archived.first_of(&extents[1]) - 1;
+    assert_eq!(misnamed.blocks, archived.verify().blocks - skipped);
+}
+
+#[test]
 fn a_missing_and_a_foreign_object_are_found() {
     let archived = Archived::new();
     let chain = archived.world.genesis.chain();
