@@ -30,7 +30,33 @@ pub fn write_then_rename(
     bytes: &[u8],
     mode: FileMode,
 ) -> io::Result<()> {
-    let mut file = lock_empty_draft(draft, mode)?;
+    let file = lock_empty_draft(draft, mode)?;
+    fill_then_rename(file, draft, path, bytes, mode)
+}
+
+/// Like [`write_then_rename`], but fails with [`io::ErrorKind::AlreadyExists`] if `path` exists. Of
+/// several writers that use the same draft, only the first one succeeds.
+pub fn create_then_rename(
+    draft: &Path,
+    path: &Path,
+    bytes: &[u8],
+    mode: FileMode,
+) -> io::Result<()> {
+    let file = lock_empty_draft(draft, mode)?;
+    if path.exists() {
+        fs::remove_file(draft)?;
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    fill_then_rename(file, draft, path, bytes, mode)
+}
+
+fn fill_then_rename(
+    mut file: File,
+    draft: &Path,
+    path: &Path,
+    bytes: &[u8],
+    mode: FileMode,
+) -> io::Result<()> {
     if mode == FileMode::Inherit
         && let Ok(existing) = fs::metadata(path)
     {
@@ -46,8 +72,8 @@ pub fn write_then_rename(
 
 /// Opens `draft`, waits until no other writer uses it, and empties it.
 ///
-/// The lock ends when the returned file is closed.
-fn lock_empty_draft(draft: &Path, mode: FileMode) -> io::Result<File> {
+/// The lock ends when the returned file is closed, so rename or remove the draft before that.
+pub fn lock_empty_draft(draft: &Path, mode: FileMode) -> io::Result<File> {
     let mut options = OpenOptions::new();
     if mode == FileMode::OwnerOnly {
         options.mode(0o600);
@@ -56,23 +82,24 @@ fn lock_empty_draft(draft: &Path, mode: FileMode) -> io::Result<File> {
 
     loop {
         let file = options.open(draft)?;
-        match file.lock() {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            // Some network file systems have no locks. A single writer is still safe there.
-            Err(_) => {}
-        }
-
-        // The writer that we waited for has renamed its draft, so our file may now be the real one.
-        if is_still_at(&file, draft)? {
+        if lock_at(&file, draft)? {
             file.set_len(0)?;
             return Ok(file);
         }
     }
 }
 
-/// Returns whether `path` still names the open `file`.
-fn is_still_at(file: &File, path: &Path) -> io::Result<bool> {
+/// Waits for the lock on `file`, which was opened as `path`, and returns whether it still has that
+/// name. The previous holder of the lock may have renamed or removed it.
+pub fn lock_at(file: &File, path: &Path) -> io::Result<bool> {
+    loop {
+        match file.lock() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // Some network file systems have no locks. A single writer is still safe there.
+            Ok(()) | Err(_) => break,
+        }
+    }
+
     let opened = file.metadata()?;
     match fs::metadata(path) {
         Ok(named) => Ok(named.dev() == opened.dev() && named.ino() == opened.ino()),
@@ -95,7 +122,7 @@ pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if fs::symlink_metadata(path).is_ok() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
-    replace_file(path, bytes)
+    create_then_rename(&draft_path(path), path, bytes, FileMode::Inherit)
 }
 
 /// Returns the path of the temporary file that [`replace_file`] uses to write `path`.
@@ -152,6 +179,31 @@ mod tests {
         });
 
         assert!(!draft_path(path).exists());
+    }
+
+    #[test]
+    fn only_one_of_several_concurrent_writers_creates_a_file() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        for round in 0..20 {
+            let path = &dir.path().join(round.to_string());
+            let start = &std::sync::Barrier::new(4);
+
+            std::thread::scope(|scope| {
+                for writer in 1..=4u8 {
+                    scope.spawn(move || {
+                        start.wait();
+                        let created = create_file(path, &[writer]).map_err(|error| error.kind());
+                        if fs::read(path).expect("it is readable") == [writer] {
+                            assert_eq!(created, Ok(()));
+                        } else {
+                            assert_eq!(created, Err(io::ErrorKind::AlreadyExists));
+                        }
+                    });
+                }
+            });
+
+            assert!(!draft_path(path).exists());
+        }
     }
 
     #[test]

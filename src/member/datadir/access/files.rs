@@ -6,7 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use consortium_util::fs::{draft_path, sync_parent};
+use consortium_util::fs::{draft_path, lock_at, sync_parent};
+use rustix::fs::OFlags;
 
 use super::{AccessError, access_error};
 use crate::keys::IDENTITY_FILE;
@@ -33,8 +34,7 @@ pub fn replace_private(path: &Path, text: &str) -> Result<(), AccessError> {
 pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), AccessError> {
     let draft = draft_path(path);
     let write = || {
-        fs::remove_file(&draft).ok(); // a crash may have left one
-        let mut file = create_new(&draft, mode)?;
+        let mut file = lock_new_draft(&draft, mode)?;
         if let Ok(old) = fs::symlink_metadata(path)
             && old.is_file()
         {
@@ -45,10 +45,49 @@ pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Acces
         file.sync_all()?;
 
         fs::rename(&draft, path)?;
+        // A lock on the token file would tell other commands that the member has loaded it.
+        file.unlock().ok();
         sync_parent(path)
     };
 
     write().map_err(unwritable(path))
+}
+
+/// Creates and locks `draft`, after any other writer has finished with it. An existing file is
+/// never reused, because it may be a link, or another user may have opened it.
+fn lock_new_draft(draft: &Path, mode: u32) -> io::Result<File> {
+    loop {
+        match create_new(draft, mode) {
+            Ok(file) if lock_at(&file, draft)? => return Ok(file),
+            // Another writer has removed our draft, because it was not locked yet.
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => remove_leftover(draft)?,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Waits until no writer uses `draft`, and removes it if it is still there, as after a crash.
+fn remove_leftover(draft: &Path) -> io::Result<()> {
+    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+    let opened = OpenOptions::new()
+        .write(true)
+        .custom_flags(flags)
+        .open(draft);
+
+    let is_leftover = match &opened {
+        Ok(file) => lock_at(file, draft)?,
+        // A link or another user's file cannot be locked.
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    };
+    if !is_leftover {
+        return Ok(());
+    }
+
+    match fs::remove_file(draft) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Gives `file` the owner, group and permissions of the file that it replaces, as far as this user

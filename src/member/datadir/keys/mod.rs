@@ -29,7 +29,7 @@ use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_keyfiles::protected::{self, FILE_BYTES_MAX};
 use consortium_storage::StoreId;
-use consortium_util::fs::{FileMode, sync_parent, write_then_rename};
+use consortium_util::fs::{FileMode, create_then_rename, lock_at, sync_parent, write_then_rename};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use zeroize::Zeroizing;
@@ -47,6 +47,8 @@ pub const NEXT_FILE: &str = "next.key";
 const CLIENT_FILE: &str = "client.key";
 /// The subdirectory that contains the client keys for the scope `sign-as`.
 pub const CLIENTS_DIR: &str = "clients";
+/// The extension of a key file while it is being written.
+const DRAFT_EXTENSION: &str = "new";
 
 /// If this environment variable is `true`, key files are accepted even if their Unix group can read
 /// or replace them. That is needed for volumes whose file modes are reset at every mount.
@@ -304,20 +306,37 @@ pub fn consensus(dir: &Path) -> Result<Consensus, KeyError> {
 /// Fails for the same reasons as [`identity`], except that a missing key is `None`.
 pub fn held(dir: &Path) -> Result<[Option<Consensus>; 2], KeyError> {
     check_folder(dir)?;
-    let read = |name: &str| match read_remains(dir.join(name)) {
-        Ok(key) => Ok(Some(key)),
-        Err(KeyError::Missing { .. }) => Ok(None),
-        Err(other) => Err(other),
-    };
+    let read = |name: &str| read_remains(&dir.join(name));
     Ok([read(CONSENSUS_FILE)?, read(NEXT_FILE)?])
 }
 
-fn read_remains(path: PathBuf) -> Result<Consensus, KeyError> {
-    if is_erased(&path)? {
-        erase(&path)?;
-        return Err(KeyError::Missing { path });
+fn read_remains(path: &Path) -> Result<Option<Consensus>, KeyError> {
+    let key = read_unless_erased(path)?;
+    if key.is_some() || !matches!(is_erased(path), Ok(true)) {
+        return Ok(key);
     }
-    read_consensus(path)
+
+    match erase(path) {
+        // A running member has completed the erasure itself.
+        Err(KeyError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        erased => erased.map(|()| None),
+    }
+}
+
+/// Reads a consensus key, or returns `None` if it is missing or has been overwritten.
+fn read_unless_erased(path: &Path) -> Result<Option<Consensus>, KeyError> {
+    // A running member can erase the key at any moment, so an earlier check would prove nothing.
+    let error = match read_consensus(path.into()) {
+        Ok(key) => return Ok(Some(key)),
+        Err(KeyError::Missing { .. }) => return Ok(None),
+        Err(error) => error,
+    };
+
+    match is_erased(path) {
+        Err(KeyError::Missing { .. }) | Ok(true) => Ok(None),
+        Err(other) => Err(other),
+        Ok(false) => Err(error),
+    }
 }
 
 /// Returns whether a key file was overwritten but not yet unlinked before a crash.
@@ -340,12 +359,7 @@ pub fn check_held(dir: &Path) -> Result<(), KeyError> {
 pub fn read_held(dir: &Path) -> Result<Vec<Consensus>, KeyError> {
     let mut held = Vec::new();
     for name in [CONSENSUS_FILE, NEXT_FILE] {
-        let path = dir.join(name);
-        match is_erased(&path) {
-            Err(KeyError::Missing { .. }) | Ok(true) => {}
-            Err(other) => return Err(other),
-            Ok(false) => held.push(read_consensus(path)?),
-        }
+        held.extend(read_unless_erased(&dir.join(name))?);
     }
 
     Ok(held)
@@ -425,6 +439,12 @@ pub fn bind(dir: &Path) -> Result<(), KeyError> {
 pub fn erase(path: &Path) -> Result<(), KeyError> {
     let wipe = || {
         let file = OpenOptions::new().write(true).open(path)?;
+        // A command completes any erasure that it finds, even one that the member is still working
+        // on. The slower of the two must not remove the name, which a new key may have by then.
+        if !lock_at(&file, path)? {
+            return Ok(());
+        }
+
         let length = usize::try_from(file.metadata()?.len().min(FILE_BYTES_MAX));
         file.write_all_at(&vec![0; length.unwrap_or_default()], 0)?;
         file.sync_all()?;
@@ -489,12 +509,19 @@ fn write_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     if path.exists() {
         return Err(KeyError::Exists { path: path.into() });
     }
-    replace_secret(path, text)
+
+    let draft = path.with_extension(DRAFT_EXTENSION);
+    match create_then_rename(&draft, path, text.as_bytes(), FileMode::OwnerOnly) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            Err(KeyError::Exists { path: path.into() })
+        }
+        created => created.map_err(failed(path)),
+    }
 }
 
 /// Like [`write_secret`], but replaces an existing file.
 fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
-    let draft = path.with_extension("new");
+    let draft = path.with_extension(DRAFT_EXTENSION);
     write_then_rename(&draft, path, text.as_bytes(), FileMode::OwnerOnly).map_err(failed(path))
 }
 

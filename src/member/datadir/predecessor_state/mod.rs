@@ -21,7 +21,7 @@ mod ids;
 
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Seek};
+use std::io::{self, BufReader, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::Register;
 use consortium_replica::Ledger;
 use consortium_replica::ledger::{IdChunk, IdScope};
-use consortium_util::fs::{draft_path, replace_file, sync_parent};
+use consortium_util::fs::{FileMode, draft_path, lock_empty_draft, replace_file, sync_parent};
 
 use self::file::{Entry, Names};
 use self::ids::Ids;
@@ -496,8 +496,11 @@ pub(crate) fn write_durably(
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> io::Result<()> {
     let draft = draft_path(path);
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, File::create(&draft)?);
-    let written = write(&mut out).and_then(|()| out.into_inner()?.sync_all());
+    let file = lock_empty_draft(&draft, FileMode::Inherit)?;
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+    let written = write(&mut out)
+        .and_then(|()| out.flush())
+        .and_then(|()| out.get_ref().sync_all());
 
     // The partial file may be what has filled the disk.
     written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
