@@ -3,8 +3,12 @@
 //! Each test alters many tables at once and then waits for all of them, because `share` looks at
 //! the catalog only once a second.
 
+use std::fs::File;
+use std::process::{Command, Stdio};
+
 use serde_json::{Value, json};
 
+use super::postgres::run;
 use super::source::Session;
 use super::{assert_says, source_of};
 
@@ -264,6 +268,40 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
     rig.shares("t");
     rig.shares("log");
     assert_eq!(rig.comparisons("t"), 1, "readers are not told to wait");
+}
+
+#[test]
+fn check_waits_for_a_migration_that_share_has_not_published_yet() {
+    let Some(mut rig) = source_of(&["alice"]) else {
+        return;
+    };
+    rig.alter(&(CREATE.replace('@', "t") + &CREATE.replace('@', "gone")));
+    rig.share(&["--tables", "t,gone", "--compare-every", "0"]);
+    rig.wait_for_log("share", "alice shares");
+
+    let share = rig.id("share").to_string();
+    let signal = |name: &str| run(Command::new("kill").args([name, &share])).expect("a signal");
+    let url = rig.alice.url("alice");
+    for migration in [
+        "ALTER TABLE t ADD c int DEFAULT 7; DROP TABLE gone",
+        // This changes the rows, but neither the name nor the type of a column.
+        "ALTER TABLE t ALTER a TYPE int USING a + 1",
+    ] {
+        signal("-STOP");
+        rig.alter(migration);
+        let log = File::create(rig.path("check.log")).expect("a file");
+        let mut check = rig.command(&["share", &url, "--dir", "alice", "--check"]);
+        let check = check.stdout(Stdio::null()).stderr(log).spawn();
+        let mut check = check.expect("it starts");
+        rig.until("a check that waits or ends", |rig| {
+            rig.log("check").contains("waiting for share")
+                || check.try_wait().expect("we own it").is_some()
+        });
+
+        signal("-CONT");
+        let status = check.wait().expect("it ends");
+        assert_eq!(status.code(), Some(0), "{migration}: {}", rig.log("check"));
+    }
 }
 
 #[test]

@@ -3,6 +3,9 @@
 //! It writes nothing to the ledger, and can run beside `share`. It cannot read the stream, so a row
 //! that differs may simply be on its way. It therefore waits until `share` has passed the end of
 //! the scan, and discards the differences in rows that `share` has written in the meantime.
+//!
+//! A migration is on its way too, until `share` has polled the catalog and has compared the tables
+//! whose rows changed outside the stream. The check waits for that before it reads any rows.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use super::super::Halt;
 use super::super::compare::State;
 use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
+use super::super::lag::LOOK_EVERY;
 use super::entry::{Entries, Entry, assign_names};
 use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
@@ -40,6 +44,11 @@ const LOOKUPS_AT_ONCE: usize = 16;
 /// The interval for checking whether `share` has caught up, and how long it may make no progress.
 const AGAIN: Duration = Duration::from_millis(100);
 const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// How long a migration may take to reach the ledger after the stream has passed it. `share` needs
+/// up to three polls. A difference that lasts longer has another cause, and is reported.
+const PUBLISHED_WITHIN: Duration = Duration::from_secs(10);
+/// How long to wait for `share` to compare a table. A large one takes too long to be waited for.
+const COMPARED_WITHIN: Duration = Duration::from_secs(60);
 /// The key of the advisory lock that a check holds, given the slot's name.
 const LOCK: &str = "hashtextextended('consortium check ' || $1, 0)";
 
@@ -70,6 +79,14 @@ struct Suspects {
     unlisted: HashMap<Digest, Vec<String>>,
 }
 
+/// The definitions of the tables in the source and on the ledger.
+struct Definitions {
+    entries: Entries,
+    selection: Selection,
+    /// The ledger's name for each of the selected tables.
+    names: Vec<String>,
+}
+
 struct Checker<'a> {
     plan: &'a Plan<'a>,
     source: &'a SourceSession,
@@ -95,12 +112,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
 /// Like [`check`]. Unless `awaits_share` is set, changes on their way count as differences.
 pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<Vec<Checked>, Halt> {
     let source = SourceSession::of(plan).await?;
-    let schemas = Place::Schema("").key(&plan.owner);
-    let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
-    let choice = choose(plan, &entries);
-    let bindings = source.bindings().await?;
-    let selection = Selection::read(&source, &choice, Earlier::Proposed(&bindings)).await?;
-    let names = assign_names(&selection.tables, &entries);
+    let mut definitions = Definitions::read(plan, &source).await?;
 
     let scanners = Scanners::new(source.another().await?, &plan.ledger, &plan.owner);
     let (scanners, findings) = scanners.await?;
@@ -112,6 +124,15 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         scanned_rows: 0,
         awaits_share,
     };
+
+    if awaits_share && !definitions.are_settled() && checker.is_sharing().await? {
+        definitions = checker.wait_for_migrations().await?;
+    }
+    let Definitions {
+        entries,
+        selection,
+        names,
+    } = &definitions;
 
     let rows = selection
         .tables
@@ -140,16 +161,75 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         all.push(checked);
     }
 
-    for (name, entry) in &entries {
-        if entry.is_live() && !names.contains(name) {
-            let mut checked = named(name);
-            checked.add(WHOLE_TABLE, "not among the selected tables of the source");
-            all.push(checked);
-        }
+    for name in definitions.unselected() {
+        let mut checked = named(name);
+        checked.add(WHOLE_TABLE, "not among the selected tables of the source");
+        all.push(checked);
+    }
+    plan.report.end();
+
+    // A table that `share` is still comparing is expected to differ, so that proves nothing.
+    let comparing = Vec::from_iter(definitions.comparing().map(|name| named(name).table));
+    let differing = all.iter().filter(|checked| checked.differences_count > 0);
+    let differing = Vec::from_iter(differing.map(|checked| checked.table.clone()));
+    let is_expected =
+        !differing.is_empty() && differing.iter().all(|table| comparing.contains(table));
+    if awaits_share && is_expected && checker.is_sharing().await? {
+        let tables = plain(&differing.join(", "));
+        let what = format!("share is still comparing {tables} with the ledger");
+        return Err(Halt::passing(what));
     }
 
-    plan.report.end();
     Ok(all)
+}
+
+impl Definitions {
+    async fn read(plan: &Plan<'_>, source: &SourceSession) -> Result<Self, Halt> {
+        let schemas = Place::Schema("").key(&plan.owner);
+        let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
+        let choice = choose(plan, &entries);
+        let bindings = source.bindings().await?;
+        let selection = Selection::read(source, &choice, Earlier::Proposed(&bindings)).await?;
+        let names = assign_names(&selection.tables, &entries);
+
+        Ok(Self {
+            entries,
+            selection,
+            names,
+        })
+    }
+
+    /// Returns the selected tables that can be shared, each with its name and its live entry.
+    fn shareable(&self) -> impl Iterator<Item = (&str, &Table, Option<&Entry>)> {
+        let tables = self.names.iter().zip(&self.selection.tables);
+        let tables = tables.filter(|(_, table)| table.flaw.is_none());
+        tables.map(|(name, table)| {
+            let entry = self.entries.get(name).filter(|entry| entry.is_live());
+            (name.as_str(), table, entry)
+        })
+    }
+
+    /// Returns the names of the live tables on the ledger that are not selected in the source.
+    fn unselected(&self) -> impl Iterator<Item = &str> {
+        let live = self.entries.iter().filter(|(_, entry)| entry.is_live());
+        live.filter(|(name, _)| !self.names.contains(name))
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the names of the tables that `share` has yet to compare with the ledger.
+    fn comparing(&self) -> impl Iterator<Item = &str> {
+        self.shareable()
+            .filter(|(.., entry)| entry.is_some_and(|entry| entry.schema.copied.is_none()))
+            .map(|(name, ..)| name)
+    }
+
+    /// Returns whether the ledger has every migration, with the rows that it has changed.
+    fn are_settled(&self) -> bool {
+        let are_published = self.shareable().all(|(_, table, entry)| {
+            entry.is_some_and(|entry| is_defined_like(entry, table) && !entry.is_older_than(table))
+        });
+        are_published && self.unselected().next().is_none() && self.comparing().next().is_none()
+    }
 }
 
 fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
@@ -303,24 +383,47 @@ impl Checker<'_> {
         Ok((page, position.unwrap_or_default()))
     }
 
-    /// Waits until the ledger has every transaction below `lsn`, unless `share` is not running.
-    /// Returns the height of the ledger.
-    async fn wait_for_share(&self, lsn: u64) -> Result<u64, Halt> {
+    /// Returns whether `share` is running, and tells it that a check is waiting for its position.
+    async fn is_sharing(&self) -> Result<bool, Halt> {
         let named = [(&self.source.slot as _, Type::TEXT)];
         let ask = format!(
             "SELECT pg_try_advisory_lock_shared({LOCK}), \
              NOT pg_try_advisory_xact_lock_shared(hashtextextended('consortium share ' || $1, 0))"
         );
+        let row = self.source.client.query_typed_one(&ask, &named).await?;
+        Ok(row.get(1))
+    }
 
+    /// Gives `share` time to publish the migrations so far, and returns the definitions after that.
+    async fn wait_for_migrations(&self) -> Result<Definitions, Halt> {
+        let note = "the check is waiting for share to publish recent changes to the tables";
+        self.plan.report.note(note);
+        self.wait_for_share(self.source.watermark().await?).await?;
+
+        let streamed_at = Instant::now();
+        loop {
+            let definitions = Definitions::read(self.plan, self.source).await?;
+            let limit = if definitions.comparing().next().is_some() {
+                COMPARED_WITHIN
+            } else {
+                PUBLISHED_WITHIN
+            };
+
+            let is_over = definitions.are_settled() || streamed_at.elapsed() > limit;
+            if is_over || !self.is_sharing().await? {
+                return Ok(definitions);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the ledger has every transaction below `lsn`, unless `share` is not running.
+    /// Returns the height of the ledger.
+    async fn wait_for_share(&self, lsn: u64) -> Result<u64, Halt> {
         let mut last_step = 0;
         let mut progressed_at = Instant::now();
         loop {
-            let is_sharing: bool = self
-                .source
-                .client
-                .query_typed_one(&ask, &named)
-                .await?
-                .get(1);
+            let is_sharing = self.is_sharing().await?;
             let (page, position) = self.position().await?;
 
             if !is_sharing {

@@ -313,6 +313,15 @@ impl Entry {
         is_changed
     }
 
+    /// Returns whether `table` was replaced or altered, since this entry was written, in a way that
+    /// the names and types of its columns need not show.
+    pub(super) fn is_older_than(&self, table: &Table) -> bool {
+        let numbers = table.columns.iter().map(|column| &column.number);
+        self.origin.oid != table.definition.oid
+            || !numbers.eq(&self.origin.numbers)
+            || self.clone().mark(table, true)
+    }
+
     /// Returns whether the recorded publication, key and partitions are those of `table`.
     pub(super) fn has_stream_of(&self, table: &Table) -> bool {
         let marks = self.origin.marks.as_ref();
