@@ -1,11 +1,11 @@
 // @ts-check
-// Confirms the two facts that a client needs, but that a token with a narrow scope cannot prove.
+// Confirms the facts that a client needs, but that a token with a narrow scope cannot prove.
 //
-// A proof that a key is absent, or a proof of the list of spaces, would show other keys. A member
+// The proof of an absent key, of a closed key or of the list of spaces shows other keys. A member
 // therefore withholds it unless the token may read everything. The client then accepts the answer
 // on which f + 1 members agree, because at least one of them is correct.
 
-import { hex } from "./bytes.js";
+import { bytes, hex, unhex } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { backoffMs, pause } from "./members.js";
 
@@ -21,8 +21,9 @@ import { backoffMs, pause } from "./members.js";
  * @template T
  * @param {Members} members @param {number} needed @param {number} floor
  * @param {Question<T>} question
+ * @param {number} [refusals] How many members must reject the question alike for it to fail.
  */
-export async function agreed(members, needed, floor, question) {
+export async function agreed(members, needed, floor, question, refusals = needed) {
   const attempt = async (/** @type {Ask} */ ask) => {
     const told = await question(ask).catch((error) => {
       if (error instanceof LedgerError || error instanceof ProofError) throw error;
@@ -36,7 +37,7 @@ export async function agreed(members, needed, floor, question) {
   const deadline = performance.now() + members.timeoutMs;
   for (let round = 0; performance.now() < deadline; round++) {
     const wanted = round === 0 ? needed : members.urls.length;
-    const answers = await members.several(wanted, attempt, needed, needed);
+    const answers = await members.several(wanted, attempt, refusals, needed);
     for (const { answer, written } of answers) {
       const heights = answers.filter((it) => it.written === written).map((it) => it.height);
       if (heights.length >= needed) return { answer, height: Math.min(...heights) };
@@ -56,3 +57,31 @@ export const isAbsent = (key) => (ask) =>
       return { answer: true, height: error.height };
     },
   );
+
+/**
+ * Returns the value that `needed` members serve for the closed `key`, or throws `closed`. Unlike
+ * for an absence, fewer than f + 1 are never enough, even if the client lists no more. A member
+ * could otherwise make up the value of any key by calling it closed.
+ * @param {Members} members @param {number} needed @param {number} floor
+ * @param {Uint8Array} key @param {unknown} closed
+ */
+export async function closedValue(members, needed, floor, key, closed) {
+  const spare = members.urls.length - needed;
+  if (spare < 0) throw closed;
+
+  /** @type {Question<string | null>} */
+  const question = (ask) =>
+    ask(`v1/kv?encoding=hex&key=${hex(key)}`).then(
+      ({ json }) => {
+        const value = json.encoding === "hex" ? unhex(json.value) : bytes(json.value);
+        return { answer: hex(value), height: json.height };
+      },
+      (error) => {
+        if (error.code !== "absent") throw error;
+        return { answer: null, height: error.height };
+      },
+    );
+  // Only some members serve closed keys, so all the others may reject the question.
+  const { answer } = await agreed(members, needed, floor, question, spare + 1);
+  return answer === null ? null : unhex(answer);
+}

@@ -4,7 +4,7 @@
 // however often; no read is of an older state than one that this client has seen.
 
 import { AccessError, isWithheld } from "./access.js";
-import { agreed, isAbsent } from "./agreement.js";
+import { agreed, closedValue, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./bytes.js";
 import { startsWith } from "./bytes.js";
@@ -443,7 +443,10 @@ export class Client {
         return inTree().then((it) => (it.value === null && this.verifier.format < 4 ? found : it));
       } catch (error) {
         if (isClosed(error)) {
-          return inTree().catch((other) => Promise.reject(isWithheld(other) ? error : other));
+          return inTree().catch((other) => {
+            if (!isWithheld(other)) throw other;
+            return this.#closedValue(bytes(key), error);
+          });
         }
         if (!isWithheld(error) || performance.now() > deadline) throw error;
       }
@@ -452,6 +455,13 @@ export class Client {
       const kind = /** @type {const} */ ("value");
       if (answer) return { kind, key: bytes(key), value: null, certified: null, proof: null };
     }
+  }
+
+  /** @param {Uint8Array} key @param {unknown} closed */
+  async #closedValue(key, closed) {
+    const needed = faultsOf(Math.max(this.#seen.seats, this.#members.urls.length)) + 1;
+    const value = await closedValue(this.#members, needed, this.#seen.height, key, closed);
+    return { kind: /** @type {const} */ ("value"), key, value, certified: null, proof: null };
   }
 
   /**

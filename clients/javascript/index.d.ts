@@ -194,7 +194,10 @@ export interface ProvedValue extends Proved {
   value: Uint8Array | null;
 }
 
-/** A key that f + 1 members report as absent, because the token's scope allows no proof of that. */
+/**
+ * A key that f + 1 members report as absent, because the token's scope allows no proof of that.
+ * Such a token also gets a closed key in this form, but with the `value` that f + 1 members serve.
+ */
 export interface ReportedAbsence {
   kind: "value";
   key: Uint8Array;

@@ -47,6 +47,11 @@ before(async () => {
   await ledger.restartWithTls(async () => {
     const file = join(dir, "member.toml");
     writeFileSync(file, `api_client_ca = "${ledger.folder}/ca.crt"\n${readFileSync(file)}`);
+    // The members that serve closed keys are the last ones that a client asks.
+    for (const member of ledger.members.slice(2)) {
+      const file = join(member.dir, "member.toml");
+      writeFileSync(file, `closed_books = "${ledger.folder}/books"\n${readFileSync(file)}`);
+    }
     const erp = ["erp", "--may", "read,submit", "--client-certificate", "erp"];
     await ledger.run("token", "add", ...erp, "--dir", dir);
     tokens.full = await ledger.addTokens("full", "read,submit");
@@ -385,6 +390,21 @@ test("a prefix token writes, reads and follows its keys", async () => {
   await assert.rejects(client.compareAndSet("theirs/a", "guess", "x"), forbidden);
   await assert.rejects(all(client.events({ from: first.sequence })), forbidden);
   await assert.rejects(client.history("mine/a").next(), { code: "proof_withheld" });
+});
+
+test("a prefix token reads the closed keys that enough members serve", async () => {
+  await owner.createSpace("mine/old/", { writers: ["everybody"] });
+  await owner.put("mine/old/1", "paid");
+  const close = ["space", "close", "mine/old/", "--archive", join(ledger.folder, "books")];
+  await ledger.run(...close, "--vote", "--dir", join(ledger.members[0].dir, ".."));
+  const entries = credentials("narrow");
+
+  const { value, proof } = await (await connect(entries)).get("mine/old/1");
+  assert.deepEqual([text(value), proof], ["paid", null]);
+  assert.equal((await (await connect(entries)).get("mine/old/2")).value, null);
+  for (const tooFew of [entries.slice(0, 3), entries.slice(3)]) {
+    await assert.rejects((await connect(tooFew)).get("mine/old/1"), { code: "closed" });
+  }
 });
 
 test("one member cannot mislead a prefix token", async () => {

@@ -1,6 +1,6 @@
-"""Confirms the two facts that a client needs, but that a token with a narrow scope cannot prove.
+"""Confirms the facts that a client needs, but that a token with a narrow scope cannot prove.
 
-A proof that a key is absent, or a proof of the list of spaces, would show other keys. A member
+The proof of an absent key, of a closed key or of the list of spaces would show other keys. A member
 therefore withholds it unless the token may read everything. The client then accepts the answer on
 which f + 1 members agree, because at least one of them is correct.
 """
@@ -10,7 +10,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from .cancellation import sleep
-from .errors import Unreachable, need
+from .encoding import decode
+from .errors import Refused, Unreachable, need
 from .member import Member, read
 from .members import PAUSE, Members
 
@@ -54,3 +55,27 @@ def is_absent(key: bytes) -> Question[bool]:
         return response.status != 200, told["height"]
 
     return ask
+
+
+def closed_value(
+    members: Members, seats: int, floor: int, key: bytes, closed: Refused
+) -> tuple[bytes | None, int]:
+    """Returns the value that f + 1 members serve for the closed `key`, or raises `closed`.
+
+    Unlike for an absence, fewer are never enough, even if the client lists no more. A member could
+    otherwise make up the value of any key by calling it closed.
+    """
+
+    def ask(member: Member, seconds: float) -> tuple[bytes | None, int]:
+        with member.open(f"/v1/kv/{key.hex()}?encoding=hex", seconds) as response:
+            told = read(response, seconds)
+        if response.status == 200:
+            return decode(told["value"], told["encoding"]), told["height"]
+        if told.get("code") != "absent":
+            raise member.refusal(told)
+        return None, told["height"]
+
+    needed = members.faults(seats) + 1
+    if len(members.order) < needed:
+        raise closed
+    return agreed(members, needed, floor, ask)

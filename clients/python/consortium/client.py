@@ -21,7 +21,7 @@ from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
 from . import business_rules, erasable, ids, proposals, readers, sealing, terms
-from .agreement import agreed, is_absent
+from .agreement import agreed, closed_value, is_absent
 from .answers import Closing
 from .cancellation import sleep
 from .changes import Changes
@@ -566,8 +566,11 @@ class Client:
                     raise
                 try:
                     return value_in(self.page(Query("record", key)))
-                except AccessError:
-                    raise error from None
+                except AccessError as denied:
+                    if denied.code != "proof_withheld":
+                        raise error from None
+                value, height = closed_value(members, self.genesis.seats, self._seen, key, error)
+                return Value(key, value, height, datetime.now(UTC), {})
             except AccessError as error:
                 if error.code != "proof_withheld" or time.monotonic() > deadline:
                     raise

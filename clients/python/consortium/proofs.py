@@ -61,7 +61,7 @@ class Value:
 
     @property
     def is_proved(self) -> bool:
-        """False if a token's scope allows no proof of absence, and f + 1 members reported it.
+        """False for an absent or closed key that f + 1 members reported to a token for a prefix.
 
         In that case `proof` is empty, and `time` is when they did so, by this machine's clock.
         """

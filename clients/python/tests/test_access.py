@@ -29,6 +29,7 @@ from consortium import (
     Error,
     Key,
     ProofError,
+    Refused,
     Rejected,
     StaleWarning,
     Unreachable,
@@ -303,6 +304,20 @@ class Access(Guarded):
         self.denied("forbidden", "read", lambda: ledger.cas("theirs/a", "guess", "x"))
         self.denied("forbidden", "prefix=", lambda: [*ledger.events(first.event, second.event)])
         self.denied("proof_withheld", "read", lambda: ledger.history("mine/a"))
+
+    def test_a_prefix_token_reads_the_closed_keys_that_enough_members_serve(self) -> None:
+        self.alice().create_space("mine/old/", ["everybody"])
+        self.alice().put("mine/old/1", b"\xffpaid")
+        self.command("space", "close", "mine/old/", "--archive", "books", "--dir", "ledger")
+        credentials = self.credentials("narrow")
+
+        found = self.connect(credentials).get("mine/old/1")
+        self.assertEqual((found.value, found.is_proved), (b"\xffpaid", False))
+        self.assertIsNone(self.connect(credentials).get("mine/old/2").value)
+        for too_few in (credentials[:3], credentials[3:]):
+            with self.assertRaises(Refused) as caught:
+                self.connect(too_few).get("mine/old/1")
+            self.assertEqual(caught.exception.code, "closed")
 
     def test_one_member_cannot_mislead_a_prefix_token(self) -> None:
         old: dict[str, Reply] = {}

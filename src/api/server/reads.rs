@@ -17,7 +17,7 @@ use super::extract::{Ask, Named, NoQuery, on, switch};
 use super::proofs::{ABSENCE, OTHER_APPLICATION};
 use super::state::Member;
 use crate::{
-    Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
+    CLOSED_CODE, Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
     PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, Problem, Signers, Snapshot, Transaction, Value,
     Views,
 };
@@ -206,6 +206,11 @@ pub(super) async fn value_of_query(
     }
 }
 
+/// The help for a closed key that a credential for a prefix has requested.
+const CLOSED_FOR_PREFIX: &str = "A credential for a prefix gets no proof of a closed key, so a \
+    client needs the same value from f + 1 members (2 of 4) that have the setting closed_books. \
+    Otherwise use the scope read, or read one of those archives with --archive URL.";
+
 async fn value(
     member: &Member,
     pass: &Pass,
@@ -228,7 +233,12 @@ async fn value(
     } else {
         member.host.value(key.clone(), query.certified)
     };
-    let value = member.read_key(&key, value).await?;
+    let value = match member.read_key(&key, value).await {
+        Err(problem) if problem.code == CLOSED_CODE && pass.limited().is_some() => {
+            return Err(problem.with_help(CLOSED_FOR_PREFIX));
+        }
+        value => value?,
+    };
     if value.value.is_some() {
         return Ok(Json(member.with_chance(value)).into_response());
     }

@@ -34,7 +34,7 @@ use super::outcome::describe_ordered;
 use super::output::{Output, or_dash, pairs, say, short, table};
 use super::records::{self, RecordsCommand};
 use super::target::Targets;
-use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
+use crate::api::{CLOSED_CODE, DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::records::{Moment, Query};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
@@ -302,6 +302,14 @@ async fn certified(
             }
             None => found = progress.try_read(read).await,
         }
+    }
+    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE)
+        && !args.needs_proof()
+        && let asks = targets.asks()
+        && let Some(value) = asks.agreed_closed_value(key, trust, progress.height).await
+    {
+        say("note: enough members agree on this closed key, but this token gets no proof");
+        return Ok(unproved(key, value));
     }
     let found = found.map_err(|error| proved::failure(targets, &error))?;
 

@@ -147,7 +147,7 @@ impl Api {
         }
     }
 
-    fn may_be_scoped(&self) -> bool {
+    pub(crate) fn may_be_scoped(&self) -> bool {
         self.pool.may_be_scoped() || self.slot.as_deref().is_some_and(Slot::may_be_scoped)
     }
 

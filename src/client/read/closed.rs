@@ -4,23 +4,30 @@
 //! cannot. An absence therefore counts only if the tree confirms it. Few members may have the
 //! archive, so the newest of f + 1 answers cannot be had. It is not needed either: closed keys
 //! never change, so any proof from after the closing is current.
+//!
+//! The proof from the tree shows neighbouring keys, so a credential for a prefix does not get it.
+//! Such a client accepts the value that f + 1 members serve. Unlike for an absence, fewer are never
+//! enough, even if the client lists no more. A member could otherwise make up the value of any key
+//! by calling it closed.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, ForgettableValue, Records, first_key};
+use consortium_api::{CLOSED_CODE, ForgettableValue, Records, Value, first_key};
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
 use consortium_application::{Service, offers};
 use consortium_blocks::Feature;
 use consortium_blocks::proof::{Proof, StateProof};
-use consortium_committee::Height;
+use consortium_committee::{Height, Sizes};
 use consortium_crypto::Digest;
 
 use super::prover::Prover;
+use super::withheld::since;
+use crate::connect::gather::{self, Patience, Plan, Response, gather};
 use crate::connect::hedge::Hedge;
 use crate::error::malformed;
-use crate::{AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot};
+use crate::{Api, AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot};
 
 impl ClientError {
     /// Returns whether the members no longer have the key, because its prefix is closed.
@@ -83,6 +90,17 @@ where
 
     let (_, page) = hedge.first(limit, current).await.ok()?;
     Some(page)
+}
+
+/// Returns a response whose value at least `needed` of `responses` have. It is the one with the
+/// lowest height, so that a faulty member cannot raise that.
+fn lowest_of_equal(responses: &[Value], needed: usize) -> Option<&Value> {
+    let is_agreed = |one: &&Value| {
+        let is_same = |other: &&Value| other.value == one.value && other.encoding == one.encoding;
+        responses.iter().filter(is_same).count() >= needed
+    };
+    let agreed = responses.iter().filter(is_agreed);
+    agreed.min_by_key(|response| response.height)
 }
 
 impl CertifiedValue {
@@ -171,6 +189,27 @@ impl Client {
         self.next_page(&before).await
     }
 
+    /// Returns the value of `key` on which enough members agree, or else the error `closed`.
+    pub(crate) async fn closed_value(
+        &self,
+        key: &[u8],
+        closed: ClientError,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let Ok(members) = self.members() else {
+            return Err(closed);
+        };
+        let shared = &self.shared;
+        let agreed = members.agreed_closed_value(key, &shared.rules, shared.known_height());
+        let Some(agreed) = agreed.await else {
+            return Err(closed);
+        };
+
+        match agreed.value {
+            Some(text) => Ok(Some(agreed.encoding.read(&text).ok_or(closed)?.into())),
+            None => Ok(None),
+        }
+    }
+
     /// Reads `key` through the ordered tree, if the map calls it absent or closed.
     pub(crate) async fn confirmed(
         &self,
@@ -229,6 +268,49 @@ impl Members {
             Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
             Err(error) => Err(found.err().unwrap_or(error)),
         }
+    }
+
+    /// Returns the response that f + 1 members give for the closed `key`, which has no proof.
+    /// Returns `None` if too few serve the key, or if the client's credentials are not limited to a
+    /// prefix. `known` is the greatest height that the client has seen.
+    #[doc(hidden)]
+    pub async fn agreed_closed_value(
+        &self,
+        key: &[u8],
+        rules: &TrustRoot,
+        known: Height,
+    ) -> Option<Value> {
+        let apis = self.current().apis;
+        let listed = apis.len();
+        let needed = rules.faults().max(Sizes::of(listed.max(1)).f) + 1;
+        if listed < needed || !apis.iter().any(Api::may_be_scoped) {
+            return None;
+        }
+
+        let ask = |member: usize, limit| {
+            let api = &apis[member];
+            let read = move || api.value(key, false, limit);
+            since(known, read, |value: &Value| value.height)
+        };
+
+        // A closed value never changes, so members that disagree need not be asked again.
+        let mut values: Vec<Value> = Vec::new();
+        let mut failures = 0;
+        let mut agreed = None;
+        let rule = |response: Response<Value>| {
+            match response.result {
+                Ok(value) => values.push(value),
+                Err(_) => failures += 1,
+            }
+            agreed = lowest_of_equal(&values, needed).cloned();
+
+            if agreed.is_some() || failures > listed - needed {
+                return gather::Next::Done;
+            }
+            gather::Next::AskAll(Patience::Full)
+        };
+        gather(Plan::all(0..listed, self.limit), ask, rule).await;
+        agreed
     }
 
     /// Requests the anchor of the closed `prefix`, and returns the first one that `check` accepts.
@@ -299,5 +381,40 @@ impl Members {
             both.ok_or_else(|| malformed("the value does not match its salted digest"))
         });
         asked.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_api::Encoding;
+
+    use super::*;
+
+    fn response(value: Option<&str>, encoding: Encoding, height: u64) -> Value {
+        Value {
+            key: "key".into(),
+            value: value.map(Into::into),
+            encoding,
+            height: Height(height),
+            state_root: None,
+            certified: false,
+            proof: None,
+        }
+    }
+
+    #[test]
+    fn a_closed_value_counts_only_if_enough_members_give_the_same_bytes() {
+        let mut responses = vec![
+            response(Some("ab"), Encoding::Utf8, 9),
+            response(Some("ab"), Encoding::Hex, 1),
+            response(Some("cd"), Encoding::Utf8, 2),
+            response(None, Encoding::Utf8, 3),
+        ];
+        assert!(lowest_of_equal(&responses, 2).is_none());
+
+        responses.push(response(Some("ab"), Encoding::Utf8, 7));
+        let agreed = lowest_of_equal(&responses, 2).expect("two are equal");
+        assert_eq!(agreed.value.as_deref(), Some("ab"));
+        assert_eq!(agreed.height, Height(7));
     }
 }

@@ -113,9 +113,10 @@ impl Members {
 impl Client {
     /// Returns the value of `key`, or `None` if the key does not exist.
     ///
-    /// This is [`Client::get`] for a token that may read only a prefix. A value is always proved.
-    /// But the members withhold from such a token the proof that a key is absent, and absence is
-    /// then accepted if f + 1 members report it, or all members if the client knows fewer.
+    /// This is [`Client::get`] for a token that may read only a prefix. The value of an open key
+    /// is always proved. But the members withhold from such a token the proof that a key is absent,
+    /// and absence is then accepted if f + 1 members report it, or all members if the client knows
+    /// fewer. A closed key has no proof either, and f + 1 members must serve the same value.
     ///
     /// # Errors
     ///
@@ -123,6 +124,7 @@ impl Client {
     pub async fn get_value(&self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
         match self.get(key).await {
             Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
+            Err(error) if error.is_closed_key() => return self.closed_value(key, error).await,
             found => return Ok(found?.value),
         }
 

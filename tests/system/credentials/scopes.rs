@@ -44,6 +44,12 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
             &format!("certificate create --host localhost --dir {dir}"),
         );
     }
+    // The members that serve closed keys are the last ones that a client asks.
+    for dir in &MEMBERS[2..] {
+        let path = place.path(&format!("{dir}/member.toml"));
+        let settings = fs::read_to_string(&path).expect("the settings");
+        fs::write(path, format!("closed_books = \"../../books\"\n{settings}")).expect("written");
+    }
     issue(&place, "billing", "read:bills/,submit", "billing");
     issue(&place, "audit", "read", "audit");
     let _dev = Dev::start(&place, &[]);
@@ -80,6 +86,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     a_prefix_token_works_on_the_command_line(&place);
     let runtime = Runtime::new().expect("a runtime");
     runtime.block_on(a_prefix_token_works_in_rust(&place));
+    a_prefix_token_reads_the_closed_keys_that_enough_members_serve(&place, &runtime);
     runtime.block_on(a_stream_survives_a_new_token_and_ends_with_a_revoked_one(
         &place,
     ));
@@ -108,6 +115,50 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
     ] {
         fails(place, &billing(line), 1, &[cause]);
     }
+}
+
+fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
+    place: &Place,
+    runtime: &Runtime,
+) {
+    for line in [
+        "space create bills/old/ --writers everybody --as member-0",
+        "submit put bills/old/a/1 paid",
+        "submit put bills/old/b/1 unserved",
+        "submit put bills/private/old/1 erasable",
+        "space close bills/old/a/ --archive books",
+        "space close bills/old/b/ --archive elsewhere",
+        "space close bills/private/old/ --archive books",
+    ] {
+        done(place, &format!("--dir ledger {line}"));
+    }
+
+    let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
+    assert_eq!(done(place, &billing("get bills/old/a/1")), "paid\n");
+    let erasable = done(place, &billing("get bills/private/old/1"));
+    assert_eq!(erasable, "erasable\n");
+    for (line, cause) in [
+        ("get bills/old/a/2", "is absent"),
+        ("get bills/old/a/1 --certified", "gets no proof"),
+        ("get bills/old/b/1", "are closed"),
+    ] {
+        fails(place, &billing(line), 1, &[cause]);
+    }
+
+    runtime.block_on(async {
+        let all = apis(place, "billing.json");
+        let read = async |apis: &[Api]| {
+            let client = client(&genesis(place), apis.to_vec());
+            client.get_value(b"bills/old/a/1").await
+        };
+        assert_eq!(read(&all).await, Ok(Some("paid".into())));
+
+        // The word of one member is not enough, even if the client lists no other.
+        for too_few in [&all[..3], &all[3..]] {
+            let error = read(too_few).await.expect_err("only one serves it");
+            assert!(error.is_closed_key(), "{error}");
+        }
+    });
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
