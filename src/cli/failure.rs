@@ -110,6 +110,14 @@ impl Failure {
         Self { next, ..self }
     }
 
+    /// Says that the failure is about the member in `--dir`, so that the advice may change it.
+    pub(crate) fn about_selected_member(self, common: &Common) -> Self {
+        match &common.dir {
+            Some(dir) => self.about(dir),
+            None => self,
+        }
+    }
+
     /// Prints the failure on standard error.
     pub(crate) fn print(&self) {
         output::print_stderr(&self.to_string());

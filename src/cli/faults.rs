@@ -236,6 +236,8 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
     let (pieces, lists) = read(path)?;
     let (chain, broken) = proved(genesis, lists);
 
+    let next = "do not act on this file. Check that --genesis belongs to the same ledger, or \
+                export the evidence again with `consortium faults --api URL -o json > FILE`";
     let mut verdict = Verdict::default();
     for piece in pieces {
         let checked = check(&piece, genesis, &chain).map_err(|what| match &broken {
@@ -248,6 +250,7 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
                 file: path.display().to_string(),
                 height: None,
                 what,
+                next: next.into(),
             }),
         }
     }
@@ -263,8 +266,6 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
         || "the file contains no evidence".to_owned(),
         |found| found.what,
     );
-    let next = "do not act on this file. Check that --genesis belongs to the same ledger, or \
-                export the evidence again with `consortium faults --api URL -o json > FILE`";
     Err(Failure::violation(
         format!("{}: {what}", path.display()),
         next,

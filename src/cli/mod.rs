@@ -133,6 +133,9 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     reads::check_format(common, &cli.command)?;
 
+    // Only the commands that open the data in `--dir` can find that it must be replaced.
+    let about_member = |failure: Failure| failure.about_selected_member(common);
+
     match &cli.command {
         Command::Status(args) => return on_runtime(status::run(common, args)),
         Command::Faults => on_runtime(faults::run(common)),
@@ -146,14 +149,14 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Dev(args) => on_runtime(dev::run(common, args)),
         Command::Key(args) => keys::key(common, args),
         Command::Init(args) => keys::init(common, args),
-        Command::Start(args) => start::run(common, args),
+        Command::Start(args) => start::run(common, args).map_err(about_member),
         Command::Ping => on_runtime(ping::run(common)),
-        Command::Config(args) => config::run(common, args),
+        Command::Config(args) => config::run(common, args).map_err(about_member),
         Command::Token(command) => access::token(common, command),
         Command::Certificate(command) => access::certificate(common, command),
         Command::Archive(args) => archive::run(common, args),
         Command::Restore(args) => restore::run(common, args),
-        Command::Rejoin(args) => member::rejoin::run(common, args),
+        Command::Rejoin(args) => member::rejoin::run(common, args).map_err(about_member),
         Command::Member(member::MemberCommand::Join { .. })
             if let Some((dir, genesis)) = founder::files(common) =>
         {

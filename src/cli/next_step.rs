@@ -10,10 +10,13 @@
 //!   `a_command_selects_the_ledger_that_the_user_selected`.
 //! - A value that is not known appears as a placeholder in capitals, such as `URL`. Tested by
 //!   `a_command_names_the_member_that_the_error_is_about`.
+//! - `rejoin`, which discards a member's data or key, gets a directory only if the error is about
+//!   that directory. `--dir` alone is not enough, because it may name a healthy member. Tested by
+//!   `rejoin_is_never_aimed_at_a_directory_that_was_only_selected`.
 //! - A password is never printed. Tested by `a_command_selects_the_ledger_that_the_user_selected`.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir;
@@ -39,7 +42,9 @@ pub(crate) use next;
 pub(crate) struct NextStep {
     pieces: Vec<Piece>,
     /// The directory or file that the error is about.
-    path: Option<PathBuf>,
+    path: Option<Box<Path>>,
+    /// Whether the error named no path, so that `path` is only the directory in `--dir`.
+    is_path_assumed: bool,
     /// The options that selected the ledger, already quoted.
     ledger_options: Option<String>,
     /// The client key with which the user authenticated, already quoted.
@@ -82,7 +87,7 @@ impl NextStep {
 
     /// Names the directory or file that the error is about, unless one was named before.
     pub(crate) fn about(mut self, path: &Path) -> Self {
-        self.path.get_or_insert_with(|| path.to_owned());
+        self.path.get_or_insert_with(|| path.into());
         self
     }
 
@@ -96,6 +101,7 @@ impl NextStep {
             _ => None,
         };
 
+        self.is_path_assumed |= self.path.is_none();
         match &common.dir {
             Some(dir) => self.about(dir),
             None => self,
@@ -145,6 +151,10 @@ impl NextStep {
                     f,
                     "`consortium {arguments} --genesis {genesis} --dir {dir}`"
                 )
+            }
+            Piece::Rejoin(options) if self.is_path_assumed => {
+                let peers = peers_option(None);
+                write!(f, "`consortium rejoin --dir MEMBER_DIR{peers} {options}`")
             }
             Piece::Rejoin(options) => {
                 let peers = peers_option(member);
@@ -319,6 +329,16 @@ mod tests {
         assert_eq!(
             next![on_member("start")].about(&ledger).to_string(),
             "`consortium start --dir MEMBER_DIR`"
+        );
+    }
+
+    #[test]
+    fn rejoin_is_never_aimed_at_a_directory_that_was_only_selected() {
+        let step = next![on_member("start"), " ", Piece::Rejoin("--replace-data")];
+        assert_eq!(
+            shown(step, &["--dir", "healthy"]),
+            "`consortium start --dir healthy` \
+             `consortium rejoin --dir MEMBER_DIR --api URL --replace-data`"
         );
     }
 

@@ -25,7 +25,7 @@ pub(crate) async fn verify(
     check_predecessor(common, args, genesis, &mut report)?;
     report.add_error_probability(genesis);
     Output::new(common).document(&report, Report::table)?;
-    report.verdict("check that --genesis belongs to this ledger, then try another member")
+    report.verdict()
 }
 
 /// Fetches and verifies committee changes from each member in turn, and reports the newest view.
@@ -57,6 +57,7 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
                 file: target.api.base().to_owned(),
                 height: None,
                 what,
+                next: "check that --genesis belongs to this ledger, then try another member".into(),
             }),
             Err(error @ (AskError::Broken(_) | AskError::Silent | AskError::Problem(_))) => {
                 errors.push(error);

@@ -259,6 +259,12 @@ fn proved(place: &Place, member: &str) {
     let verdict = place.json(&own);
     let checked = verdict["checkpoints"].as_array().expect("a list");
     assert!(!checked.is_empty() && checked.iter().all(|one| one["ok"] == true));
+
+    // Another ledger's genesis file is no reason to replace healthy snapshots.
+    let other = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/genesis.json");
+    let words = ["checkpoint", "verify", "--genesis", other, "--dir", member];
+    refused(place, &words, 4, "next: this member belongs to another");
+
     let snapshots = place.path(member).join("data/snapshots");
     for end in [".pack", ".snapshot", ".checkpoint"] {
         let path = file(&snapshots, end);

@@ -48,10 +48,11 @@ impl From<DirError> for Failure {
                 "include its public file in `consortium init --founder`, run `consortium member \
                  join`, or set 'observer = true' in member.toml to follow the ledger without voting"
             ],
-            DirError::Damaged { .. } => next![
+            DirError::Damaged { ref dir, .. } => next![
                 "move it aside and download it again from the other members with ",
                 REPLACE_DATA
-            ],
+            ]
+            .about(dir),
             DirError::Intact { .. } => next![
                 "start it normally with ",
                 on_member("start"),

@@ -13,6 +13,7 @@ use consortium_datadir::{NodeError, ReplayError, RootError, Unusable};
 use consortium_keyfiles::protected::CommandError;
 
 use std::io;
+use std::path::Path;
 
 use super::failure::Failure;
 use super::next_step::{NextStep, Piece, next, on_ledger, on_member};
@@ -187,8 +188,12 @@ fn for_tables(error: &TableError) -> NextStep {
 }
 
 fn for_key(error: &KeyError) -> NextStep {
-    let is_consensus =
-        |path: &std::path::Path| path.ends_with(CONSENSUS_FILE) || path.ends_with(NEXT_FILE);
+    let is_consensus = |path: &Path| path.ends_with(CONSENSUS_FILE) || path.ends_with(NEXT_FILE);
+    // The key may belong to another member than the one in `--dir`.
+    let about_owner = |path: &Path, next: NextStep| match path.parent() {
+        Some(dir) if !dir.as_os_str().is_empty() => next.about(dir),
+        Some(_) | None => next,
+    };
 
     match error {
         KeyError::Missing { path } if path.ends_with(IDENTITY_FILE) => {
@@ -196,14 +201,18 @@ fn for_key(error: &KeyError) -> NextStep {
              member (see `consortium member join --help`)"
                 .into()
         }
-        KeyError::Missing { .. } => next![
-            "do not restore a consensus key from a backup. Get a new one with ",
-            REJOIN,
-        ],
-        KeyError::Damaged { path, .. } if is_consensus(path) => next![
-            "do not restore a consensus key from a backup. Delete the file and get a new key with ",
-            REJOIN,
-        ],
+        KeyError::Missing { path } if is_consensus(path) => {
+            let text = "do not restore a consensus key from a backup. Get a new one with ";
+            about_owner(path, next![text, REJOIN])
+        }
+        KeyError::Missing { .. } => {
+            "check the path; docs/operate/keys-and-ports.md explains how to replace each key".into()
+        }
+        KeyError::Damaged { path, .. } if is_consensus(path) => {
+            let text = "do not restore a consensus key from a backup. Delete the file and get a \
+                        new key with ";
+            about_owner(path, next![text, REJOIN])
+        }
         KeyError::Damaged { path, .. } if path.ends_with(IDENTITY_FILE) => {
             "restore the file from your backup".into()
         }
@@ -347,6 +356,20 @@ mod tests {
         let failure = Failure::from(lock().err().expect("it is in use"));
         let process = format!("process {} is using", std::process::id());
         assert!(failure.what.starts_with(&process), "{failure}");
+    }
+
+    #[test]
+    fn only_a_lost_consensus_key_makes_its_own_member_rejoin() {
+        let next = |path: &str| {
+            let failure = Failure::from(KeyError::Missing { path: path.into() });
+            failure.about(Path::new("healthy")).next.to_string()
+        };
+
+        let consensus = next("heir/consensus.key");
+        assert!(consensus.contains("rejoin --dir heir "), "{consensus}");
+        for other in ["heir/identity.key", "heir/clients/shop.key"] {
+            assert!(!next(other).contains("rejoin"), "{other}");
+        }
     }
 
     #[test]

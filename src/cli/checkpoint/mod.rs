@@ -17,7 +17,6 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::advice::REPLACE_DATA;
 use super::args::Common;
 use super::failure::{Exit, Failure};
 use super::member::submit_operation;
@@ -25,7 +24,8 @@ use super::next_step::{next, on_ledger};
 use super::on_runtime;
 use super::output::{Output, or_dash, pairs, say, short, table};
 use super::target::{QUICK, Target, Targets};
-use super::verify::{stored, trusted_genesis};
+use super::verify::stored::{self, StoredLedger};
+use super::verify::trusted_genesis;
 use crate::api::{CheckpointEntry, Checkpoints, NextSnapshot, Retained};
 use crate::blocks::CheckpointRules;
 use crate::client::{Api, AskError};
@@ -383,10 +383,7 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
     let Some(first) = verdict.faults.first() else {
         return Ok(());
     };
-    let next = next![
-        "stop the member and download the data again from the other members with ",
-        REPLACE_DATA
-    ];
+    let next = StoredLedger::Member(dir).advice(&genesis);
     Err(Failure::violation(describe_fault(first), next))
 }
 

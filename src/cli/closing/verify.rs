@@ -33,8 +33,12 @@ pub(crate) fn verify_books(
                 Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
                 Err(failure) => return Err(failure),
             };
-        let height = None;
-        faults.push(Found { file, height, what });
+        faults.push(Found {
+            file,
+            height: None,
+            what,
+            next: book::REPAIR.into(),
+        });
     }
 
     Ok((names.len() as u64, faults))

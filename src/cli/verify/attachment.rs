@@ -8,6 +8,7 @@ use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
 
+use super::proof::DISTRUST;
 use super::{Found, Report};
 use crate::api::Encoding;
 use crate::application::records::{TABLES, digest_in, stand_in};
@@ -99,6 +100,7 @@ impl Report {
             file,
             height: None,
             what: "the attachment does not match the digest that the proof shows".into(),
+            next: DISTRUST.into(),
         });
     }
 }

@@ -22,14 +22,13 @@ pub(super) fn check(
     genesis: &Genesis,
 ) {
     if let Err(error) = file.and_then(|file| fill(report, &file, genesis)) {
-        report.next = Some(
-            "do not trust this file; check that --genesis belongs to its ledger, and ask the \
-             sender for an unmodified disclosure",
-        );
+        let next = "do not trust this file; check that --genesis belongs to its ledger, and ask \
+                    the sender for an unmodified disclosure";
         report.faults.push(Found {
             file: path.display().to_string(),
             height: None,
             what: error.to_string(),
+            next: next.into(),
         });
     }
 }

@@ -103,11 +103,11 @@ impl Report {
         };
 
         self.ok = false;
-        self.next = Some(next);
         self.faults.push(Found {
             file: path.display().to_string(),
             height: None,
             what,
+            next: next.into(),
         });
         Ok(())
     }

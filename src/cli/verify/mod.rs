@@ -3,6 +3,10 @@
 //! The genesis file is the only thing that is trusted. The command writes nothing, contacts no
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
+//!
+//! Invariants:
+//! - The advice for a fault comes from the check that found it, and never from the options, which
+//!   may name a healthy directory or archive as well. Enforced by `Found`.
 
 pub(super) mod attachment;
 mod disclosure;
@@ -15,22 +19,26 @@ mod terms;
 use std::path::Path;
 use std::time::Instant;
 
-use consortium_datadir::member_dir::{self, read_genesis};
+use consortium_datadir::member_dir::read_genesis;
 use consortium_offline::MissingBlocks;
 use serde::Serialize;
 
-use self::proof::{DISTRUST, ProofReport, of_proof};
+use self::proof::{ProofReport, of_proof};
 use self::stored::StoredLedger;
-use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
 use super::failure::Failure;
-use super::next_step::{NextStep, next};
+use super::next_step::NextStep;
 use super::output::{Output, pairs, say, short};
 use super::{closing, error_probability};
 use crate::api::Encoding;
 use crate::blocks::{Chance, Genesis, Predecessor};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
+
+/// Advice for an earlier ledger that is not the one that the successor names. Its data may be all
+/// that is left of that ledger, so the advice never discards any.
+const OTHER_PREDECESSOR: &str = "check the --predecessor options, or try another copy of the \
+    earlier ledger. Until one matches, do not rely on what this ledger has inherited";
 
 /// The output of `verify`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -69,9 +77,6 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) closed_books: Option<u64>,
     pub(crate) faults: Vec<Found>,
-    /// Advice for an invalid proof file.
-    #[serde(skip)]
-    pub(crate) next: Option<&'static str>,
     /// What a proof file proves, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) statement: Option<String>,
@@ -131,6 +136,9 @@ pub(crate) struct Found {
     pub(crate) file: String,
     pub(crate) height: Option<Height>,
     pub(crate) what: String,
+    /// What to do about the thing that has failed this check.
+    #[serde(skip)]
+    pub(crate) next: NextStep,
 }
 
 pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
@@ -169,23 +177,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
     Output::new(common).document(&report, Report::table)?;
-
-    report.verdict(match (&args.archive, &common.dir) {
-        (Some(_), _) if report.next.is_none() => {
-            "remove the archive objects named above, then archive again from a member that has \
-             those blocks, with `consortium archive URL --dir MEMBER_DIR`"
-                .into()
-        }
-        (None, Some(dir)) if is_of_other_ledger(dir, &genesis) => {
-            "this member belongs to another ledger than --genesis, so check both options".into()
-        }
-        (None, Some(_)) => next![
-            "remove any file that does not belong to the member. If its own files are damaged, \
-             stop it and download the data again with ",
-            REPLACE_DATA,
-        ],
-        (Some(_), _) | (None, None) => NextStep::from(report.next.unwrap_or(DISTRUST)),
-    })
+    report.verdict()
 }
 
 /// Verifies the blocks and the closed books in an archive, which may have only one of the two.
@@ -203,10 +195,7 @@ fn of_archive(
         StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
     };
 
-    if report.ok && !faults.is_empty() {
-        report.ok = false;
-        report.next = Some(closing::book::REPAIR);
-    }
+    report.ok &= faults.is_empty();
     report.faults.extend(faults);
     report.closed_books = Some(books).filter(|books| *books > 0);
     Ok(report)
@@ -266,6 +255,7 @@ pub(crate) fn check_predecessor(
                 file,
                 height: None,
                 what,
+                next: OTHER_PREDECESSOR.into(),
             });
         };
 
@@ -333,25 +323,18 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     })
 }
 
-/// Returns whether the member in `dir` belongs to a ledger with a different genesis file.
-fn is_of_other_ledger(dir: &Path, genesis: &Genesis) -> bool {
-    let own = member_dir::genesis_file(dir).and_then(|path| read_genesis(&path));
-    own.is_ok_and(|own| own.chain() != genesis.chain())
-}
-
 impl Report {
-    /// Returns success, or the first fault as an error with the advice `next`.
-    pub(crate) fn verdict(&self, next: impl Into<NextStep>) -> Result<(), Failure> {
+    /// Returns success, or the first fault as an error.
+    pub(crate) fn verdict(&self) -> Result<(), Failure> {
         if self.ok {
             return Ok(());
         }
 
-        let first = self.faults.first();
-        let what = first.map_or_else(
-            || "verification failed".to_owned(),
-            |found| format!("{}: {}", found.file, found.what),
-        );
-        Err(Failure::violation(what, next))
+        let Some(first) = self.faults.first() else {
+            return Err(Failure::violation("verification failed", ""));
+        };
+        let what = format!("{}: {}", first.file, first.what);
+        Err(Failure::violation(what, first.next.clone()))
     }
 
     /// Adds the error probability to the report if the ledger's finality is probabilistic.

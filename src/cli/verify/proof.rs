@@ -124,11 +124,11 @@ fn check(path: &Path, bytes: &[u8], rest: BufReader<File>, genesis: &Genesis) ->
         }
         Err(error) => {
             let (what, next) = diagnose_proof(bytes, genesis, error.to_string());
-            report.next = Some(next);
             report.faults.push(Found {
                 file: path.display().to_string(),
                 height: None,
                 what,
+                next: next.into(),
             });
         }
     }

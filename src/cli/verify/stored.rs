@@ -14,8 +14,10 @@ use consortium_offline::{
 
 use super::{Found, Report};
 use crate::blocks::Genesis;
+use crate::cli::advice::REPLACE_DATA;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
+use crate::cli::next_step::{NextStep, next};
 use crate::cli::output::{progress, say};
 use crate::cli::system_errors;
 use crate::committee::Height;
@@ -56,7 +58,7 @@ impl StoredLedger<'_> {
             gaps,
             members: Some(group.members),
             finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
-            ..report(verdict)
+            ..report(verdict, &self.advice(genesis))
         })
     }
 
@@ -78,7 +80,7 @@ impl StoredLedger<'_> {
                 consortium_offline::archive_legacy,
             )?,
         };
-        Ok((report(verdict), legacy))
+        Ok((report(verdict, &self.advice(genesis)), legacy))
     }
 
     /// Like [`Self::final_state`], but reads an archive only from its newest checkpoint.
@@ -91,7 +93,33 @@ impl StoredLedger<'_> {
             return self.final_state(common, genesis);
         };
         let (verdict, legacy) = check_archive(common, url, genesis, genesis_file, newest_legacy)?;
-        Ok((report(verdict), legacy))
+        Ok((report(verdict, &self.advice(genesis)), legacy))
+    }
+
+    /// Returns the advice for a fault that a check against `genesis` has found in this copy.
+    pub(crate) fn advice(self, genesis: &Genesis) -> NextStep {
+        let Self::Member(dir) = self else {
+            return "remove the archive objects named above, then archive again from a member that \
+                    has those blocks, with `consortium archive URL --dir MEMBER_DIR`"
+                .into();
+        };
+
+        // Healthy data fails every check against the genesis file of another ledger.
+        let own = member_dir::genesis_file(dir).and_then(|path| member_dir::read_genesis(&path));
+        match own {
+            Ok(own) if own.chain() == genesis.chain() => next![
+                "remove any file that does not belong to the member. If its own files are damaged, \
+                 stop it and download the data again with ",
+                REPLACE_DATA,
+            ]
+            .about(dir),
+            Ok(_) => {
+                "this member belongs to another ledger than --genesis, so check both options".into()
+            }
+            Err(_) => "this member's own genesis file cannot be read, so --genesis may belong to \
+                       another ledger. Put that file back, and repeat this command"
+                .into(),
+        }
     }
 }
 
@@ -113,7 +141,8 @@ pub(crate) fn check_dir<T>(
     verify: impl FnOnce(VerifyDir<'_>) -> Result<T, VerifyError>,
 ) -> Result<T, Failure> {
     member_dir::check_dir(dir)?;
-    folder_access::check_data(dir, &Config::load(dir)?, Purpose::Read)?;
+    folder_access::check_data(dir, &Config::load(dir)?, Purpose::Read)
+        .map_err(|error| Failure::from(error).about(dir))?;
 
     let options = VerifyDir {
         dir: dir.to_owned(),
@@ -122,7 +151,7 @@ pub(crate) fn check_dir<T>(
     };
     verify(options).map_err(|error| {
         let next = system_errors::of(&error).unwrap_or_else(|| advice_for_dir(&error).into());
-        Failure::refused(error, next)
+        Failure::refused(error, next).about(dir)
     })
 }
 
@@ -206,13 +235,15 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
 }
 
 /// Prints the notes in a verification result, and converts the result to the command's output.
-fn report(verdict: consortium_offline::Verdict) -> Report {
+/// `next` is the advice for its faults.
+fn report(verdict: consortium_offline::Verdict, next: &NextStep) -> Report {
     verdict.notes.iter().for_each(say);
 
     let found = |fault: consortium_offline::Fault| Found {
         file: fault.file,
         height: Some(Height(fault.height)),
         what: fault.what,
+        next: next.clone(),
     };
     Report {
         ok: verdict.ok,

@@ -295,6 +295,10 @@ fn another_ledgers_documents_are_called_that_and_cost_nobody_his_data() {
     let (what, next) = told(&["verify", "--genesis", &other, "--dir", MEMBER], 4);
     assert!(what.contains("the genesis file defines"), "{what}");
     assert!(next.contains("another ledger"), "{next}");
+    // A healthy member in --dir has nothing to do with a fault in a file.
+    let with_dir = ["verify", "--genesis", own, "--dir", MEMBER];
+    let (_, next) = told(&[&with_dir[..], &["--proof", &proof]].concat(), 4);
+    assert!(next.contains("its own ledger"), "{next}");
     let (what, _) = told(&["verify", "--genesis", own, "--proof", own], 4);
     assert!(what.contains("a genesis file, not a proof file"), "{what}");
 

@@ -141,6 +141,8 @@ fn verified(ledger: &Ledger, door: &str, old: &Value) {
         .done(&["init", "--members", "1", "--dir", "other"]);
     let other = [&genesis[..], &["--predecessor", "other/genesis.json"]].concat();
     refused(ledger, &other, 4, "the successor names");
+    let healthy = [&other[..], &["--dir", "new-3"]].concat();
+    refused(ledger, &healthy, 4, "next: check the --predecessor options");
     let state = ledger.place.path("new-3/genesis.state");
     crate::support::with_changed(
         &state,
