@@ -9,6 +9,7 @@
 //! Invariants:
 //! - Nothing is written if the source fails verification. Enforced by `last_state`.
 //! - No genesis file or state file is overwritten. Enforced by `check_unused`.
+//! - An earlier list of clients is never lost. Enforced by `write_keeping`.
 //! - The rights and agreements that the founders would lose are reported before anything is
 //!   written. Enforced by `successor`.
 //! - The genesis file is written last, so it never exists without its state. Enforced by
@@ -158,8 +159,19 @@ fn require_founders(args: &RestoreArgs) -> Result<(), Failure> {
     }
 }
 
-/// Fails if either output file exists.
+/// Fails if either output file exists, or if `out` is the name of a file that is written beside it.
 fn check_unused(out: &Path, state: &Path) -> Result<(), Failure> {
+    let clients = PredecessorState::clients_path(out);
+    if out == state || out == clients || out == forgettable_successor::folder(out) {
+        return Err(Failure::usage(
+            format!(
+                "'restore' needs the name {} for another file",
+                out.display()
+            ),
+            "give --out a name that ends in .json",
+        ));
+    }
+
     let exists = |path: &Path| {
         format!(
             "{} already exists and will not be overwritten",
@@ -168,11 +180,11 @@ fn check_unused(out: &Path, state: &Path) -> Result<(), Failure> {
     };
     match (out.exists(), state.exists()) {
         (true, _) => Err(Failure::refused(exists(out), "choose a different --out")),
-        // The genesis file is written last, so a state file without it is from an interrupted run.
+        // Genesis files that differ only in their extension have the same state file.
         (false, true) => Err(Failure::refused(
             exists(state),
-            "this state file is left over from an interrupted restore, because no genesis file is \
-             next to it. Delete it and try again",
+            "choose a different --out. Delete this state file only if it is left over from an \
+             interrupted restore, because a ledger that uses it cannot start without it",
         )),
         (false, false) => Ok(()),
     }
@@ -367,7 +379,12 @@ fn successor(
         }
         write_state(common, &legacy.carried, &state)?;
         carry_forgettable(source, &legacy, &out)?;
-        clients.write(&PredecessorState::clients_path(&out))?;
+        if let Some(aside) = clients.write_keeping(&PredecessorState::clients_path(&out))? {
+            say(format!(
+                "note: another list of clients was in the way, and is now in {}",
+                word(&aside)
+            ));
+        }
         keys::write_new(&out, genesis.to_json().as_bytes())
     })??;
 

@@ -87,8 +87,35 @@ impl FormerClients {
         self.0.keys().cloned().collect()
     }
 
-    pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
-        let text = serde_json::to_string_pretty(&self.0).expect("keys should serialize to JSON");
+    fn to_json(&self) -> String {
+        serde_json::to_string_pretty(&self.0).expect("keys should serialize to JSON")
+    }
+
+    /// Writes the list to `path`. If that has other contents, they get a new name, which is
+    /// returned. They may be all that is known of another ledger's clients, but they must not be
+    /// merged with this list, because that could bring back a revoked client.
+    pub(crate) fn write_keeping(&self, path: &Path) -> Result<Option<PathBuf>, Failure> {
+        let is_taken = |path: &Path| path.symlink_metadata().is_ok();
+        let is_repeated = path.is_file()
+            && fs::read_to_string(path).is_ok_and(|text| text.trim_end() == self.to_json());
+        if is_repeated || !is_taken(path) {
+            return self.write(path).map(|()| None);
+        }
+
+        let mut number = 1;
+        let aside = loop {
+            let aside = path.with_added_extension(format!("replaced-{number}"));
+            if !is_taken(&aside) {
+                break aside;
+            }
+            number += 1;
+        };
+        fs::rename(path, &aside).map_err(|error| Failure::file(path, &error))?;
+        self.write(path).map(|()| Some(aside))
+    }
+
+    fn write(&self, path: &Path) -> Result<(), Failure> {
+        let text = self.to_json();
 
         // Root may run this in the service user's directory, so it must follow no symbolic link.
         let draft = draft_path(path);
@@ -284,5 +311,29 @@ impl Restored {
                 path.display()
             ),
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_list_of_clients_is_set_aside_and_the_same_list_is_not() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("genesis.clients");
+        let key = SecretKey::from_seed([1; 32]).public();
+        let list = |name: &str| FormerClients([(name.into(), FormerClient::Unlimited(key))].into());
+        let write = |name: &str| list(name).write_keeping(&path).expect("it is writable");
+        let names = |path: &Path| FormerClients::read(path).expect("a list").names();
+
+        assert_eq!(write("alice/first"), None);
+        assert_eq!(write("alice/first"), None);
+        let first = write("alice/second").expect("the first list is kept");
+        let second = write("alice/third").expect("the second list is kept");
+
+        assert_eq!(names(&first), ["alice/first"]);
+        assert_eq!(names(&second), ["alice/second"]);
+        assert_eq!(names(&path), ["alice/third"]);
     }
 }
