@@ -20,6 +20,7 @@ use super::member::MemberCommand;
 use super::member::ballots::BallotCommand;
 use super::member::clients::ClientCommand;
 use super::member::rejoin::RejoinArgs;
+use super::output_files::NamedFiles;
 use super::overlay::OverlayCommand;
 pub(crate) use super::reads::GetArgs;
 use super::reads::TailArgs;
@@ -62,6 +63,9 @@ pub(crate) struct Cli {
     /// Notes about options that have no effect.
     #[arg(skip)]
     pub(crate) notes: Vec<String>,
+    /// The files that the arguments name.
+    #[arg(skip)]
+    pub(crate) files: NamedFiles,
 }
 
 /// The global options, which every command accepts.
@@ -624,14 +628,22 @@ pub(crate) struct ManArgs {
 /// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let mut command = command();
-    let matches = command.try_get_matches_from_mut(spread_urls(arguments));
-    let matches = matches.map_err(explain_missing_feature)?;
+    let arguments = spread_urls(arguments);
+    let matches = command.try_get_matches_from_mut(&arguments);
+    let matches = matches.map_err(|error| {
+        explain_missing_feature(error)
+    })?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
 
     cli.common.caller = super::key_access::chosen(&command, &matches);
     let mut notes = super::ignored_options::notes(&matches);
     notes.extend(super::variables::notes(&command, &matches));
-    Ok(Cli { notes, ..cli })
+    let files = NamedFiles::of(&command, &matches);
+    Ok(Cli {
+        notes,
+        files,
+        ..cli
+    })
 }
 
 /// Returns the grammar and the values of the innermost command in `arguments`, if they are valid.

@@ -52,6 +52,7 @@ mod next_step;
 mod operation_words;
 mod outcome;
 mod output;
+mod output_files;
 mod overlay;
 mod packaged;
 mod ping;
@@ -132,6 +133,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     reads::check_format(common, &cli.command)?;
+    cli.files.check(common)?;
 
     // Only the commands that open the data in `--dir` can find that it must be replaced.
     let about_member = |failure: Failure| failure.about_selected_member(common);

@@ -70,6 +70,23 @@ fn a_document_in_every_kind_of_space_is_fetched_proved_and_erased() {
     }
     assert!(holding(&ledger.place.path("files"), b"chairs").is_empty());
 
+    // The advice for a wrong document concerns that file, although --dir names a member.
+    let line =
+        "verify --genesis ledger/genesis.json --dir ledger/alice --proof p --file forged.pdf";
+    let said = err(&ledger.place.run(&Vec::from_iter(line.split(' '))));
+    assert!(said.contains("next: do not rely on this file"), "{said}");
+
+    for proof in [
+        "files/../copy",
+        "ledger/genesis.json",
+        "ledger/alice/identity.key",
+    ] {
+        let before = ledger.read(proof);
+        let get = format!("file get plain/17 --store files --out copy --proof {proof}");
+        ledger.fails(&get, 2, "would overwrite");
+        assert_eq!(ledger.read(proof), before, "{proof}");
+    }
+
     // The last proof carries a forgettable value, which must not be replaceable.
     let proof = ledger.read("p").expect("a proof");
     let [name, other] = ["contract", "contrabt"].map(hex::encode);

@@ -76,14 +76,6 @@ impl GetArgs {
 }
 
 pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
-    if args.out.is_some() && args.out == args.proof {
-        let what = "the proof would overwrite the document";
-        return Err(Failure::usage(
-            what,
-            "give --out and --proof different files",
-        ));
-    }
-
     if let Some(id) = args.agreement {
         let mut agreement = agreements::read(common, id, &args.reader.signing()).await?;
         let is_chosen = |key: &Bytes| {

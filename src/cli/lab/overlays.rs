@@ -13,6 +13,7 @@ use super::{csv, write};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Meter, Output, table};
+use crate::cli::output_files::{conflict, is_same_file};
 use crate::lab::{self, Chart, Experiment, Figure, Options};
 
 /// The options that all overlay experiments share.
@@ -75,7 +76,7 @@ pub(super) fn run(
         write(path, &csv(&Figure::HEADS, &rows))?;
     }
     if let Some(folder) = &args.pictures {
-        draw(folder, &findings.charts)?;
+        draw(folder, &findings.charts, args.csv.as_deref())?;
     }
     Ok(())
 }
@@ -99,11 +100,19 @@ fn choose<'a>(numbers: &[u32], all: &'a [Experiment]) -> Result<Vec<&'a Experime
     Ok(all.iter().filter(is_chosen).collect())
 }
 
-fn draw(folder: &Path, charts: &[Chart]) -> Result<(), Failure> {
+/// Writes the `charts` to `folder`, in which the file of `--csv` (`rows`) may be as well.
+fn draw(folder: &Path, charts: &[Chart], rows: Option<&Path>) -> Result<(), Failure> {
     std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
 
     for chart in charts {
         let path = folder.join(chart.name);
+        // The names of the charts are not known before the experiments have run.
+        for file in ["csv", "svg"].map(|extension| path.with_extension(extension)) {
+            if rows.is_some_and(|rows| is_same_file(rows, &file)) {
+                return Err(conflict(&format!("the chart {}", file.display()), "--csv"));
+            }
+        }
+
         let points = csv(&chart.heads(), &chart.rows());
         write(&path.with_extension("csv"), &points)?;
 
