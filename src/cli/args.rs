@@ -631,7 +631,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let arguments = spread_urls(arguments);
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.map_err(|error| {
-        explain_missing_feature(error)
+        super::help::complete(&arguments, self::command)
+            .unwrap_or_else(|| explain_missing_feature(error))
     })?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
 

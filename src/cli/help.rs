@@ -1,15 +1,87 @@
-//! Arranges `--help`: commands are grouped by task, and global options have their own heading.
+//! Arranges `--help`: one screen for ordinary work, and everything else with `--all`.
 //!
-//! clap can list subcommands under only one heading, so the top-level list is written here from
-//! the commands' own descriptions. Completions and manual pages use the same definitions.
+//! The short screens are only other layouts. They hide nothing in the grammar, so completions,
+//! manual pages and the suggestions for a mistyped command cover every command. clap can list
+//! subcommands under only one heading, so the lists are written here.
 
-use std::fmt::Write;
+use std::ffi::OsString;
+use std::fmt::{self, Write};
 
 use clap::Command;
+use clap::error::ErrorKind;
 
+/// Turns any request for help into one for the complete help.
+const ALL: &str = "--all";
 const GLOBAL_OPTIONS: &str = "Global options";
+const INFALLIBLE: &str = "writing to a string cannot fail";
 
-/// The headings of the top-level help, with the commands under each.
+/// The lines of the short top-level help: the commands of one task, and that task.
+const TASKS: [(&[&str], &str); 10] = [
+    (&["dev"], "Try it with a test ledger on this machine"),
+    (
+        &["submit", "import", "file"],
+        "Write a value, a spreadsheet or a document",
+    ),
+    (
+        &["get", "list", "history", "tail"],
+        "Read a key, a prefix, past versions or transactions",
+    ),
+    (
+        &["verify", "disclose", "forget"],
+        "Check a proof, prove a secret value, or erase one",
+    ),
+    (
+        &["space", "rules", "client"],
+        "Decide who may write and read, and by which rules",
+    ),
+    (
+        &["agreement"],
+        "Make a change that several parties must accept",
+    ),
+    (
+        &["share", "apply", "deliver"],
+        "Connect other systems to the ledger",
+    ),
+    (
+        &["key", "init", "start"],
+        "Create a member's keys, found a ledger, run a member",
+    ),
+    (
+        &["status", "archive"],
+        "Check the members, or back up the ledger",
+    ),
+    (
+        &["member", "ballot"],
+        "Add or remove members, and vote on changes",
+    ),
+];
+
+/// The global options that the short screens show.
+const EVERYDAY_OPTIONS: [(&str, &str); 4] = [
+    ("--dir DIR", "Directory of one member, or of a `dev` ledger"),
+    ("--api URL", "HTTP addresses of members"),
+    ("--genesis FILE", "Genesis file to verify responses against"),
+    ("-o json", "Print JSON instead of a table"),
+];
+
+/// The commands that have a short screen of their own, with the subcommands that it leaves out.
+const RARE_SUBCOMMANDS: [(&str, &[&str]); 2] = [
+    (
+        "member",
+        &[
+            "caught-up",
+            "client",
+            "confirm-date",
+            "convict",
+            "identity",
+            "parameters",
+            "weight",
+        ],
+    ),
+    ("space", &["repair", "trust"]),
+];
+
+/// The headings of the complete top-level help, with the commands under each.
 const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Getting started",
@@ -54,20 +126,104 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// Returns `command` with its subcommands grouped and its global options set apart.
+/// Returns `command` with the short screens, and with its global options set apart.
 pub(super) fn arrange(command: Command) -> Command {
     let command = command.mut_args(|arg| arg.help_heading(GLOBAL_OPTIONS));
     let command = command.mut_subcommands(|subcommand| {
         let mut names = GROUPS.iter().flat_map(|(_, names)| *names);
         let position = names.position(|name| *name == subcommand.get_name());
-        subcommand.display_order(position.unwrap_or(usize::MAX))
+        let subcommand = subcommand.display_order(position.unwrap_or(usize::MAX));
+
+        let Some(rare) = rare_subcommands(&subcommand) else {
+            return subcommand;
+        };
+        let template = short_inner_template(&subcommand, rare).expect(INFALLIBLE);
+        subcommand.help_template(template)
     });
 
-    let template = template(&command).expect("writing to a string cannot fail");
+    let template = short_template(&command).expect(INFALLIBLE);
     command.help_template(template)
 }
 
-fn template(command: &Command) -> Result<String, std::fmt::Error> {
+/// Returns the complete help if `arguments` ask for help and contain `--all`. `grammar` returns a
+/// result of [`arrange`].
+///
+/// `--all` is not in the grammar, because clap's `help` command takes no options, and because
+/// `--help` ends the parsing.
+pub(super) fn complete(arguments: &[OsString], grammar: fn() -> Command) -> Option<clap::Error> {
+    let others = Vec::from_iter(arguments.iter().filter(|argument| *argument != ALL));
+    if others.len() == arguments.len() {
+        return None;
+    }
+
+    let command = grammar().mut_subcommands(|subcommand| subcommand.help_template(None));
+    let template = complete_template(&command).expect(INFALLIBLE);
+    let parsed = command.help_template(template).try_get_matches_from(others);
+    parsed
+        .err()
+        .filter(|error| error.kind() == ErrorKind::DisplayHelp)
+}
+
+fn rare_subcommands(command: &Command) -> Option<&'static [&'static str]> {
+    let mut lists = RARE_SUBCOMMANDS.into_iter();
+    let (_, rare) = lists.find(|(name, _)| *name == command.get_name())?;
+    Some(rare)
+}
+
+fn short_template(command: &Command) -> Result<String, fmt::Error> {
+    let mut rows = Vec::new();
+    for (names, task) in TASKS {
+        // A build without the feature `postgres` lacks some commands.
+        let mut names = names.to_vec();
+        names.retain(|name| command.find_subcommand(name).is_some());
+        rows.push((names.join(", "), task.to_owned()));
+    }
+
+    let mut text = short_screen(command, &rows)?;
+    text += "\n\n`consortium COMMAND --help` shows the options of a command and an example.\n\
+             `consortium help --all` lists every command and global option.";
+    Ok(text)
+}
+
+/// Returns the short screen of the subcommand `command`, without its `rare` subcommands.
+fn short_inner_template(command: &Command, rare: &[&str]) -> Result<String, fmt::Error> {
+    let mut rows = Vec::new();
+    for inner in command.get_subcommands() {
+        if !inner.is_hide_set() && !rare.contains(&inner.get_name()) {
+            let about = inner.get_about().unwrap_or_default();
+            rows.push((inner.get_name().to_owned(), about.to_string()));
+        }
+    }
+
+    let mut text = short_screen(command, &rows)?;
+    let name = command.get_name();
+    write!(
+        text,
+        "{{after-help}}\n\n`consortium help {name} --all` also lists rare commands and options."
+    )?;
+    Ok(text)
+}
+
+/// Returns the start of a short screen, up to the last option and without its line end. Each of the
+/// `commands` is a name and a description.
+fn short_screen(command: &Command, commands: &[(String, String)]) -> Result<String, fmt::Error> {
+    let styles = command.get_styles();
+    let header = styles.get_header();
+    let literal = styles.get_literal();
+    let options = EVERYDAY_OPTIONS.map(|(option, about)| (option.to_owned(), about.to_owned()));
+
+    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}");
+    for (heading, rows) in [("Commands", commands), (GLOBAL_OPTIONS, &options[..])] {
+        write!(text, "\n\n{header}{heading}:{header:#}")?;
+        let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        for (name, about) in rows {
+            write!(text, "\n  {literal}{name:width$}{literal:#}  {about}")?;
+        }
+    }
+    Ok(text)
+}
+
+fn complete_template(command: &Command) -> Result<String, fmt::Error> {
     let styles = command.get_styles();
     let header = styles.get_header();
     let literal = styles.get_literal();
@@ -101,11 +257,81 @@ fn template(command: &Command) -> Result<String, std::fmt::Error> {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::args::command;
+    use super::*;
+    use crate::cli::args::{command, parse};
+
+    /// Returns the help or the error that the arguments in `line` produce.
+    fn said(line: &str) -> String {
+        let words = std::iter::once("consortium").chain(line.split_whitespace());
+        parse(words.map(Into::into)).expect_err(line).to_string()
+    }
 
     #[test]
-    fn help_lists_every_command_once_and_starts_with_dev() {
-        let help = command().render_help().to_string();
+    fn the_help_fits_on_one_screen_and_names_the_complete_help() {
+        for line in ["", "-h", "--help", "help"] {
+            let help = said(line);
+            assert!(help.lines().count() <= 24, "{help}");
+            assert!(help.lines().all(|row| row.len() <= 100), "{help}");
+            assert!(help.contains("`consortium help --all`"), "{help}");
+            assert!(help.contains("\n  get, list, history, tail  "), "{help}");
+            for rare in ["simulate", "overlays", "rejoin", "--client-cert"] {
+                assert!(!help.contains(rare), "{rare}: {help}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_short_screens_show_only_commands_and_options_that_exist() {
+        let listed = GROUPS.iter().flat_map(|(_, names)| *names);
+        let listed = Vec::from_iter(listed);
+        for name in TASKS.iter().flat_map(|(names, _)| *names) {
+            assert!(listed.contains(&name), "{name}");
+        }
+
+        for (option, _) in EVERYDAY_OPTIONS {
+            let words = ["consortium", "status"]
+                .into_iter()
+                .chain(option.split(' '));
+            parse(words.map(Into::into)).expect(option);
+        }
+    }
+
+    #[test]
+    fn a_rare_subcommand_is_listed_only_on_request() {
+        for (parent, rare) in RARE_SUBCOMMANDS {
+            let short = said(&format!("{parent} --help"));
+            let request = format!("help {parent} --all");
+            assert!(short.contains(&request), "{short}");
+            assert!(short.lines().count() <= 40, "{short}");
+
+            let complete = said(&request);
+            for name in rare {
+                let start = format!("\n  {name} ");
+                assert!(!short.contains(&start), "{name}: {short}");
+                assert!(complete.contains(&start), "{name}: {complete}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_mistyped_rare_command_gets_a_suggestion() {
+        for (line, meant) in [("rejion", "'rejoin'"), ("member convcit", "'convict'")] {
+            assert!(said(line).contains(meant), "{}", said(line));
+        }
+    }
+
+    #[test]
+    fn all_changes_only_a_request_for_help() {
+        assert_eq!(said("--help --all"), said("help --all"));
+        assert_eq!(said("get --help --all"), said("get --help"));
+        let error = said("get key --all");
+        assert!(error.contains("unexpected argument '--all'"), "{error}");
+    }
+
+    #[test]
+    fn the_complete_help_lists_every_command_once_and_starts_with_dev() {
+        let help = said("help --all");
+        assert!(help.contains("--client-cert"), "{help}");
         assert!(help.contains("\n\nGetting started:\n  dev  "), "{help}");
         for subcommand in command()
             .get_subcommands()

@@ -172,7 +172,7 @@ pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
             let found = found.ok_or_else(|| {
                 Failure::usage(
                     format!("there is no command '{name}'"),
-                    "`consortium --help` lists the commands",
+                    "`consortium help --all` lists the commands",
                 )
             })?;
             found.name(format!("consortium-{name}"))

@@ -58,7 +58,7 @@ fn earlier_names_of_commands_are_accepted_but_not_listed() {
     ] {
         let parent = parent.map_or(String::new(), |it| format!("{it} "));
         parsed(&format!("{parent}{name} {rest}"));
-        let help = parse(words(&format!("{parent}--help"))).expect_err("the help");
+        let help = parse(words(&format!("{parent}--help --all"))).expect_err("the help");
         assert!(
             !help.to_string().contains(&format!("\n  {name} ")),
             "{help}"

@@ -178,6 +178,11 @@ fn check_commands(page: &str, text: &str) {
             continue;
         }
         let words: Vec<&str> = words.collect();
+        if words.first() == Some(&"help") {
+            let asked = words.iter().filter(|word| word.to_uppercase() != **word);
+            run(Command::new(PROGRAM).args(asked));
+            continue;
+        }
         let is_flag = |word: &&&str| word.starts_with("--") && word.len() > 2;
         let known = verbs(&[]);
         let Some(place) = words.iter().position(|word| known.contains(*word)) else {
@@ -198,11 +203,15 @@ fn check_commands(page: &str, text: &str) {
     }
 }
 
-/// What the program prints for `VERB --help`.
+/// What the program prints for `VERB --help --all`.
 pub(crate) fn help(verb: &[&str]) -> String {
     static SAID: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
     let mut said = SAID.lock().expect("no test failed in here");
-    let ask = || text(run(Command::new(PROGRAM).args(verb).arg("--help")));
+    let ask = || {
+        text(run(Command::new(PROGRAM)
+            .args(verb)
+            .args(["--help", "--all"])))
+    };
     said.entry(verb.join(" ")).or_insert_with(ask).clone()
 }
 
