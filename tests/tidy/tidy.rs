@@ -37,7 +37,7 @@ const DETERMINISTIC: &[&str] = &[
 ];
 
 /// The crates whose top-level modules may not import each other in a cycle.
-const ACYCLIC: [&str; 2] = ["node", "datadir"];
+const ACYCLIC: [&str; 3] = ["node", "datadir", "procedures"];
 
 const COLUMNS_MAX: usize = 100;
 

@@ -1,0 +1,97 @@
+//! Reads what comes without a proof, such as the membership list, by comparing several members.
+//!
+//! A response is accepted if f + 1 members give it. If several members were asked, at least two
+//! must agree, even if f is 0. Members execute a block at slightly different times, so they can
+//! disagree briefly. The request is therefore repeated for a moment if no response is accepted, or
+//! if some member has a newer one.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use consortium_api::{Ballots, Membership, Signers};
+use consortium_client::{Api, AskError};
+use consortium_committee::{Height, Sizes};
+use tokio::time::{Instant, sleep};
+
+use super::{Ledger, Notice, RequestError};
+
+/// For how long, and at what interval, the members are asked again.
+const AGREED_WITHIN: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(50);
+
+impl Ledger {
+    /// Returns the newest membership list, with the audit trail if `history` is set.
+    pub async fn membership(&self, history: bool) -> Result<Membership, RequestError> {
+        let ask = async |api: Api, limit| api.membership(history, limit).await;
+        let is_same = |a: &Membership, b: &Membership| {
+            let height = b.height;
+            Membership {
+                height,
+                ..a.clone()
+            } == *b
+        };
+        self.agreed(ask, |list| list.height, is_same).await
+    }
+
+    /// Like [`Ledger::membership`], for the ballots and the audit trail with their descriptions.
+    pub async fn ballots(&self, history: bool) -> Result<Ballots, RequestError> {
+        let ask = async |api: Api, limit| api.ballots(history, limit).await;
+        let is_same = |a: &Ballots, b: &Ballots| {
+            (a.votes_needed, &a.ballots, &a.history) == (b.votes_needed, &b.ballots, &b.history)
+                && a.clients == b.clients
+        };
+        self.agreed(ask, |list| list.height, is_same).await
+    }
+
+    /// Returns the newest list of the names and keys of members and their clients.
+    pub async fn signers(&self) -> Result<Signers, RequestError> {
+        let ask = async |api: Api, limit| api.signers(limit).await;
+        let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
+        self.agreed(ask, |list| list.height, is_same).await
+    }
+
+    /// Sends the request `ask`, and returns the newest response on which enough members agree. If
+    /// there is none, it reports [`Notice::Unconfirmed`] and returns an unconfirmed response.
+    pub async fn agreed<T>(
+        &self,
+        ask: impl AsyncFn(Api, Duration) -> Result<T, AskError> + Copy,
+        height: impl Fn(&T) -> Height,
+        is_same: impl Fn(&T, &T) -> bool,
+    ) -> Result<T, RequestError> {
+        let listed = self.apis.len().max(1);
+        let genesis = self.genesis.as_ref();
+        let founders = genesis.map_or(0, |genesis| genesis.founders.len());
+        let faults = Sizes::of(listed.max(founders)).f.max(1).min(listed - 1);
+
+        let deadline = Instant::now() + AGREED_WITHIN;
+        let mut first_newest = None;
+        loop {
+            let mut answers = self.responses(self.every(ask).await)?;
+            answers.sort_by_key(|answer| Reverse(height(answer)));
+            let newest = *first_newest.get_or_insert(height(&answers[0]));
+
+            // Accept a response only if f other members returned the same content at the same or a
+            // greater height. A lying member therefore cannot make its response win by reporting a
+            // greater height.
+            let is_backed = |at: &usize| {
+                let newer = answers[..*at].iter();
+                newer
+                    .filter(|answer| is_same(answer, &answers[*at]))
+                    .count()
+                    >= faults
+            };
+            let is_late = Instant::now() >= deadline;
+            if let Some(at) = (0..answers.len()).find(is_backed) {
+                if is_late || height(&answers[at]) >= newest || is_same(&answers[0], &answers[at]) {
+                    return Ok(answers.swap_remove(at));
+                }
+            } else if is_late {
+                self.notify(Notice::Unconfirmed);
+                let at = Sizes::of(listed).f.min(answers.len() - 1);
+                return Ok(answers.swap_remove(at));
+            }
+
+            sleep(RETRY).await;
+        }
+    }
+}

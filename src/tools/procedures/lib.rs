@@ -1,0 +1,50 @@
+//! Procedures with several steps, such as joining a ledger or replacing a key.
+//!
+//! A procedure can be interrupted anywhere, and running it again finishes it, because its progress
+//! is recorded in the ledger and in files. Each one implements [`Procedure`], and [`run`] is the
+//! only loop:
+//!
+//! ```text
+//! observe ──> next_step ──> Step ──> ask the observer ──> execute ──> observe …
+//!                       ├─> Wait ──> pause, until the deadline ─────> observe …
+//!                       └─> Done, or an error
+//! ```
+//!
+//! This crate parses no options, prints nothing and gives no advice. Notes and progress are values
+//! for an [`Observer`], and each procedure has its own error enum. The command line turns both
+//! into text, and must escape what they quote from other parties. Nothing here is public API.
+//!
+//! # Adding a procedure
+//!
+//! 1. Define a `State` with the facts that decisions need, and the enums `Step`, `Wait`, `Event`
+//!    and `Error`. A step is one change, which is safe to repeat if its response is lost.
+//! 2. Put every decision and refusal into a function `next_step` without I/O, and test it with a
+//!    table of states.
+//! 3. Test the whole on real members, which `testing::TestLedger` runs in the test's process.
+//!    `testing::interrupted` stops the procedure after every step, and resumes it without memory.
+//!
+//! The procedures are [`join`], [`rejoin`], [`identity`], [`takeover`] and [`upgrade`]. They reach
+//! the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit operations.
+
+#![expect(missing_docs, reason = "only the command line uses this crate")]
+#![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
+
+pub mod address;
+pub mod handover;
+pub mod identity;
+pub mod join;
+pub mod ledger;
+pub mod members;
+mod procedure;
+pub mod rejection;
+pub mod rejoin;
+pub mod rights;
+pub mod setup;
+pub mod takeover;
+#[cfg(test)]
+mod testing;
+pub mod upgrade;
+pub mod votes;
+
+pub use self::ledger::{Ledger, RequestError};
+pub use self::procedure::{History, Next, Observer, Procedure, Reporter, RunError, run};

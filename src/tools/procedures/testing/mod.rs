@@ -1,0 +1,103 @@
+//! What the tests of all procedures share: real members, a driver that interrupts, and samples.
+
+mod driver;
+mod ledger;
+
+use std::convert::Infallible;
+use std::fmt::Debug;
+use std::path::Path;
+
+use consortium_api::{MemberEntry, Membership};
+use consortium_blocks::ViewRules;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_membership::Status;
+
+pub(crate) use self::driver::interrupted;
+pub(crate) use self::ledger::TestLedger;
+use crate::handover::Handover;
+use crate::ledger::Ledger;
+
+/// The height of every sample [`list`].
+pub(crate) const HEIGHT: Height = Height(7);
+
+pub(crate) fn id(number: u8) -> MemberId {
+    MemberId(Digest([number; 32]))
+}
+
+pub(crate) fn key(number: u8) -> SecretKey {
+    SecretKey::from_seed([number; 32])
+}
+
+/// Returns a list of seated members. Member N has the address `member-N.example:7100`.
+pub(crate) fn list(numbers: &[u8]) -> Membership {
+    let member = |number: &u8| MemberEntry {
+        id: id(*number),
+        name: format!("member-{number}"),
+        status: Status::Seated.name().into(),
+        weight: 1,
+        tags: Vec::new(),
+        addresses: vec![format!("member-{number}.example:7100")],
+        seated: true,
+        identity: key(*number).public(),
+        consensus: None,
+        admitted: Height(0),
+    };
+
+    Membership {
+        height: HEIGHT,
+        view: 0,
+        voters: 4,
+        votes_needed: 3,
+        changed: false,
+        parameters: ViewRules::default(),
+        clients_count: None,
+        members: numbers.iter().map(member).collect(),
+        ballots: Vec::new(),
+        history: Vec::new(),
+    }
+}
+
+/// Compares two decisions by their debug output, because errors cannot be compared directly.
+#[track_caller]
+pub(crate) fn assert_decides<T: Debug>(found: T, want: T) {
+    assert_eq!(format!("{found:?}"), format!("{want:?}"));
+}
+
+/// The handover of a member that has no clients, spaces or agreements.
+pub(crate) struct NothingToHandOver;
+
+impl Handover for NothingToHandOver {
+    type Error = Infallible;
+
+    async fn save_grants(&self, _: &Ledger, _: &SecretKey, _: &Path) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    async fn share_spaces(
+        &self,
+        _: &Ledger,
+        _: &SecretKey,
+        _: &SecretKey,
+    ) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    async fn withdraw_proposals(
+        &self,
+        _: &Ledger,
+        _: &PublicKey,
+        _: &SecretKey,
+    ) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    async fn move_spaces(
+        &self,
+        _: &Ledger,
+        _: &PublicKey,
+        _: &SecretKey,
+    ) -> Result<Vec<String>, Infallible> {
+        Ok(Vec::new())
+    }
+}

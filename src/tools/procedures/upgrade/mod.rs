@@ -1,0 +1,100 @@
+//! Moves a running ledger to newer rules. See `docs/operate/upgrade.md`.
+//!
+//! Each operator runs [`consent`], and the ledger switches by itself after the last one. [`switch`]
+//! does not wait for the missing members.
+
+pub mod consent;
+mod report;
+mod room;
+pub mod switch;
+
+use consortium_api::UpgradeStatus;
+use consortium_blocks::LedgerRules;
+use consortium_client::AskError;
+
+pub use self::report::{Entry, Report};
+pub use self::room::Shortage;
+use crate::ledger::{Ledger, RequestError};
+use crate::procedure::Reporter;
+
+/// A warning about the move from format 2 to format 3, which brings quotas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    NoRoom(Shortage),
+    /// No member has reported the usage, so shortages cannot be predicted.
+    UsageUnknown,
+}
+
+/// The reason why the rules in effect are unknown or too old.
+#[derive(Debug, thiserror::Error)]
+pub enum StatusError {
+    #[error("the running program is too old to take part in an upgrade")]
+    OldProgram,
+    #[error("this ledger uses {rules}, but format {needed} is needed")]
+    OldFormat { rules: LedgerRules, needed: u8 },
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// What the members report about their rules.
+#[derive(Clone, Debug)]
+struct Responses {
+    /// There is at least one.
+    statuses: Vec<UpgradeStatus>,
+    /// Whether a member is missing only because it was much slower than the others.
+    is_any_slow: bool,
+}
+
+impl Responses {
+    async fn read(ledger: &Ledger) -> Result<Self, StatusError> {
+        let answers = ledger.every(async |api, limit| api.upgrade(limit).await);
+        let answers = answers.await;
+
+        let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
+        let is_old =
+            |error: &AskError| matches!(error, AskError::Problem(why) if why.status == 404);
+        if answers.iter().all(Result::is_err) && errors().any(is_old) {
+            return Err(StatusError::OldProgram);
+        }
+
+        let is_any_slow = errors().any(|error| *error == AskError::Silent);
+        Ok(Self {
+            statuses: ledger.responses(answers)?,
+            is_any_slow,
+        })
+    }
+}
+
+/// Returns the progress of the next upgrade, and warns of its consequences.
+pub async fn status(ledger: &Ledger, warn: Reporter<'_, Event>) -> Result<Report, StatusError> {
+    let report = Report::of(&Responses::read(ledger).await?.statuses);
+    if report.lacks_quotas() {
+        predict_shortages(ledger, &report, warn).await;
+    }
+    Ok(report)
+}
+
+/// Returns the rules in effect, or fails if their format is below `needed`.
+pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, StatusError> {
+    let rules = Report::of(&Responses::read(ledger).await?.statuses).rules;
+    if rules.format() < needed {
+        return Err(StatusError::OldFormat { rules, needed });
+    }
+    Ok(rules)
+}
+
+/// Names the accounts whose writes would stop once the ledger has quotas.
+async fn predict_shortages(ledger: &Ledger, report: &Report, warn: Reporter<'_, Event>) {
+    let usage = ledger.first(async |api, limit| api.usage(limit).await);
+    let Ok(usage) = usage.await else {
+        warn(Event::UsageUnknown);
+        return;
+    };
+
+    for shortage in room::shortages(&usage, &report.voters()) {
+        warn(Event::NoRoom(shortage));
+    }
+}
+
+#[cfg(test)]
+mod tests;
