@@ -7,6 +7,7 @@ use std::path::Path;
 
 use consortium_datadir::shell_quoting::word;
 use consortium_datadir::{keys, member_dir};
+use consortium_procedures::setup::install_genesis;
 use serde::Serialize;
 
 use super::args::Common;
@@ -49,7 +50,7 @@ pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failu
         ));
     }
 
-    packaged::install_genesis(common, dir)?;
+    install_genesis(dir, Some(file))?;
     member_dir::prepare_to_found(dir, file)?;
 
     let joined = Joined {

@@ -4,19 +4,20 @@
 //! combines with the others. Existing keys and genesis files are never overwritten, and no secret
 //! is printed.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use consortium_admin::{LedgerOptions, ports};
+use consortium_admin::LedgerOptions;
 use consortium_datadir::config::{CONFIG_FILE, Settings};
 use consortium_datadir::member_dir::{self, read_text};
 use consortium_datadir::shell_quoting::word;
 use consortium_datadir::{Config, keys};
+use consortium_procedures::address::{reachable, reachable_from};
+use consortium_procedures::setup::new_settings;
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
-use super::address::{reachable, reachable_from};
 use super::args::{Common, InitArgs, KeyAction, KeyArgs, Tables};
 use super::documents::{self, Document};
 use super::failure::Failure;
@@ -183,36 +184,6 @@ fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
              `consortium certificate create` and `consortium token add`",
         );
     }
-}
-
-/// Returns the settings of a new member in `dir` that others reach at `address`. If `address` is
-/// empty, the member listens on free loopback ports.
-pub(crate) fn new_settings(dir: &Path, name: &str, address: &str) -> Result<Config, Failure> {
-    let free = || ports::free_pairs(1, &ports::of_siblings(dir)).map(|pairs| pairs[0]);
-    let mut config = Config {
-        name: name.into(),
-        ..Config::default()
-    };
-
-    if address.is_empty() {
-        (config.listen_p2p, config.listen_api) = free()?;
-        return Ok(config);
-    }
-
-    let given = reachable(address)?;
-    let port = given.rsplit_once(':').map(|(_, port)| port.parse());
-    let port = port.and_then(Result::ok).unwrap_or_default();
-    config.listen_p2p = match given.parse::<SocketAddr>() {
-        Ok(here) if here.ip().is_loopback() => {
-            // Several members may share this machine, so the HTTP port must be a free one.
-            (_, config.listen_api) = free()?;
-            here
-        }
-        // The address may belong to a NAT gateway, so listen on all interfaces.
-        Ok(SocketAddr::V6(_)) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
-        Ok(SocketAddr::V4(_)) | Err(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
-    };
-    Ok(config)
 }
 
 /// The output of `init`.
@@ -408,7 +379,7 @@ pub(crate) fn new_genesis(
             .map(|founder| founder.address.as_str());
         let others: Vec<_> = addresses.filter(|other| other != address).collect();
         reachable_from(address, &others)
-            .map_err(|failure| Failure::refused(format!("{name:?}: {}", failure.what), next))?;
+            .map_err(|error| Failure::refused(format!("{name:?}: {error}"), next))?;
     }
 
     Ok(genesis)

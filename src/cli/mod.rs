@@ -56,6 +56,7 @@ mod output_files;
 mod overlay;
 mod packaged;
 mod ping;
+mod procedure;
 mod reads;
 mod records;
 mod rejection;

@@ -1,22 +1,24 @@
-//! Turns a transaction that was recorded but rejected into an error with advice.
-//!
-//! If a write is denied, the ledger's reason does not say who may write to that key prefix (space),
-//! so this module queries the list of writers. If the query fails, more general advice is given.
+//! Gives advice for a transaction that was recorded but rejected.
 
 use std::path::Path;
 
 use bytes::Bytes;
 use consortium_datadir::shell_quoting::word;
+use consortium_procedures::rejection::{self, Denial, Rejection};
 
 use super::failure::Failure;
 use super::next_step::{NextStep, next, on_ledger};
 use super::outcome::{Kind, describe};
 use super::terminal;
 use crate::api::{Outcome, Submitted};
-use crate::application::records::{Code, Operation, Query, Range, Space};
+use crate::application::records::{Code, Space};
 use crate::application::{code_name, kv};
 use crate::client::Client;
+use crate::crypto::PublicKey;
 use crate::membership::register::LimitRefusal;
+
+/// How to choose another signer.
+const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
 
 /// Returns an error if the submitted transaction executed but was rejected.
 pub(super) async fn judge(
@@ -24,17 +26,7 @@ pub(super) async fn judge(
     operation: &[u8],
     submitted: &Submitted,
 ) -> Result<(), Failure> {
-    let Some(outcome) = submitted
-        .result
-        .as_ref()
-        .filter(|outcome| outcome.code != 0)
-    else {
-        return Ok(());
-    };
-
-    let failure = rejection(client, operation, outcome).await;
-    let key = client.failed_key(operation, submitted).await;
-    Err(at_key(failure, key))
+    Ok(rejection::judge(client, operation, submitted).await?)
 }
 
 /// Adds the key at which a transaction was rejected to `failure`, if that key is known.
@@ -48,7 +40,18 @@ pub(super) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
 
 /// Explains the unsuccessful `outcome` of an `operation` that `client` submitted.
 pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outcome) -> Failure {
-    let result = describe(Kind::of(operation), outcome);
+    Rejection::of(client, operation, outcome).await.into()
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Self {
+        at_key(explain(&rejection), rejection.key)
+    }
+}
+
+fn explain(rejection: &Rejection) -> Failure {
+    let outcome = &rejection.outcome;
+    let result = describe(Kind::of(&rejection.operation), outcome);
     let what = format!("the transaction was recorded but changed nothing: {result}");
 
     if code_name(outcome.code) == Some(kv::Code::Full.name()) {
@@ -69,12 +72,11 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         return Failure::refused(what, next);
     }
 
-    // In a program with its own application, the same codes mean something else.
-    let code = code_name(outcome.code).and(Code::try_from(outcome.code).ok());
-    let Some(code) = code else {
+    let Some(code) = rejection.code() else {
         return Failure::refused(what, "");
     };
-    if code == Code::Denied && client.seems_revoked().await {
+    let denial = rejection.denial.as_deref();
+    if matches!(denial, Some(Denial::Revoked)) {
         return Failure::refused(
             format!("{what}. This key was revoked"),
             "sign with the key that replaced it, or ask your member's operator for a new one",
@@ -86,7 +88,14 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         // These reasons contain their own advice.
         Code::Reserved => "".into(),
         Code::Costly => "see the limits on work in docs/operate/quotas.md".into(),
-        Code::Denied => denied(client, operation, outcome).await,
+        Code::Denied => match denial {
+            Some(Denial::NotWriter { signer, space }) => denied(signer, space.as_deref()),
+            _ => next![
+                format!("sign {SIGN}; "),
+                spaces(),
+                " lists the owner of each space",
+            ],
+        },
         Code::NeedsVote => "repeat the command with --vote to ask the members to vote on this \
              change"
             .into(),
@@ -119,18 +128,8 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     Failure::refused(what, next)
 }
 
-async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextStep {
-    const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
-    let keys = written_keys(operation);
-    if keys.is_empty() {
-        return next![
-            format!("sign {SIGN}; "),
-            on_ledger("space show"),
-            " lists the owner of each space",
-        ];
-    }
-
-    let Some(space) = denying_space(client, keys, outcome).await else {
+fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
+    let Some(space) = space else {
         return next!["see who may write with ", on_ledger("space show")];
     };
 
@@ -145,7 +144,6 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
         Some(text) => word(Path::new(text)),
         None => format!("--hex {}", hex::encode(&space.prefix)),
     };
-    let signer = client.public();
 
     next![
         format!(
@@ -155,32 +153,4 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
         ),
         on_ledger(format!("space change {prefix} --add-writers {signer}")),
     ]
-}
-
-fn written_keys(operation: &[u8]) -> Vec<Bytes> {
-    let decoded = Operation::from_bytes(operation).ok();
-    if let Some(decoded) = decoded.filter(|decoded| decoded.transaction().is_some()) {
-        return decoded.keys();
-    }
-
-    let key = kv::Operation::from_bytes(operation).ok();
-    let key = key.and_then(|operation| operation.key());
-    key.map(Bytes::copy_from_slice).into_iter().collect()
-}
-
-/// Looks up the space (a key prefix with access rules) whose rules denied a write to one of `keys`.
-async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> Option<Space> {
-    // The reason is part of the certified result, so it always has the form
-    // `space PREFIX of OWNER: WHY`.
-    let reason = outcome.encoding.read(&outcome.value)?;
-    let named = reason.strip_prefix(b"space ")?;
-
-    let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();
-    let key = keys.into_iter().max_by_key(shared)?;
-    // The rest of the key may be a hidden name, which must not be sent.
-    let key = key.slice(..shared(&key));
-
-    let page = client.query(Query::Spaces(Range::of(key))).await.ok()?;
-    let mut spaces = page.answer.spaces.into_iter();
-    spaces.find(|space| named.starts_with(&space.prefix))
 }

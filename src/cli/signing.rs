@@ -185,8 +185,7 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
 
 /// Reads the identity key of the member in `folder`.
 pub(super) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
-    let read = super::packaged::as_owner(folder, || consortium_datadir::keys::identity(folder))?;
-    read.map_err(|error| Failure::from(error).about(folder))
+    Ok(consortium_procedures::votes::identity(folder)?)
 }
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.

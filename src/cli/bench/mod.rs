@@ -19,7 +19,6 @@ use consortium_bench::{
     BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
     SubmitTo, TempDir,
 };
-use consortium_datadir::member_dir::read_genesis;
 
 pub(crate) use self::args::BenchArgs;
 use self::args::{BenchMode, KeyOrder, Receiver, Store};
@@ -294,12 +293,12 @@ impl Bench<'_> {
             processes.write()?;
             let common_here = Common {
                 dir: Some(processes.dir.clone()),
+                genesis: Some(processes.cluster.genesis.clone()),
                 ..self.common.clone()
             };
 
             let connect = || {
                 let mut targets = Targets::find(&common_here)?;
-                targets.genesis = Some(read_genesis(&processes.cluster.genesis)?);
                 // Use ordinary tokens, because the operator's may be cheaper to check.
                 for (target, (member, token)) in targets.members.iter_mut().zip(&tokens) {
                     let access = LocalAccess::new(&member.dir, &member.api);

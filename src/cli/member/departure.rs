@@ -1,9 +1,13 @@
 //! `member leave` and `member remove`, which are complete when the member is off the list.
 
-use consortium_datadir::keys;
+use std::time::Duration;
 
-use super::effect::{entry, has_vote, obstacle, unless_overtaken, until_listed};
-use super::submit_operation::{OperationResult, propose, submit};
+use consortium_datadir::keys;
+use consortium_procedures::members::{entry, has_vote, obstacle};
+use consortium_procedures::votes::{propose, unless_overtaken};
+use tokio::time::{sleep, timeout};
+
+use super::submit_operation::{OperationResult, submit};
 use super::{ballots, folders, gone, lookup, membership, own_folder, small};
 use crate::api::Membership;
 use crate::cli::args::Common;
@@ -12,9 +16,13 @@ use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
 use crate::cli::target::Targets;
+use crate::cli::terminal;
 use crate::committee::MemberId;
 use crate::membership::Status;
 use crate::membership::register::{Deed, Motion, Operation};
+
+/// The pause between two looks at the list. A view change takes a few times as long.
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
     let dir = own_folder(common)?;
@@ -29,6 +37,7 @@ pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Fail
         OperationResult::in_effect(Operation::Leave.name(), list.height)
     } else {
         if let Some(why) = obstacle(targets, Some(me)).await {
+            let why = terminal::line(&why.to_string());
             return Err(Failure::refused(
                 format!("nothing was changed, because {why}"),
                 next![
@@ -86,7 +95,8 @@ pub(super) async fn remove(
             let voters = folders(common)?;
             let vote = propose(targets, &voters, &operation, &operation.to_bytes()).await;
             let votes = |list: &Membership| entry(list, id).is_some_and(has_vote);
-            unless_overtaken(targets, &operation, vote, |now| votes(&list) && !votes(now)).await?
+            let change = unless_overtaken(targets, vote, |now| votes(&list) && !votes(now)).await?;
+            OperationResult::of_change(operation.name(), change)
         }
     };
 
@@ -118,6 +128,7 @@ pub(super) async fn warn_of_removal(targets: &Targets, list: &Membership, id: Me
     }
 
     if let Some(why) = obstacle(targets, Some(id)).await {
+        let why = terminal::line(&why.to_string());
         say(format!(
             "warning: the removal cannot take effect yet, because {why}"
         ));
@@ -144,7 +155,13 @@ pub(super) async fn wait(
     id: MemberId,
     result: OperationResult,
 ) -> OperationResult {
-    if !result.is_accepted() || until_listed(targets, |list| entry(list, id).is_none()).await {
+    let is_gone = |list: Membership| entry(&list, id).is_none();
+    let departure = async {
+        while !membership(targets, false).await.is_ok_and(is_gone) {
+            sleep(POLL_EVERY).await;
+        }
+    };
+    if !result.is_accepted() || timeout(targets.limit, departure).await.is_ok() {
         return result;
     }
 

@@ -6,13 +6,15 @@
 //! Accusations that the ledger would reject are filtered out first, so that one faulty member
 //! cannot spoil the evidence.
 
+use consortium_procedures::members::{has_vote, median};
+use consortium_procedures::votes::propose;
+
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::say;
-use super::super::target::{Targets, median};
-use super::effect::has_vote;
-use super::submit_operation::{OperationResult, check_format, propose};
+use super::super::target::Targets;
+use super::submit_operation::{OperationResult, check_format};
 use super::{folders, membership};
 use crate::api::{Membership, OverlayMember, OverlayStatus};
 use crate::client::Api;
@@ -60,7 +62,8 @@ pub(super) async fn remove(
 
     let act = Act::MoveAbsence(absence);
     let means = Operation::Move(Motion::Exclude(id));
-    propose(targets, &folders(common)?, &means, &act.to_bytes()).await
+    let decision = propose(targets, &folders(common)?, &means, &act.to_bytes()).await?;
+    Ok(OperationResult::of(means.name(), decision))
 }
 
 /// Returns what each member's failure detector reports about the accused member (`id`). Fails

@@ -9,12 +9,10 @@ use std::collections::BTreeMap;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::say;
-use super::super::reads::agreed;
 use super::super::target::Targets;
 use super::super::terminal;
 use super::membership;
-use crate::api::{BallotEntry, Ballots, Membership, NamedMember, Signers};
-use crate::client::Api;
+use crate::api::{BallotEntry, Ballots, Membership, NamedMember};
 use crate::committee::MemberId;
 use crate::crypto::Digest;
 
@@ -180,9 +178,7 @@ fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry
 
 /// Returns the names by which applications know the voting members.
 pub(super) async fn signers(targets: &Targets) -> Result<Matches, Failure> {
-    let ask = async |api: Api, limit| api.signers(limit).await;
-    let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    let list = agreed(targets, ask, |list| list.height, is_same).await?;
+    let list = targets.signers().await?;
 
     let members = list
         .signers

@@ -10,8 +10,8 @@ pub(super) mod ballots;
 pub(super) mod clients;
 mod confirm_date;
 mod departure;
-mod effect;
 mod gone;
+mod handover;
 mod identity;
 mod join;
 pub(super) mod lookup;
@@ -33,11 +33,10 @@ use clap::{Args, Subcommand};
 pub(crate) use self::application_ballot::{move_application, move_shares};
 pub(crate) use self::clients::restore::FormerClients;
 use consortium_admin::Cluster;
-use consortium_datadir::Config;
+use consortium_procedures::address::reachable;
 
 use self::show::{Listed, Log};
 use self::submit_operation::submit;
-use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
 use super::faults;
@@ -49,7 +48,6 @@ use super::target::Targets;
 use crate::api::{AuditEntry, Ballots, Membership};
 use crate::blocks::{Clients, ViewRules};
 use crate::bootstrap::Pin;
-use crate::client::Api;
 use crate::crypto::PublicKey;
 use crate::membership::register::{Marks, Motion, Operation};
 
@@ -266,16 +264,6 @@ impl ParametersArgs {
     }
 }
 
-impl PinOption {
-    /// Saves the `--pin` option, if it was given, in the settings of the member in `folder`.
-    fn save(&self, folder: &Path) -> Result<(), Failure> {
-        if let Some(pin) = &self.pin {
-            Config::settle_pin(folder, pin)?;
-        }
-        Ok(())
-    }
-}
-
 pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), Failure> {
     // A newcomer may need its identity key to connect, so that key is created first.
     if let MemberCommand::Join(args) = command {
@@ -305,7 +293,9 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         } => {
             return takeover::prepare(common, targets, dir, address).await;
         }
-        MemberCommand::Identity { address, .. } => return identity::run(common, address).await,
+        MemberCommand::Identity { address, .. } => {
+            return identity::run(common, targets, address).await;
+        }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
         MemberCommand::Approve(args) => return ballots::approve(common, targets, args).await,
         MemberCommand::Reject(args) => return ballots::reject(common, targets, args).await,
@@ -468,27 +458,14 @@ fn print_log(
 
 /// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
 async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
-    let ask = async |api: Api, limit| api.ballots(history, limit).await;
-    let is_same = |a: &Ballots, b: &Ballots| {
-        (a.votes_needed, &a.ballots, &a.history) == (b.votes_needed, &b.ballots, &b.history)
-            && a.clients == b.clients
-    };
-    super::reads::agreed(targets, ask, |list| list.height, is_same).await
+    Ok(targets.ballots(history).await?)
 }
 
 /// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
 /// because a list comes without a proof, and a member that has just started may have an outdated
 /// list.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
-    let ask = async |api: Api, limit| api.membership(history, limit).await;
-    let is_same = |a: &Membership, b: &Membership| {
-        let height = b.height;
-        Membership {
-            height,
-            ..a.clone()
-        } == *b
-    };
-    super::reads::agreed(targets, ask, |list| list.height, is_same).await
+    Ok(targets.membership(history).await?)
 }
 
 /// Returns `--dir`, which must be the directory of a single member.

@@ -3,20 +3,18 @@
 //! A member usually announces its address before it moves, so an address at which nothing responds
 //! is accepted, and the move is reported as unfinished.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
-use consortium_datadir::Config;
 use consortium_datadir::shell_quoting::word;
 use consortium_net::{Refusal, probe};
+use consortium_procedures::address::reachable_in;
+use consortium_procedures::members::{address_of, entry};
+use consortium_procedures::setup::OtherListener;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::effect::{address_of, entry};
 use super::submit_operation::{OperationResult, submit};
 use super::{membership, own_folder};
-use crate::api::Membership;
-use crate::cli::address::{is_loopback, reachable_from};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::say;
@@ -31,7 +29,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
     let secret = identity(&dir)?;
     let list = membership(targets, false).await?;
     let me = MemberId::of(&secret.public());
-    let operation = Operation::Address(checked(address, &list, me)?);
+    let operation = Operation::Address(reachable_in(address, &list, me)?);
     let silence = silence_at(address, &secret, *targets.rules().await?.chain()).await?;
 
     let mut result = if entry(&list, me).is_some_and(|member| address_of(member) == address) {
@@ -48,12 +46,6 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
         ));
     }
     result.print(common)
-}
-
-/// Returns `address` if the other members in `list` could reach the member `me` there.
-pub(super) fn checked(address: &str, list: &Membership, me: MemberId) -> Result<String, Failure> {
-    let others = list.members.iter().filter(|member| member.id != me);
-    reachable_from(address, &others.map(address_of).collect::<Vec<_>>())
 }
 
 /// Returns why the member with the key `secret` does not respond at `address`, or `None` if it
@@ -80,18 +72,12 @@ async fn silence_at(
     }
 }
 
-/// Prints a note if the member in `dir` does not listen at its address on the ledger. That is not
-/// an error, because the port may be forwarded, for example by NAT.
-pub(super) fn note_listener(dir: &Path, listed: &str) -> Result<(), Failure> {
-    let listens: SocketAddr = Config::load(dir)?.listen_p2p;
-    let is_hidden = listens.ip().is_loopback() && !is_loopback(listed);
-    if is_hidden || !listed.ends_with(&format!(":{}", listens.port())) {
-        say(format!(
-            "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
-             that port is forwarded, change listen_p2p in member.toml or run `consortium member \
-             address HOST:PORT --dir {} --api URL`",
-            word(dir)
-        ));
-    }
-    Ok(())
+/// Says that the member in `dir` does not listen at its address on the ledger.
+pub(super) fn note_listener(dir: &Path, OtherListener { listed, listens }: &OtherListener) {
+    say(format!(
+        "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
+         that port is forwarded, change listen_p2p in member.toml or run `consortium member \
+         address HOST:PORT --dir {} --api URL`",
+        word(dir)
+    ));
 }

@@ -1,71 +1,34 @@
-//! Submits a membership operation, decodes its result, and gives advice if it is rejected.
+//! Prints the result of a membership operation, and gives advice if it is rejected.
 
 use std::path::PathBuf;
 
-use bytes::Bytes;
-use consortium_datadir::keys;
+use consortium_procedures::votes::{self, Change, Decision, VoteError};
 use serde::Serialize;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, Piece, next, on_ledger, on_member};
+use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, or_dash, pairs, say};
-use super::super::signing::identity;
 use super::super::target::Targets;
 use super::super::terminal;
-use crate::api::{Submitted, Wait};
-use crate::blocks::Genesis;
-use crate::client::Options;
+use crate::api::Submitted;
 use crate::committee::Height;
-use crate::crypto::{Digest, Domain, SecretKey};
-use crate::membership::register::{Done, LimitRefusal, Motion, Operation, Refusal};
+use crate::crypto::{Digest, SecretKey};
+use crate::membership::register::{Done, LimitRefusal, Operation, Refusal};
 
 /// The result of a membership operation.
 #[derive(Serialize)]
 pub(crate) struct OperationResult {
-    pub(super) operation: &'static str,
+    operation: &'static str,
     /// One of `done`, `open` (the ballot needs more votes) and `fell` (the ballot was rejected).
-    pub(super) result: &'static str,
+    result: &'static str,
     pub(crate) height: Height,
     ballot: Option<Digest>,
     approvals: Option<u32>,
     votes_needed: Option<u32>,
     /// The steps that are still needed before the change has its full effect.
     pub(super) remains: Vec<String>,
-}
-
-/// Votes for the motion `operation`, which is encoded as `bytes`. If the members in `folders` have
-/// already done so, it returns the state of the ballot.
-pub(super) async fn propose(
-    targets: &Targets,
-    folders: &[PathBuf],
-    operation: &Operation,
-    bytes: &[u8],
-) -> Result<OperationResult, Failure> {
-    let list = super::membership(targets, false).await?;
-    let id = if let Operation::Move(motion @ Motion::Exclude(_)) = operation {
-        motion.ballot()
-    } else {
-        Digest::of(Domain::Operation, bytes)
-    };
-
-    if let Some(ballot) = list.ballots.iter().find(|ballot| ballot.id == id) {
-        let has_voted =
-            |dir: &PathBuf| keys::member(dir).is_ok_and(|voter| ballot.approvals.contains(&voter));
-        let approvals = u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX);
-        let needed = list.votes_needed;
-        // A repeated vote closes a ballot that has enough approvals because members have left.
-        if folders.iter().all(has_voted) && approvals < needed {
-            let open = Done::Open {
-                ballot: id,
-                approvals,
-                needed,
-            };
-            return Ok(OperationResult::of(operation.name(), list.height, &open));
-        }
-    }
-
-    submit_as(targets, folders, operation, bytes, outcome).await
 }
 
 /// Submits the operation on behalf of each member in turn, given the members' directories
@@ -75,63 +38,8 @@ pub(crate) async fn submit(
     folders: &[PathBuf],
     operation: &Operation,
 ) -> Result<OperationResult, Failure> {
-    submit_as(targets, folders, operation, &operation.to_bytes(), outcome).await
-}
-
-/// Like [`submit`], but sends the encoded operation `bytes`, which must have the same effect as
-/// `operation`. The `decode` callback parses the result of each member's transaction.
-pub(crate) async fn submit_as(
-    targets: &Targets,
-    folders: &[PathBuf],
-    operation: &Operation,
-    bytes: &[u8],
-    decode: impl Fn(&Submitted) -> Result<Result<Done, Refusal>, Failure>,
-) -> Result<OperationResult, Failure> {
-    let mut result = None;
-    let mut refused = None;
-    for folder in folders {
-        let secret = identity(folder)?;
-        let submitted = submit_bytes(targets, secret, bytes.to_vec()).await?;
-        match decode(&submitted)? {
-            Ok(done) => {
-                let is_over = !matches!(done, Done::Open { .. });
-                result = Some(OperationResult::of(
-                    operation.name(),
-                    submitted.height,
-                    &done,
-                ));
-                if is_over {
-                    break;
-                }
-            }
-            Err(refusal) => {
-                // Continue with the other members, because this one may have voted already or may
-                // not be entitled to vote.
-                if folders.len() > 1 {
-                    say(format!("{}: {refusal}", folder.display()));
-                }
-                refused = Some(refusal);
-            }
-        }
-    }
-
-    match (result, refused) {
-        (Some(result), _) => Ok(result),
-        (None, Some(Refusal::AlreadyInvited)) if matches!(operation, Operation::Join(_)) => {
-            Err(Failure::refused(
-                "this key was invited under another name",
-                next![
-                    "repeat this command with --name and the name that is shown by ",
-                    on_ledger("member list")
-                ],
-            ))
-        }
-        (None, Some(refusal)) => Err(Failure::refused(refusal, next_of(operation, refusal))),
-        (None, None) => Err(Failure::usage(
-            "this command must be signed by a member, but no member was found",
-            "add --dir MEMBER_DIR",
-        )),
-    }
+    let decision = votes::submit(targets, folders, operation).await?;
+    Ok(OperationResult::of(operation.name(), decision))
 }
 
 /// Submits an operation and waits until it is durable.
@@ -140,61 +48,76 @@ pub(super) async fn submit_bytes(
     secret: SecretKey,
     operation: Vec<u8>,
 ) -> Result<Submitted, Failure> {
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
-    let client = targets.client_of(secret, options).await?;
-    Ok(client.submit(Bytes::from(operation), Wait::Durable).await?)
+    Ok(targets.submit(secret, operation.into()).await?)
 }
 
 /// Fails if the ledger has format 1. `what` names the feature that this format lacks.
 pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
-    if targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
-        Ok(())
-    } else {
-        Err(Failure::refused(
-            format!("this ledger uses format 1, which does not support {what}"),
-            "format 1 cannot be upgraded, so this needs a new ledger that is created without \
-             --format 1",
-        ))
-    }
+    Ok(votes::check_format(targets, what)?)
 }
 
 /// Returns the failure for a result that this program cannot decode.
 pub(super) fn unreadable() -> Failure {
-    Failure::refused(
-        "this program does not understand the result that the ledger returned",
-        next![
-            "compare `consortium --version` with the versions in ",
-            on_ledger("status")
-        ],
-    )
+    VoteError::Unreadable.into()
 }
 
-/// Decodes the result of a membership operation.
-pub(super) fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
-    let result = submitted.result.as_ref().ok_or_else(unreadable)?;
-    if let Some(refusal) = LimitRefusal::of(result.code) {
-        let detail = terminal::line(&result.value);
-        let next = match refusal {
-            LimitRefusal::TooManyViews => format!("try again after {detail} by the ledger's time"),
-            LimitRefusal::OtherAddress => format!(
-                "repeat this command with --address {detail}. You can change the address later \
-                 with `consortium member address`"
+impl From<VoteError> for Failure {
+    fn from(error: VoteError) -> Self {
+        match error {
+            VoteError::Request(error) => error.into(),
+            VoteError::Rights(error) => error.into(),
+            VoteError::Identity { dir, source } => Self::from(source).about(&dir),
+            VoteError::NoVoter => Self::usage(
+                "this command must be signed by a member, but no member was found",
+                "add --dir MEMBER_DIR",
             ),
-            LimitRefusal::Limited | _ => "sign with the identity key of a member".into(),
-        };
-        return Err(Failure::refused(refusal, next));
+            VoteError::Refused { operation, refusal } => refused(&operation, refusal),
+            VoteError::Limited { refusal, detail } => limited(refusal, &terminal::line(&detail)),
+            VoteError::Rejected { ref outcome } => Self::refused(
+                format!("{error}: {}", describe(Kind::Other, outcome)),
+                "nothing changed and the ballot is closed. Correct the operation and propose it \
+                 again",
+            ),
+            VoteError::Unreadable => Self::refused(
+                error,
+                next![
+                    "compare `consortium --version` with the versions in ",
+                    on_ledger("status")
+                ],
+            ),
+            VoteError::FirstFormat { .. } => Self::refused(
+                error,
+                "format 1 cannot be upgraded, so this needs a new ledger that is created without \
+                 --format 1",
+            ),
+            VoteError::Unmovable => Self::usage(error, "split the change into smaller ones"),
+        }
     }
+}
 
-    if result.code != 0 {
-        return Refusal::of(result.code).map(Err).ok_or_else(unreadable);
+fn limited(refusal: LimitRefusal, detail: &str) -> Failure {
+    let next = match refusal {
+        LimitRefusal::TooManyViews => format!("try again after {detail} by the ledger's time"),
+        LimitRefusal::OtherAddress => format!(
+            "repeat this command with --address {detail}. You can change the address later with \
+             `consortium member address`"
+        ),
+        LimitRefusal::Limited | _ => "sign with the identity key of a member".into(),
+    };
+    Failure::refused(refusal, next)
+}
+
+fn refused(operation: &Operation, refusal: Refusal) -> Failure {
+    if refusal == Refusal::AlreadyInvited && matches!(operation, Operation::Join(_)) {
+        return Failure::refused(
+            "this key was invited under another name",
+            next![
+                "repeat this command with --name and the name that is shown by ",
+                on_ledger("member list")
+            ],
+        );
     }
-
-    let bytes = result.encoding.read(&result.value);
-    let done = bytes.and_then(|bytes| Done::from_bytes(&bytes));
-    done.map(Ok).ok_or_else(unreadable)
+    Failure::refused(refusal, next_of(operation, refusal))
 }
 
 fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
@@ -260,8 +183,8 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
 }
 
 impl OperationResult {
-    fn of(operation: &'static str, height: Height, done: &Done) -> Self {
-        let (result, open) = match *done {
+    pub(super) fn of(operation: &'static str, Decision { height, done }: Decision) -> Self {
+        let (result, open) = match done {
             Done::Effective => ("done", None),
             Done::Fell => ("fell", None),
             Done::Open {
@@ -286,7 +209,15 @@ impl OperationResult {
     }
 
     pub(super) fn accepted(operation: &'static str, height: Height) -> Self {
-        Self::of(operation, height, &Done::Effective)
+        let done = Done::Effective;
+        Self::of(operation, Decision { height, done })
+    }
+
+    pub(super) fn of_change(operation: &'static str, change: Change) -> Self {
+        match change {
+            Change::Requested(decision) => Self::of(operation, decision),
+            Change::InEffect { height } => Self::in_effect(operation, height),
+        }
     }
 
     /// Returns the result of a repeated command, for which no transaction was needed.

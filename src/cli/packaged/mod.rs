@@ -4,25 +4,25 @@
 //! the service cannot use files that root creates. Commands that act as a client therefore stay
 //! root, and commands that write the service's files become its user.
 //!
-//! Commands that stay root still become that user for the steps that use its files, see `rights`.
+//! Commands that stay root still become that user for the steps that use its files, see
+//! `consortium_procedures::rights`.
 //!
 //! Invariants:
 //! - The package's member is never selected if `--dir` or the working directory selects a ledger.
 //!   If the options list members, it is selected only for commands that act for it, such as
 //!   `member` and `key`. Enforced by `select`.
 
-mod rights;
-
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::{env, fs, io, process};
 
 use consortium_admin::CLUSTER_FILE;
-use consortium_datadir::PredecessorState;
 use consortium_datadir::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
+pub(super) use consortium_procedures::rights::reading;
+use consortium_procedures::rights::{
+    self, SERVICE_HOME, ServiceUser, SwitchError, has_changed_user,
+};
 
-use self::rights::{ServiceUser, cannot_switch, has_changed_user};
-pub(super) use self::rights::{as_owner, reading, writing};
 use super::access::TokenCommand;
 use super::args::{Cli, Command, Common, KeyAction};
 use super::checkpoint::CheckpointCommand;
@@ -32,8 +32,6 @@ use super::tables::TablesCommand;
 use crate::blocks::Genesis;
 use crate::client::Keystore;
 
-/// The directory that the package creates. Its owner is the service's user.
-const SERVICE_HOME: &str = "/var/lib/consortium";
 /// The directory of the member that the systemd units run.
 const MEMBER_DIR: &str = "/var/lib/consortium/member";
 
@@ -160,15 +158,32 @@ pub(super) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
         return Ok(());
     };
 
-    service.assume().map_err(cannot_switch)?;
+    service.assume().map_err(SwitchError::from)?;
 
     if role == Role::Service {
         // Executing a program drops the remaining capability.
-        let mut again = process::Command::new(env::current_exe().map_err(cannot_switch)?);
+        let mut again = process::Command::new(env::current_exe().map_err(SwitchError::from)?);
         again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
-        return Err(cannot_switch(again.exec()));
+        return Err(SwitchError::from(again.exec()).into());
     }
     Ok(())
+}
+
+impl From<SwitchError> for Failure {
+    fn from(error: SwitchError) -> Self {
+        let next = "run the command as that user, with `sudo -u consortium`";
+        Self::refused(error, next)
+    }
+}
+
+/// Calls `act`, which uses the files at `path`, as the service's user if that user controls them.
+pub(super) fn as_owner<T>(path: &Path, act: impl FnOnce() -> T) -> Result<T, Failure> {
+    Ok(rights::as_owner(path, act)?)
+}
+
+/// Like [`as_owner`], but keeps root's right to read, see [`rights::writing`].
+pub(super) fn writing<T>(path: &Path, act: impl FnOnce() -> T) -> Result<T, Failure> {
+    Ok(rights::writing(path, act)?)
 }
 
 /// Creates or overwrites a file that the user has named, such as that of `--proof`.
@@ -180,21 +195,4 @@ pub(super) fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Fai
 pub(super) fn given_genesis(common: &Common) -> Result<Option<Genesis>, DirError> {
     let file = common.genesis.as_deref();
     reading(file, || file.map(member_dir::read_genesis).transpose())
-}
-
-/// Copies the file in `--genesis` to the member in `dir` if it has none.
-pub(super) fn install_genesis(common: &Common, dir: &Path) -> Result<(), DirError> {
-    let file = common.genesis.as_deref();
-    // The files of a restored ledger are copied from beside it.
-    let copied = |file: &Path| {
-        [
-            file.to_owned(),
-            PredecessorState::path(file),
-            PredecessorState::clients_path(file),
-        ]
-    };
-
-    reading(file.into_iter().flat_map(copied), || {
-        member_dir::install_genesis(dir, file)
-    })
 }

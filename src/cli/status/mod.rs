@@ -12,11 +12,11 @@ mod check;
 mod ledger_health;
 mod startup;
 
-use std::cmp::Reverse;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use consortium_procedures::members::{highest, median, representative};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ use super::member::pending::Count;
 use super::next_step::fill_member_note;
 use super::output::{or_dash, short, table};
 use super::tables::standing;
-use super::target::{Target, Targets, median};
+use super::target::{Target, Targets};
 use super::terminal;
 use crate::api::{
     Bootstrap, Clocks, Condition, Health, Role, SeatEntry, Standing, Starting, Status, ViewStatus,
@@ -250,35 +250,6 @@ async fn show(common: &Common) -> Result<(), Failure> {
         return Ok(());
     }
     Err(targets.all_unreachable(answers.iter().filter_map(|answer| answer.as_ref().err())))
-}
-
-/// Picks the member whose status represents the whole ledger. Finds the worst condition (live,
-/// stalled or dead) that more than f members report, and returns the status of one such member.
-pub(crate) fn representative<'a>(
-    serving: impl Iterator<Item = &'a Status> + Clone,
-) -> Option<&'a Status> {
-    highest(serving, |status| status.views.condition)
-}
-
-/// Ranks the members' statuses by the key function `of`, and returns the (f + 1)th highest. At
-/// least one correct member then reports that value or a higher one. Observers count only if no
-/// committee member responded.
-fn highest<'a, K: Ord>(
-    serving: impl Iterator<Item = &'a Status> + Clone,
-    of: impl Fn(&Status) -> K,
-) -> Option<&'a Status> {
-    let seated = serving.clone().filter(|status| status.views.seated);
-    let mut statuses: Vec<&Status> = seated.collect();
-    if statuses.is_empty() {
-        statuses = serving.collect();
-    }
-
-    // The fault threshold f also comes from the members' reports.
-    let tolerated = median(statuses.iter().map(|status| status.order.faults_tolerated))?;
-    let tolerated = usize::try_from(tolerated).unwrap_or(usize::MAX);
-
-    statuses.sort_by_key(|status| Reverse(of(status)));
-    statuses.get(tolerated.min(statuses.len() - 1)).copied()
 }
 
 /// Returns the reason why the ledger is not live. It is taken from `chosen`, the member status that
