@@ -19,6 +19,7 @@ mod detailed;
 mod dry_run;
 #[doc(hidden)]
 pub mod exact_numbers;
+mod former_keys;
 mod health;
 mod jobs;
 mod membership;
@@ -58,6 +59,8 @@ pub use self::detailed::{
     Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose,
 };
 pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
+#[doc(hidden)]
+pub use self::former_keys::{FormerKey, FormerKeys};
 pub use self::health::{
     CommitteeHealth, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,

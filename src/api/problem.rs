@@ -165,14 +165,16 @@ impl From<Refusal> for Problem {
             Refusal::Conflict => (
                 409,
                 "conflict",
-                "Use a new sequence or id. The earlier operation is not affected.",
+                "The earlier operation is not affected. If this is a retry whose values were \
+                 salted or encrypted again, that operation may be its first attempt, so check the \
+                 history of its keys. Use a new sequence or id only for a different write.",
             ),
             Refusal::Expired { .. } => (
                 410,
                 "expired",
-                "If you sent this transaction before, check whether it took effect. If it did not, \
-                 submit it with a new id, or sign it with an expiry a little above the current \
-                 height.",
+                "If you sent this transaction before, it may have executed, so check the history \
+                 of its keys. Only if it has not, submit it with a new id, or sign it with an \
+                 expiry a little above the current height.",
             ),
             Refusal::Pruned { .. } => (
                 410,

@@ -231,6 +231,12 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// Returns the keys that have recently had the name that `client` has now.
+    #[doc(hidden)]
+    fn former_keys(&self, _client: PublicKey) -> Answer<'_, crate::FormerKeys> {
+        Box::pin(std::future::ready(Ok(crate::FormerKeys::default())))
+    }
+
     /// Returns the members' API addresses and the clients' scopes.
     #[doc(hidden)]
     fn directory(&self) -> Answer<'_, crate::statements::Directory> {

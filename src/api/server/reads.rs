@@ -289,6 +289,19 @@ pub(super) async fn signers(member: Member, _: Ask<NoQuery>) -> Result<Json<Sign
     member.state.read(member.host.signers()).await.map(Json)
 }
 
+pub(super) async fn former_keys(
+    member: Member,
+    Named(client): Named<String>,
+    _: Ask<NoQuery>,
+) -> Result<Json<crate::FormerKeys>, Problem> {
+    let client: PublicKey = client
+        .parse()
+        .map_err(|why| Problem::malformed(format!("client: {why}")))?;
+
+    let found = member.host.former_keys(client);
+    member.state.read(found).await.map(Json)
+}
+
 pub(super) async fn upgrade(
     member: Member,
     _: Ask<NoQuery>,

@@ -69,6 +69,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/ballots", Read, || get(reads::ballots)),
     route("/v1/faults", Read, || get(reads::faults)),
     route("/v1/signers", Credential, || get(reads::signers)),
+    route("/v1/former-keys/{client}", Credential, || get(reads::former_keys)),
     route("/v1/identity", Nothing, || get(directory::identity)),
     route("/v1/access", Credential, || get(directory::list)),
     route("/v1/access", Submit, || post(directory::grant)),

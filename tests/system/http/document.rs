@@ -287,6 +287,9 @@ fn a_member_answers_as_its_document_says() {
     }
     door.get("/v1/views", &[], "?from=1000000");
     door.get("/v1/events", &[], "?from=x");
+    for key in [client, "x"] {
+        door.get("/v1/former-keys/{client}", &[key], "");
+    }
     door.get(transaction, &[client, "x"], "");
     door.get(transaction, &[client, "1"], "");
     door.get("/v1/kv/{key}", &["absent"], "?certified=true");

@@ -272,6 +272,10 @@ impl api::Host for Handle {
         self.read(|parts| Ok(super::signers::named(parts)))
     }
 
+    fn former_keys(&self, client: PublicKey) -> Answer<'_, api::FormerKeys> {
+        self.read(move |parts| super::former_keys::of(parts, &client))
+    }
+
     fn directory(&self) -> Answer<'_, api::statements::Directory> {
         self.read(|parts| Ok(parts.directory.list()))
     }
@@ -396,6 +400,14 @@ impl Handle {
         let Some(height) = height.await.map_err(refusal)? else {
             return Err(Refusal::NotFound { what });
         };
+
+        // With `NotFound`, a client would conclude that the transaction has not executed.
+        if height == Height(0) {
+            return Err(Refusal::Pruned {
+                what: format!("{what}, which executed before the ledger was restored,"),
+                lowest: "block 0 of this ledger".into(),
+            });
+        }
 
         let read = move |parts: &Parts| {
             let first = super::late_retries::first_result(parts, &(client, sequence), height);

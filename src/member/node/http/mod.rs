@@ -16,6 +16,7 @@ mod event_proof;
 mod events;
 mod findings;
 mod forgettable;
+mod former_keys;
 pub(super) mod group_proof;
 mod health;
 mod health_metrics;
