@@ -36,7 +36,8 @@ pub enum ClientError {
         problem: Problem,
     },
     /// The id or sequence number was already used for a different operation. That earlier operation
-    /// is not affected.
+    /// is not affected. If the client cannot prove that it was different, the error is
+    /// [`ClientError::Refused`] with the code `id_in_use` instead.
     #[error("another operation has this id; use a new id for each operation")]
     Conflict,
     /// A response failed verification. Either the member is faulty, or the genesis file belongs to
@@ -86,6 +87,13 @@ pub enum ClientError {
     /// The client shut down while the submission was waiting.
     #[error("the client was shut down")]
     Closed,
+}
+
+impl ClientError {
+    /// Returns whether this is a rejection with the error `code`.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Refused { problem } if problem.code == code)
+    }
 }
 
 pub(crate) fn unproved(reason: impl ToString) -> ClientError {

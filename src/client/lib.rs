@@ -121,7 +121,7 @@ use self::write::route::{Submission, route};
 #[doc(hidden)]
 pub use self::write::salting::{ForgettableSpace, needs_salt};
 use self::write::session::{Job, Session};
-use self::write::{forgettable, guard, ids};
+use self::write::{forgettable, former_keys, guard, ids};
 
 /// Digests, keys and signatures.
 pub mod crypto {
@@ -191,6 +191,7 @@ pub(crate) struct Shared {
     pace: Option<Mutex<BlockPace>>,
     last_probe: confidential::LastProbe,
     guard: guard::Guard,
+    former_keys: former_keys::Cache,
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
@@ -240,6 +241,7 @@ impl Client {
             pace,
             last_probe: Default::default(),
             guard: Default::default(),
+            former_keys: Default::default(),
         });
 
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
@@ -303,16 +305,17 @@ impl Client {
     /// Submits `operation` with the idempotency key `id`.
     ///
     /// A repeated call executes nothing new, and returns the first result. From format 4 this holds
-    /// for 24 hours. A later call fails if it uses the same `keystore`, where the signed
-    /// transaction is saved, but may execute again if it uses another.
-    /// `docs/use/write-a-client.md` has the details, and the guarantee of earlier formats.
+    /// for 24 hours, even if the key has been replaced in the meantime. A later call fails if it
+    /// uses the same key and `keystore`, where the signed transaction is saved, but may otherwise
+    /// execute again. `docs/use/clients.md` has the details, and the guarantee of earlier formats.
     ///
     /// # Errors
     ///
     /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
     /// for a different operation. If the members have pruned the first result, the error is
     /// [`ClientError::Refused`] with the code `already_executed` if the write has succeeded, or
-    /// `already_rejected` if it has failed.
+    /// `already_rejected` if it has failed. The code `id_in_use` means that a write with `id` has
+    /// executed which may be this one, so do not repeat it with another id.
     pub async fn submit_named(
         &self,
         keystore: &Keystore,

@@ -20,12 +20,13 @@ use consortium_application::records::{
 };
 use consortium_committee::Height;
 use consortium_confidential::{Names, Space};
-use consortium_crypto::{Digest, sha256};
+use consortium_crypto::{Digest, PublicKey, sha256};
 
 use super::memory::Memory;
 use super::opener::Fetched;
 use super::{ConfidentialError, Keyring, Sealer, forms, is_private};
 use crate::keystore::random_bytes;
+use crate::write::first_attempt::Execution;
 use crate::write::salting::Salted;
 use crate::{ClientError, Keystore};
 
@@ -48,6 +49,7 @@ pub(super) struct Deliveries {
 }
 
 struct Repeated {
+    signer: PublicKey,
     stored_key: Bytes,
     stand_in: Bytes,
     value: Bytes,
@@ -112,6 +114,7 @@ impl Deliveries {
 
         if let Some(saved) = saved.filter(|saved| **saved != stand_in) {
             self.repeated.push(Repeated {
+                signer: sealer.signer,
                 stored_key: stored_key.clone(),
                 stand_in: saved.clone(),
                 value: value.clone(),
@@ -207,8 +210,12 @@ impl Keyring {
         is_first: bool,
     ) -> Result<Deliveries, ClientError> {
         let client = self.client();
-        let chain = *self.client().shared.rules.chain();
-        let memory = Memory::new(Some(keystore.clone()), chain, None);
+        let rules = &client.shared.rules;
+        // A write that was interrupted before a restore has its nonce under the old chain.
+        let predecessor = rules
+            .genesis()
+            .and_then(|genesis| Some(genesis.successor_of?.chain));
+        let memory = Memory::new(Some(keystore.clone()), *rules.chain(), predecessor);
         memory.expire(PENDING, PENDING_AGE)?;
 
         let name = sha256(&[client.public().as_bytes(), id.as_bytes()]);
@@ -229,15 +236,11 @@ impl Keyring {
     pub(super) async fn deliver(
         &self,
         deliveries: Deliveries,
-        submitted: &Submitted,
+        execution: Execution,
         is_proposal: bool,
     ) -> Result<(), ConfidentialError> {
-        if submitted
-            .result
-            .as_ref()
-            .is_none_or(|result| result.code == 0)
-        {
-            self.upload_all(&deliveries, submitted.height, is_proposal)
+        if execution.is_done {
+            self.upload_all(&deliveries, execution.height, is_proposal)
                 .await?;
         }
 
@@ -303,9 +306,14 @@ impl Keyring {
     async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {
         let key = &repeated.stored_key;
         let opener = &self.0.opener;
-        match opener.fetch(key, &repeated.stand_in).await? {
+        let fetched = match opener.fetch(key, &repeated.stand_in).await {
+            Err(ConfidentialError::Client(error)) if error.is_closed_key() => return Ok(()),
+            fetched => fetched?,
+        };
+
+        match fetched {
             Fetched::Envelope(envelope) => {
-                let opened = opener.open(key, &self.client().public(), &envelope).await?;
+                let opened = opener.open(key, &repeated.signer, &envelope).await?;
                 if opened.value != repeated.value {
                     return Err(ClientError::Conflict.into());
                 }

@@ -108,27 +108,35 @@ impl Memory {
             return Ok(());
         };
 
-        let directory = keystore.directory(DIRECTORY, &self.chain)?;
+        let directories = self.directories(keystore)?;
         for name in self.names()?.iter().filter(|name| name.starts_with(start)) {
-            let written =
-                fs::metadata(directory.join(name)).and_then(|metadata| metadata.modified());
-            if written.is_ok_and(|time| time.elapsed().is_ok_and(|elapsed| elapsed > age)) {
+            let is_old = |directory: &PathBuf| {
+                let written =
+                    fs::metadata(directory.join(name)).and_then(|metadata| metadata.modified());
+                written.is_ok_and(|time| time.elapsed().is_ok_and(|elapsed| elapsed > age))
+            };
+            if directories.iter().any(is_old) {
                 self.remove(name)?;
             }
         }
         Ok(())
     }
 
+    /// Removes a file, and the predecessor's, which would otherwise count in its place.
     pub(super) fn remove(&self, name: &str) -> Result<(), ClientError> {
         let Some(keystore) = &self.keystore else {
             lock(&self.in_memory).remove(name);
             return Ok(());
         };
 
-        let path = keystore.directory(DIRECTORY, &self.chain)?.join(name);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(bad_file(&path, error)),
-            Ok(()) | Err(_) => Ok(()),
+        for directory in self.directories(keystore)? {
+            let path = directory.join(name);
+            if let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(bad_file(&path, error));
+            }
         }
+        Ok(())
     }
 }

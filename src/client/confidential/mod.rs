@@ -35,6 +35,8 @@ mod readers;
 mod repair;
 mod reservation;
 #[cfg(feature = "confidential")]
+mod retry;
+#[cfg(feature = "confidential")]
 mod sealing;
 #[cfg(feature = "confidential")]
 mod signatures;

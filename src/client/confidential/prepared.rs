@@ -14,6 +14,7 @@ use consortium_crypto::sha256;
 use tokio::time::Instant;
 
 use super::erasable::Deliveries;
+use super::sealing::Earlier;
 use super::{ConfidentialError, Keyring, forms};
 use crate::ClientError;
 use crate::write::salting::Salted;
@@ -95,7 +96,7 @@ impl Keyring {
             // The other envelopes stay, so their nonce must not reveal that of an erasable one.
             deliveries = Deliveries::with_nonce(sha256(&[b"erasable", seed]));
             let nonce = sha256(&[b"lasting", seed]).0;
-            let earlier = executed.and_then(forms::split).map(|(_, all)| all);
+            let earlier = executed.and_then(|executed| Earlier::of(client.public(), executed));
             let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
             operation = Box::pin(sealed).await?;
         }

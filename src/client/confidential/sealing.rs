@@ -22,21 +22,52 @@ use super::erasable::Deliveries;
 use super::forms::{self, Form};
 use super::opener::{SPACE_AGE, Seen, covering};
 use super::pins::Predecessors;
+use super::retry::doubtful;
 use super::{ConfidentialError, Keyring, is_private};
 use crate::keystore::random_bytes;
-use crate::{ClientError, Keystore, lock};
+use crate::write::first_attempt::Execution;
+use crate::write::ids::{ATTEMPTS_MAX, id_of_attempt};
+use crate::{Client, ClientError, ForgettableSpace, Keystore, lock};
 
-/// How often an operation is sealed if new epochs keep overtaking it.
-const ATTEMPTS_MAX: u32 = 3;
 /// A condition that no key fulfils.
 const NEVER: Condition = Condition::Version(u64::MAX);
+
+/// What all attempts of one call of [`Keyring::submit`] have in common.
+pub(super) struct Write<'a> {
+    pub(super) client: Client,
+    operation: Bytes,
+    /// The forgettable spaces in which the operation has plain values.
+    pub(super) forgettable: Vec<ForgettableSpace>,
+    /// The caller's id, from which those of the attempts are derived.
+    id: Option<&'a str>,
+    /// Whether the write has an id, and a key in a confidential and forgettable space.
+    is_erasable: bool,
+    wait: Wait,
+}
+
+/// An earlier attempt of a write, whose signer, epochs and versions a retry must use again.
+pub(super) struct Earlier {
+    signer: PublicKey,
+    transaction: Transaction,
+}
+
+impl Earlier {
+    /// Returns `None` if `operation` has neither conditions nor changes.
+    pub(super) fn of(signer: PublicKey, operation: &[u8]) -> Option<Self> {
+        let (_, transaction) = forms::split(operation)?;
+        Some(Self {
+            signer,
+            transaction,
+        })
+    }
+}
 
 /// Encrypts values for one epoch of one space. Use it at once, and ask
 /// [`Keyring::sealer`] again for the next operation.
 #[derive(Clone, Debug)]
 pub struct Sealer {
     keys: Arc<EpochKeys>,
-    signer: PublicKey,
+    pub(super) signer: PublicKey,
     predecessors: Predecessors,
 }
 
@@ -152,53 +183,51 @@ impl Keyring {
             client.expire_spaces();
             client.inspect(&operation).await?
         };
-        let is_erasable = named.is_some() && self.has_erasable_key(&operation).await?;
-        let is_proposal = Operation::has_agreement_tag(&operation);
+        let write = Write {
+            is_erasable: named.is_some() && self.has_erasable_key(&operation).await?,
+            id: named.map(|(_, id)| id),
+            client,
+            operation,
+            forgettable,
+            wait,
+        };
 
         let mut rejected: Option<(Submitted, Vec<u32>)> = None;
         for attempt in 1.. {
-            let id = named.map(|(_, id)| id_of_attempt(id, attempt));
+            let id = write.id.map(|id| id_of_attempt(id, attempt));
             let keystore = named.map(|(keystore, _)| keystore);
             let retried = keystore.zip(id.as_deref());
 
-            let mut deliveries = Deliveries::default();
-            let mut earlier = None;
-            let mut nonce = random_bytes::<32>()?.to_vec();
-            if let Some(((_, id), (keystore, retry))) = named.zip(retried) {
-                let saved = client.shared.earlier_operation(keystore, retry).await?;
-                earlier = saved.and_then(|saved| Some(forms::split(&saved)?.1));
-                nonce = sha256(&[id.as_bytes()]).0.to_vec();
-                // The other envelopes stay, so their nonce must not depend on a forgettable value.
-                if is_erasable {
-                    deliveries = self.deliveries_of(keystore, retry, earlier.is_none())?;
-                } else {
-                    nonce.extend(sha256(&[&operation]).0);
-                }
-            }
-
-            let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
-            let mut sealed = sealed.await?;
-            if forgettable.is_empty() {
-                sealed = deliveries.sized(sealed);
-            }
-            if let Some((submitted, _)) = rejected.take_if(|(_, old)| *old == epochs(&sealed)) {
+            let earlier = self.earlier(retried).await?;
+            let sealing = self.seal_write(&write, retried, earlier.as_ref()).await;
+            let mut sealed = sealing.as_ref().ok().map(|(sealed, _)| sealed.clone());
+            if let Some((submitted, old)) = rejected.take()
+                && sealed.as_deref().map(epochs) == Some(old)
+            {
                 return Ok(submitted);
             }
 
-            let wait = if deliveries.is_empty() {
-                wait
-            } else {
-                Wait::Durable
+            let mut outcome = match sealing {
+                Ok((sealed, deliveries)) => self.send(&write, retried, sealed, deliveries).await,
+                Err(error) => Err(error),
             };
-            let submitted = client.submit_salting(&forgettable, retried, sealed.clone(), wait);
-            let submitted = submitted.await?;
-            self.note(&submitted);
-            // This rare step has a large future.
-            Box::pin(self.deliver(deliveries, &submitted, is_proposal)).await?;
 
+            // These rare steps have large futures.
+            if let Some((retried, error)) = retried.zip(doubtful(&outcome)) {
+                let tried = sealed.take();
+                outcome = Box::pin(self.recognise(&write, retried, tried.as_ref(), error)).await;
+            }
+            if let Some(id) = write.id
+                && attempt < ATTEMPTS_MAX
+                && Box::pin(self.was_sealed_again(id, attempt, &outcome)).await?
+            {
+                continue;
+            }
+
+            let submitted = outcome?;
             let code = submitted.result.as_ref().map(|result| result.code);
             if code == Some(Code::Unmet as u16) {
-                return self.report_unmet(&operation, submitted).await;
+                return self.report_unmet(&write.operation, submitted).await;
             }
             if code != Some(Code::StaleEpoch as u16) {
                 return Ok(submitted);
@@ -208,9 +237,93 @@ impl Keyring {
             if attempt == ATTEMPTS_MAX {
                 return Ok(submitted);
             }
-            rejected = Some((submitted, epochs(&sealed)));
+            rejected = sealed.map(|sealed| (submitted, epochs(&sealed)));
         }
         unreachable!("the last attempt returns")
+    }
+
+    /// Returns this key's earlier attempt with the id, from the keystore or else from the ledger.
+    async fn earlier(
+        &self,
+        named: Option<(&Keystore, &str)>,
+    ) -> Result<Option<Earlier>, ClientError> {
+        let Some((keystore, id)) = named else {
+            return Ok(None);
+        };
+
+        let client = self.client();
+        let shared = &client.shared;
+        let mut operation = shared.saved_operation(keystore, shared.rules.chain(), id)?;
+        if operation.is_none() {
+            operation = shared
+                .proved_attempt(id)
+                .await
+                .map(|proved| proved.operation);
+        }
+        Ok(operation.and_then(|operation| Earlier::of(client.public(), &operation)))
+    }
+
+    /// Seals the attempt of `write` that has the id in `named`, like the `earlier` one if given.
+    pub(super) async fn seal_write(
+        &self,
+        write: &Write<'_>,
+        named: Option<(&Keystore, &str)>,
+        earlier: Option<&Earlier>,
+    ) -> Result<(Bytes, Deliveries), ConfidentialError> {
+        let mut deliveries = Deliveries::default();
+        let mut nonce = random_bytes::<32>()?.to_vec();
+        if let Some((id, (keystore, attempt_id))) = write.id.zip(named) {
+            nonce = sha256(&[id.as_bytes()]).0.to_vec();
+            // The other envelopes stay, so their nonce must not depend on a forgettable value.
+            if write.is_erasable {
+                deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
+            } else {
+                nonce.extend(sha256(&[&write.operation]).0);
+            }
+        }
+
+        let sealed = self.seal_like(&write.operation, &nonce, earlier, &mut deliveries);
+        let mut sealed = sealed.await?;
+        if write.forgettable.is_empty() {
+            sealed = deliveries.sized(sealed);
+        }
+        Ok((sealed, deliveries))
+    }
+
+    async fn send(
+        &self,
+        write: &Write<'_>,
+        named: Option<(&Keystore, &str)>,
+        sealed: Bytes,
+        deliveries: Deliveries,
+    ) -> Result<Submitted, ConfidentialError> {
+        let wait = if deliveries.is_empty() {
+            write.wait
+        } else {
+            Wait::Durable
+        };
+
+        let client = &write.client;
+        let outcome = client.submit_salting(&write.forgettable, named, sealed, wait);
+        self.finish(write, deliveries, outcome.await).await
+    }
+
+    /// Uploads the envelopes of an attempt that has this `outcome`, and returns that.
+    pub(super) async fn finish(
+        &self,
+        write: &Write<'_>,
+        deliveries: Deliveries,
+        outcome: Result<Submitted, ClientError>,
+    ) -> Result<Submitted, ConfidentialError> {
+        if let Ok(submitted) = &outcome {
+            self.note(submitted);
+        }
+        if let Some(execution) = Execution::of(&outcome) {
+            let is_proposal = Operation::has_agreement_tag(&write.operation);
+            // This rare step has a large future.
+            Box::pin(self.deliver(deliveries, execution, is_proposal)).await?;
+        }
+        Ok(outcome?)
     }
 
     /// Changes the result `unmet` to `mismatch` if `operation` is a compare-and-set. A confidential
@@ -331,7 +444,7 @@ impl Keyring {
         &self,
         operation: &[u8],
         nonce: &[u8],
-        earlier: Option<&Transaction>,
+        earlier: Option<&Earlier>,
         deliveries: &mut Deliveries,
     ) -> Result<Bytes, ConfidentialError> {
         match forms::split(operation) {
@@ -351,7 +464,7 @@ impl Keyring {
         &self,
         mut all: Transaction,
         nonce: &[u8],
-        earlier: Option<&Transaction>,
+        earlier: Option<&Earlier>,
         deliveries: &mut Deliveries,
     ) -> Result<Transaction, ConfidentialError> {
         for (index, (key, condition)) in all.conditions.iter_mut().enumerate() {
@@ -361,7 +474,8 @@ impl Keyring {
 
             let stored_key = self.key_to_sign(key).await?;
             if let Condition::Value(expected) = condition {
-                *condition = match earlier.map(|earlier| earlier.conditions.get(index)) {
+                *condition = match earlier.map(|earlier| earlier.transaction.conditions.get(index))
+                {
                     Some(Some((_, Condition::Version(number)))) => Condition::Version(*number),
                     Some(_) => NEVER,
                     None => match self.get(key).await {
@@ -385,12 +499,16 @@ impl Keyring {
                 continue;
             };
 
-            let saved = earlier.and_then(|earlier| earlier.changes.get(index)?.1.as_ref());
-            let sealer = match saved.and_then(|saved| sealed_epoch(saved)) {
-                Some(epoch) => {
+            let saved = earlier.and_then(|earlier| earlier.transaction.changes.get(index));
+            let saved = saved.and_then(|(_, value)| value.as_ref());
+            let sealer = match earlier.zip(saved.and_then(|saved| sealed_epoch(saved))) {
+                Some((earlier, epoch)) => {
                     let seen = self.0.opener.find(key).await?;
                     let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(key))?;
-                    self.sealer_of(&seen, epoch).await?
+                    Sealer {
+                        signer: earlier.signer,
+                        ..self.sealer_of(&seen, epoch).await?
+                    }
                 }
                 None => self.sealer(key).await?,
             };
@@ -453,15 +571,6 @@ impl Keyring {
             }
         }
         opener.stored_key(key).await
-    }
-}
-
-/// Returns the id of an attempt. A rejected attempt has used up its id.
-fn id_of_attempt(id: &str, attempt: u32) -> String {
-    if attempt == 1 {
-        id.to_owned()
-    } else {
-        format!("resealed-{attempt}-{}", sha256(&[id.as_bytes()]))
     }
 }
 

@@ -168,6 +168,15 @@ impl Keystore {
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
+    /// Returns the chains for which a transaction is saved under `id`.
+    pub(crate) fn chains_with(&self, client: &PublicKey, id: &str) -> Vec<Digest> {
+        let directories = fs::read_dir(self.folder.join("ids")).into_iter().flatten();
+        directories
+            .filter_map(|directory| directory.ok()?.file_name().to_str()?.parse().ok())
+            .filter(|chain| self.id_path(chain, client, id).exists())
+            .collect()
+    }
+
     /// Saves the transaction `fresh` under its id, unless another one is already saved there.
     /// Returns whichever transaction is saved under that id afterwards.
     ///

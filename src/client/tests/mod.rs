@@ -352,6 +352,11 @@ impl Transport for World {
         let mut sent = self.sent.lock().expect("no test panics here");
         sent.push((member, group.clone(), Instant::now()));
         Box::pin(async move {
+            if self.transactions(&group)[0].expiry == Height(0) {
+                let problem = Problem::new(410, "expired", "expired", "help");
+                return Err(AskError::Problem(problem));
+            }
+
             let mut answers = self.answers(member, &group, wait);
             match acts {
                 Acts::After(ms) => later(ms).await,

@@ -7,24 +7,24 @@
 //! Invariants:
 //! - A write succeeds only after f + 1 members have stored the value. If the client knows fewer
 //!   members, all of them must store it. The exception is a value that the ledger no longer needs,
-//!   for example because it was erased meanwhile. Enforced by `upload`.
+//!   for example because it was erased or its prefix is closed. Enforced by `upload`.
 //! - A read never returns bytes that do not match the digest. Enforced by `forgettable_with_salt`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{ForgettableValue, Submitted, Wait};
+use consortium_api::{CLOSED_CODE, ForgettableValue, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{
-    LIMIT_MAX, Operation, Query, Version, digest_in, stand_in, with_size_class,
-};
+use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in, stand_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use hyper::Method;
+use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::salting::Salted;
+use super::first_attempt::Execution;
+use super::salting::{Salted, Salting};
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::{invalid, malformed, timed_out};
 use crate::{Api, AskError, Client, ClientError, Keystore, Members};
@@ -186,52 +186,45 @@ impl Client {
         self.expire_spaces();
         // The empty value counts as plain even if `value` has the form of a salted digest.
         let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
-        let space = spaces.first().ok_or_else(|| invalid(NO_SPACE))?;
+        if spaces.is_empty() {
+            return Err(invalid(NO_SPACE));
+        }
 
-        let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
-        let stored = salted.stand_in.clone();
-        let operation = put(&stored).map_err(invalid)?;
-        let sized = if space.has_size_classes {
-            with_size_class(&operation, value.len())
-        } else {
-            None
-        };
-        client
-            .submit_with(named, operation.into(), sized, &[salted])
-            .await
+        let mut salting = Salting::new(&client, &spaces, named.map(|(_, id)| id));
+        salting.salts_digests = true;
+        salting.submit(named, &plain).await
     }
 
     /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
-    /// `sized` is the same operation with a size class, which is tried first.
     pub(crate) async fn submit_with(
         &self,
         named: Option<(&Keystore, &str)>,
         operation: Bytes,
-        sized: Option<Vec<u8>>,
         values: &[Salted],
     ) -> Result<Submitted, ClientError> {
-        let mut forms = sized.map(Bytes::from).into_iter().chain([operation]);
-        let mut submitted = Err(ClientError::Conflict);
-        // An earlier attempt with this id can be from before format 4, or from an older client.
-        while matches!(submitted, Err(ClientError::Conflict))
-            && let Some(operation) = forms.next()
-        {
-            submitted = self.submit_as(named, operation, Wait::Durable).await;
-        }
-        let submitted = submitted?;
+        let outcome = self.submit_as(named, operation, Wait::Durable).await;
+        self.upload_after(&outcome, values).await?;
+        outcome
+    }
 
-        let is_done = submitted
-            .result
-            .as_ref()
-            .is_none_or(|result| result.code == 0);
+    /// Uploads the erasable values of a write, if its `outcome` shows that the ledger needs them.
+    pub(crate) async fn upload_after(
+        &self,
+        outcome: &Result<Submitted, ClientError>,
+        values: &[Salted],
+    ) -> Result<(), ClientError> {
+        let Some(Execution { height, is_done }) = Execution::of(outcome) else {
+            return Ok(());
+        };
+
         for salted in values {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
-            if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
-                self.upload(salted, submitted.height, false).await?;
+            if is_done || salted.is_once && self.is_wanted(salted, height).await? {
+                self.upload(salted, height, false).await?;
             }
         }
-        Ok(submitted)
+        Ok(())
     }
 
     /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough
@@ -371,6 +364,10 @@ async fn upload_until_stored(
             if last.is_access_denied() {
                 return false;
             }
+            if last.has_code("absent") && is_closed_or_held(api, salted, limit).await {
+                return true;
+            }
+
             let pause = timeout(backoff.next_delay(), is_enough.changed());
             if pause.await.is_ok() {
                 return false;
@@ -383,6 +380,20 @@ async fn upload_until_stored(
         return Err(last);
     }
     Ok(())
+}
+
+/// Returns whether a member that lacks the digest of a value has dropped its key with a closed
+/// prefix. It then either says so, or serves the value from its book.
+async fn is_closed_or_held(api: &Api, salted: &Salted, limit: Duration) -> bool {
+    let Some(digest) = digest_in(&salted.stand_in) else {
+        return false;
+    };
+
+    let path = format!("{}&digest={digest}", path(&salted.key));
+    match api.get(&path, limit).await {
+        Ok(IgnoredAny) => true,
+        Err(error) => error.has_code(CLOSED_CODE),
+    }
 }
 
 fn path(key: &[u8]) -> String {

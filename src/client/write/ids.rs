@@ -16,7 +16,7 @@
 //!   `result_quorum`). One of them is correct and has it ordered, which extends the expiry.
 //!
 //! It would not be enough to look the id up and sign only if it is unknown, because a faulty member
-//! can hold back the first attempt until it has the second. `docs/use/write-a-client.md` states the
+//! can hold back the first attempt until it has the second. `docs/use/clients.md` states the
 //! guarantee and its limits.
 
 use std::sync::Arc;
@@ -25,9 +25,11 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, Domain};
+use consortium_crypto::{Digest, Domain, sha256};
+use futures_util::future::try_join;
 use tokio::time::Instant;
 
+use super::first_attempt::Recalled;
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
 use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
@@ -38,6 +40,9 @@ const EXPIRY_STEP_BLOCKS: u64 = 1_000;
 
 /// How many blocks the ledger keeps an id after its 24 hours, so that retries can expire.
 const GRACE_BLOCKS: u64 = 10_000;
+
+/// How often a confidential write is sealed if new epochs keep overtaking it.
+pub(crate) const ATTEMPTS_MAX: u32 = 3;
 
 /// Returns the step of expiries on a ledger. It takes at most half of the margin of 10% that a
 /// transaction's lifetime leaves below the ledger's maximum. The ledger computes the same step.
@@ -96,15 +101,31 @@ impl Shared {
         let digest = Digest::of(Domain::Operation, &operation);
         let earlier = keystore.kept(chain, &client, id)?;
         let is_repeated = earlier.is_some();
+
+        // A cached height could be lower than the one that another machine's attempt has used.
+        let height = async {
+            if is_repeated {
+                return Ok(());
+            }
+            self.ask_current_height().await
+        };
+        let ((), former) = try_join(height, self.attempt_of_former_key(id, start)).await?;
+        if let Some(former) = former {
+            if former.operation == operation {
+                return Ok(former.submitted);
+            }
+            return self.result_or_conflict(id, operation).await;
+        }
+
         let kept = match earlier {
             Some(kept) => kept,
             None => {
-                let fresh = self.sign_with_id(id, operation).await?;
+                let fresh = self.sign_with_id(id, operation.clone());
                 keystore.keep(chain, &client, fresh, self.known_height())?
             }
         };
         if kept.operation != digest || kept.group.client != client {
-            return Err(ClientError::Conflict);
+            return self.result_or_conflict(id, operation).await;
         }
 
         let mut submission = self.submission(kept.group, wait, start);
@@ -118,14 +139,20 @@ impl Shared {
         }
     }
 
-    async fn sign_with_id(
-        self: &Arc<Self>,
+    /// Answers a write whose id also has another operation, in the keystore or under a former key.
+    /// That is a conflict, unless `operation` is the one that this key has executed with the id.
+    async fn result_or_conflict(
+        &self,
         id: &str,
         operation: Bytes,
-    ) -> Result<Kept, ClientError> {
-        // A cached height could be lower than the one that another machine's attempt has used.
-        self.ask_current_height().await?;
+    ) -> Result<Submitted, ClientError> {
+        match Box::pin(self.recall(id, operation)).await? {
+            Recalled::Same(outcome) => *outcome,
+            Recalled::Other | Recalled::Unknown => Err(ClientError::Conflict),
+        }
+    }
 
+    fn sign_with_id(&self, id: &str, operation: Bytes) -> Kept {
         let transaction = Transaction {
             sequence: sequence_of(&self.secret.public(), id),
             expiry: self.expiry_with_id(),
@@ -134,41 +161,16 @@ impl Shared {
 
         let transactions = std::slice::from_ref(&transaction);
         let group = SignedGroup::sign(self.rules.chain(), &self.secret, transactions);
-        Ok(Kept::new(id, &transaction, group))
+        Kept::new(id, &transaction, group)
     }
+}
 
-    /// Returns the operation of an earlier attempt with `id`, from the keystore or else from the
-    /// ledger. An operation whose bytes depend on the ledger's state must be built like it again.
-    #[cfg(feature = "confidential")]
-    pub(crate) async fn earlier_operation(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-    ) -> Result<Option<Bytes>, ClientError> {
-        use crate::Shown;
-        use crate::error::malformed;
-
-        let client = self.secret.public();
-        if let Some(kept) = keystore.kept(self.rules.chain(), &client, id)? {
-            let mut transactions = kept.group.transactions(&self.bounds).into_iter().flatten();
-            return Ok(transactions.next().map(|transaction| transaction.operation));
-        }
-
-        let name = (client, sequence_of(&client, id));
-        let link = &self.link();
-        let prover = &link.prover.short();
-        let look_up = |member, limit| async move {
-            let proof = prover.transaction(member, name, limit).await?;
-            let shown = proof.map(|proof| prover.rules.check_proof(&proof));
-            if let Some(Ok(Shown::Transaction(proved))) = shown
-                && (proved.client, proved.transaction.sequence) == name
-            {
-                return Ok(proved.transaction.operation);
-            }
-            Err(malformed("it has no valid proof of the transaction"))
-        };
-
-        let found = link.hedge.first(self.options.limit, look_up).await;
-        Ok(found.ok().map(|(_, operation)| operation))
+/// Returns the id of an attempt of a confidential write. An attempt that a new epoch has overtaken
+/// has used up its id, so the write is sealed again under another one.
+pub(crate) fn id_of_attempt(id: &str, attempt: u32) -> String {
+    if attempt == 1 {
+        id.to_owned()
+    } else {
+        format!("resealed-{attempt}-{}", sha256(&[id.as_bytes()]))
     }
 }

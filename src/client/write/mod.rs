@@ -1,13 +1,16 @@
 //! Checks, signs and submits operations, and waits until their outcome is known.
 //!
 //! An operation passes `guard`, joins a signed group in `session`, and is sent by `route` until
-//! `result_quorum` accepts its result. `ids` makes a retry safe.
+//! `result_quorum` accepts its result. `ids` makes a retry safe, with the help of `former_keys`
+//! after a change of keys, and of `first_attempt` if the retry has other bytes.
 
 pub(crate) mod agreements;
 pub(crate) mod block_pace;
 pub(crate) mod dry_run;
 pub(crate) mod failed_key;
+pub(crate) mod first_attempt;
 pub(crate) mod forgettable;
+pub(crate) mod former_keys;
 pub(crate) mod guard;
 pub(crate) mod ids;
 pub(crate) mod ledger_height;
@@ -22,6 +25,7 @@ pub(crate) mod result_quorum;
 pub(crate) mod revocation;
 pub(crate) mod route;
 pub(crate) mod rule_warnings;
+pub(crate) mod salted_retry;
 pub(crate) mod salting;
 pub(crate) mod session;
 pub(crate) mod submit_response;

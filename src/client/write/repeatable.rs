@@ -24,7 +24,7 @@ impl Client {
             return self.submit(operation, Wait::Durable).await;
         }
         let (salted, values) = self.salted(spaces, SALT_ID, &operation).await?;
-        self.submit_with(None, salted, None, &values).await
+        self.submit_with(None, salted, &values).await
     }
 
     /// Returns the salted digest that [`Client::submit_repeatably`] writes for `value`.

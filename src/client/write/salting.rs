@@ -11,8 +11,9 @@ use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Condition, Operation, digest_in, stand_in, with_size_class};
-use consortium_crypto::{Domain, Hasher};
+use consortium_crypto::{Digest, Domain, Hasher};
 
+use super::first_attempt::may_hide_retry;
 use crate::error::invalid;
 use crate::keystore::random_bytes;
 use crate::{Client, ClientError, Keystore};
@@ -39,13 +40,19 @@ pub(crate) struct Salted {
 }
 
 /// The working state while the erasable values in one operation are replaced with salted digests.
-struct Salting<'a> {
-    client: &'a Client,
-    spaces: &'a [ForgettableSpace],
+pub(super) struct Salting<'a> {
+    pub(super) client: &'a Client,
+    pub(super) spaces: &'a [ForgettableSpace],
     id: Option<&'a str>,
+    /// The chain for which salts are derived. A retry may need those of a predecessor ledger.
+    chain: Digest,
+    /// Whether a value is salted even if it has the form of a salted digest.
+    pub(super) salts_digests: bool,
     values: Vec<Salted>,
     /// Whether the caller has salted a value itself, so that its size is unknown.
     has_unknown_size: bool,
+    /// Whether the result depends on the ledger's state, because a condition expects a value.
+    pub(super) has_read_state: bool,
 }
 
 impl Client {
@@ -64,22 +71,8 @@ impl Client {
             return self.submit_as(named, operation, wait).await;
         }
 
-        let mut salting = Salting {
-            client: self,
-            spaces,
-            id: named.map(|(_, id)| id),
-            values: Vec::new(),
-            has_unknown_size: false,
-        };
-        let salted = salting.operation(&operation).await?;
-        assert!(
-            !needs_salt(spaces, &salted),
-            "forgettable values must be replaced with salted digests before signing"
-        );
-
-        let sized = salting.sized(&salted);
-        self.submit_with(named, salted.into(), sized, &salting.values)
-            .await
+        let salting = Salting::new(self, spaces, named.map(|(_, id)| id));
+        salting.submit(named, &operation).await
     }
 
     /// Returns `operation` with salted digests in place of its forgettable values, which are lost.
@@ -91,13 +84,7 @@ impl Client {
             return Ok(operation.to_vec());
         }
 
-        let mut salting = Salting {
-            client: self,
-            spaces: &spaces,
-            id: None,
-            values: Vec::new(),
-            has_unknown_size: false,
-        };
+        let mut salting = Salting::new(self, &spaces, None);
         let salted = salting.operation(operation).await?;
         Ok(salting.sized(&salted).unwrap_or(salted))
     }
@@ -111,14 +98,7 @@ impl Client {
         id: &str,
         operation: &[u8],
     ) -> Result<(Bytes, Vec<Salted>), ClientError> {
-        let mut salting = Salting {
-            client: self,
-            spaces,
-            id: Some(id),
-            values: Vec::new(),
-            has_unknown_size: false,
-        };
-
+        let mut salting = Salting::new(self, spaces, Some(id));
         let salted = salting.operation(operation).await?;
         let sized = salting.sized(&salted).unwrap_or(salted);
         Ok((sized.into(), salting.values))
@@ -136,13 +116,26 @@ impl Client {
         }
     }
 
+    /// Like [`Client::salt_on`], for the client's own chain.
+    #[cfg(feature = "confidential")]
+    pub(crate) fn salt(
+        &self,
+        space: &ForgettableSpace,
+        id: Option<&str>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Salted, ClientError> {
+        self.salt_on(self.shared.rules.chain(), space, id, key, value)
+    }
+
     /// Chooses a salt for `value` and computes the salted digest.
     ///
     /// The salt is normally random. If the write has an idempotency id, or the key can be written
     /// only once, a retry must produce the same digest as the first attempt. In those cases the
     /// salt is derived from the client's secret key, so that a retry can still upload the value.
-    pub(crate) fn salt(
+    pub(super) fn salt_on(
         &self,
+        chain: &Digest,
         space: &ForgettableSpace,
         id: Option<&str>,
         key: &[u8],
@@ -153,7 +146,7 @@ impl Client {
             Some(id) => {
                 let mut hasher = Hasher::new(Domain::Operation);
                 hasher.update(b"salt\0").update(self.shared.secret.seed());
-                hasher.update(self.shared.rules.chain().as_bytes());
+                hasher.update(chain.as_bytes());
                 for part in [id.as_bytes(), key, value] {
                     let length = part.len() as u64;
                     hasher.update(&length.to_le_bytes()).update(part);
@@ -174,6 +167,63 @@ impl Client {
 }
 
 impl<'a> Salting<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        spaces: &'a [ForgettableSpace],
+        id: Option<&'a str>,
+    ) -> Self {
+        Self {
+            client,
+            spaces,
+            id,
+            chain: *client.shared.rules.chain(),
+            salts_digests: false,
+            values: Vec::new(),
+            has_unknown_size: false,
+            has_read_state: false,
+        }
+    }
+
+    /// Salts and submits `operation`, and then uploads its values.
+    pub(super) async fn submit(
+        mut self,
+        named: Option<(&Keystore, &str)>,
+        operation: &[u8],
+    ) -> Result<Submitted, ClientError> {
+        let outcome = match self.operation(operation).await {
+            Ok(salted) => {
+                let sized = self.sized(&salted).unwrap_or(salted).into();
+                self.client.submit_with(named, sized, &self.values).await
+            }
+            Err(error) => Err(error),
+        };
+
+        match (named, outcome) {
+            (Some(named), Err(error)) if may_hide_retry(&error) => {
+                Box::pin(self.recognise(named, operation, error)).await
+            }
+            (_, outcome) => outcome,
+        }
+    }
+
+    /// Returns the forms in which `operation` would have been signed on `chain`. It has no size
+    /// class before format 4, or if an older client has signed it.
+    pub(super) async fn forms_on(
+        &self,
+        chain: Digest,
+        operation: &[u8],
+    ) -> Result<Vec<Bytes>, ClientError> {
+        let mut salting = Self {
+            chain,
+            salts_digests: self.salts_digests,
+            ..Self::new(self.client, self.spaces, self.id)
+        };
+
+        let salted = salting.operation(operation).await?;
+        let forms = salting.sized(&salted).into_iter().chain([salted]);
+        Ok(forms.map(Bytes::from).collect())
+    }
+
     /// Returns the `salted` operation with the size class of its values, if it can have one.
     fn sized(&self, salted: &[u8]) -> Option<Vec<u8>> {
         let has_classes = self.spaces.iter().any(|space| space.has_size_classes);
@@ -186,6 +236,15 @@ impl<'a> Salting<'a> {
     }
 
     async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let salted = self.replace_values(operation).await?;
+        assert!(
+            !needs_salt(self.spaces, &salted),
+            "forgettable values must be replaced with salted digests before signing"
+        );
+        Ok(salted)
+    }
+
+    async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
         if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
             for (key, value) in &mut transaction.changes {
                 if let Some(value) = value {
@@ -229,7 +288,9 @@ impl<'a> Salting<'a> {
             return Ok(Bytes::copy_from_slice(value));
         };
 
-        let salted = self.client.salt(space, self.id, key, value)?;
+        let salted = self
+            .client
+            .salt_on(&self.chain, space, self.id, key, value)?;
         let stand_in = salted.stand_in.clone();
         self.values.push(salted);
         Ok(stand_in)
@@ -239,13 +300,14 @@ impl<'a> Salting<'a> {
     /// `key` does have that value, returns the digest that the ledger currently stores. Otherwise
     /// returns a digest that matches nothing, so that the condition fails without revealing
     /// `value`.
-    async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
+    async fn expected(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let client = self.client;
         let key = Bytes::copy_from_slice(key);
         let Some(space) = self.space(&key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
 
+        self.has_read_state = true;
         let (versions, _) = client.versions(&key, client.shared.known_height()).await?;
         // A retry with the same id must produce the same operation. If the first attempt has
         // already overwritten the key, evaluate the condition against the value that the key had
@@ -264,14 +326,14 @@ impl<'a> Salting<'a> {
             }
         }
 
-        let other = [b"expected\0", &key[..]].concat();
-        Ok(client.salt(space, self.id, &other, value)?.stand_in)
+        let unmatched = client.salt_on(&self.chain, space, self.id, &unmatched_key(&key), value);
+        Ok(unmatched?.stand_in)
     }
 
     /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
     /// Returns `None` if there is none, or if `value` is already a salted digest.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a ForgettableSpace> {
-        if digest_in(value).is_some() {
+        if digest_in(value).is_some() && !self.salts_digests {
             return None;
         }
         space_of(self.spaces, key)
@@ -286,9 +348,17 @@ pub fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool {
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }
 
+/// Returns the key with which the value of a false condition on `key` is salted.
+pub(super) fn unmatched_key(key: &[u8]) -> Vec<u8> {
+    [b"expected\0", key].concat()
+}
+
 /// Returns the space (a registered key prefix) that contains `key`. `spaces` must be sorted by
 /// prefix and must not overlap.
-fn space_of<'a>(spaces: &'a [ForgettableSpace], key: &[u8]) -> Option<&'a ForgettableSpace> {
+pub(super) fn space_of<'a>(
+    spaces: &'a [ForgettableSpace],
+    key: &[u8],
+) -> Option<&'a ForgettableSpace> {
     let below = spaces.partition_point(|space| space.prefix[..] <= *key);
     let space = spaces[..below].last();
     space.filter(|space| key.starts_with(&space.prefix))

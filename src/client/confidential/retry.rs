@@ -1,0 +1,134 @@
+//! Recognises the retry of a confidential write that cannot be sealed into the same bytes unaided.
+//!
+//! An envelope depends on its signer and its epoch, a forgettable one also on a random nonce, and a
+//! condition on a value becomes one on the version that had the value. Once the first attempt is
+//! found (see `first_attempt`), the retry is sealed like it, and must then be equal to it.
+
+use bytes::Bytes;
+use consortium_api::Submitted;
+use consortium_application::kv;
+use consortium_application::records::{Condition, Version, without_epoch};
+
+use super::sealing::{Earlier, Write};
+use super::{ConfidentialError, Keyring, PRIVATE, forms, is_private};
+use crate::error::invalid;
+use crate::write::first_attempt::{
+    ALREADY_REJECTED, ID_IN_USE, Recalled, id_in_use, may_hide_retry,
+};
+use crate::write::ids::id_of_attempt;
+use crate::{ClientError, Keystore};
+
+/// The most versions of a key that are tried as the result of the first attempt.
+const GUESSES_MAX: usize = 8;
+
+/// Returns the error in `outcome`, if the write may nevertheless be a retry that has executed.
+pub(super) fn doubtful(outcome: &Result<Submitted, ConfidentialError>) -> Option<ClientError> {
+    match outcome {
+        Err(ConfidentialError::Client(error))
+            if may_hide_retry(error) || error.has_code(ID_IN_USE) =>
+        {
+            Some(error.clone())
+        }
+        Ok(_) | Err(_) => None,
+    }
+}
+
+impl Keyring {
+    /// Answers `write` like its first attempt, after it has failed with `error`. `sealed` is the
+    /// form in which it was tried, if it got that far.
+    pub(super) async fn recognise(
+        &self,
+        write: &Write<'_>,
+        named: (&Keystore, &str),
+        sealed: Option<&Bytes>,
+        error: ClientError,
+    ) -> Result<Submitted, ConfidentialError> {
+        let client = &write.client;
+        let guesses = match sealed {
+            // With such spaces, `sealed` still has plain values, which must not be sent.
+            Some(sealed) if write.forgettable.is_empty() => self.guesses(sealed).await,
+            Some(_) | None => Vec::new(),
+        };
+
+        let first = match client.first_attempt(named, guesses).await? {
+            Some(first) => first,
+            None if error.is_closed_key() => return Err(error.into()),
+            None => return Err(id_in_use().into()),
+        };
+
+        let earlier = Earlier::of(first.signer, &first.operation).ok_or(ClientError::Conflict)?;
+        let (sealed, deliveries) = match self.seal_write(write, Some(named), Some(&earlier)).await {
+            // A new key may not have been granted the epoch of its predecessor's write.
+            Err(error) if error.is_about_content() => return Err(id_in_use().into()),
+            sealing => sealing?,
+        };
+
+        let outcome = client.repeat(&write.forgettable, named, first, &sealed);
+        self.finish(write, deliveries, outcome.await).await
+    }
+
+    /// Returns whether the write with `id` was sealed again after the attempt with this `outcome`,
+    /// which does not show a new epoch if the ledger has only the id left.
+    pub(super) async fn was_sealed_again(
+        &self,
+        id: &str,
+        attempt: u32,
+        outcome: &Result<Submitted, ConfidentialError>,
+    ) -> Result<bool, ClientError> {
+        let Err(ConfidentialError::Client(error)) = outcome else {
+            return Ok(false);
+        };
+        if !error.has_code(ALREADY_REJECTED) && !error.has_code(ID_IN_USE) {
+            return Ok(false);
+        }
+
+        let next = id_of_attempt(id, attempt + 1);
+        let read = kv::Operation::Get {
+            key: PRIVATE.as_bytes(),
+        };
+        let harmless = read.to_bytes().map_err(invalid)?.into();
+        let recalled = self.client().shared.recall(&next, harmless).await?;
+        Ok(!matches!(recalled, Recalled::Unknown))
+    }
+
+    /// Returns what `sealed` would be if it had made one of this key's newest versions of the first
+    /// confidential key that it sets.
+    async fn guesses(&self, sealed: &Bytes) -> Vec<Bytes> {
+        let client = self.client();
+        let changes = forms::split(sealed).map(|(_, all)| all.changes);
+        let mut changes = changes.into_iter().flatten();
+        let Some((key, _)) = changes.find(|(key, value)| is_private(key) && value.is_some()) else {
+            return Vec::new();
+        };
+
+        // The key may be closed, or the credentials may not read its history.
+        let Ok((versions, _)) = client.versions(&key, client.shared.known_height()).await else {
+            return Vec::new();
+        };
+        versions
+            .iter()
+            .filter(|version| version.client == client.public())
+            .filter_map(|version| with_version(sealed, &key, version))
+            .take(GUESSES_MAX)
+            .collect()
+    }
+}
+
+/// Returns `sealed` with the value that `version` of `key` has, and with the condition under which
+/// that version was written.
+fn with_version(sealed: &[u8], key: &[u8], version: &Version) -> Option<Bytes> {
+    let (form, mut all) = forms::split(sealed)?;
+    let (_, value) = all.changes.iter_mut().find(|(other, _)| other == key)?;
+
+    // The ledger stores a stand-in without the epoch that follows it in an operation.
+    let ours = value.as_ref()?;
+    let epoch = &ours[without_epoch(ours).len()..];
+    *value = Some([version.value.as_deref()?, epoch].concat().into());
+
+    for (other, condition) in &mut all.conditions {
+        if other == key && matches!(condition, Condition::Version(_)) {
+            *condition = Condition::Version(version.number.saturating_sub(1));
+        }
+    }
+    forms::join::<()>(form, all).ok()
+}

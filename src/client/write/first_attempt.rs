@@ -1,0 +1,281 @@
+//! Finds the first attempt of a write whose retry does not have the same bytes.
+//!
+//! The ledger compares operations byte for byte, but a salted or encrypted value depends on the
+//! key, the chain, the epoch and the ledger's state. If one of them has changed, members answer a
+//! retry with `conflict`, and a caller that then took a new id would write twice. The client
+//! therefore finds the operation that has the id, and compares its content with the retry.
+//!
+//! Members can prove that operation only while they have its block. After pruning or a restore, the
+//! client guesses it, and checks each guess with a *probe*. That is a transaction which has expired
+//! before it is signed. Members still say whether its id was used for the same operation, but it
+//! can never execute, so a wrong guess does no harm.
+//!
+//! Invariants:
+//! - A probe expires before the first block. Enforced by `recall`.
+//! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
+//!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{Outcome, Problem, Submitted, Wait};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Genesis, SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey};
+use tokio::time::Instant;
+
+use crate::error::malformed;
+use crate::read::prover::Prover;
+use crate::{AskError, Client, ClientError, Keystore, Shared, Shown, sequence_of};
+
+/// The codes with which members report a write whose result they no longer have.
+pub(crate) const ALREADY_EXECUTED: &str = "already_executed";
+pub(crate) const ALREADY_REJECTED: &str = "already_rejected";
+/// The code of a write whose id has an operation that can be neither matched nor told apart.
+pub(crate) const ID_IN_USE: &str = "id_in_use";
+
+/// The operation that an id was first used for.
+pub(crate) struct FirstAttempt {
+    pub(crate) signer: PublicKey,
+    pub(crate) operation: Bytes,
+    /// What a retry gets, or `None` if the operation is saved but unknown to the ledger.
+    pub(crate) outcome: Option<Result<Submitted, ClientError>>,
+}
+
+impl FirstAttempt {
+    /// Returns whether it is known to have changed nothing.
+    pub(crate) fn has_failed(&self) -> bool {
+        let execution = self.outcome.as_ref().and_then(Execution::of);
+        execution.is_some_and(|execution| !execution.is_done)
+    }
+}
+
+/// A transaction with an id, according to a verified proof.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ProvedAttempt {
+    pub(crate) operation: Bytes,
+    pub(crate) submitted: Submitted,
+}
+
+impl From<ProvedAttempt> for FirstAttempt {
+    fn from(proved: ProvedAttempt) -> Self {
+        Self {
+            signer: proved.submitted.client,
+            operation: proved.operation,
+            outcome: Some(Ok(proved.submitted)),
+        }
+    }
+}
+
+/// What the outcome of a write says about its execution.
+pub(crate) struct Execution {
+    /// A height that the ledger had reached then.
+    pub(crate) height: Height,
+    /// Whether the write has taken effect.
+    pub(crate) is_done: bool,
+}
+
+impl Execution {
+    /// Returns `None` unless `outcome` shows that the write has executed.
+    pub(crate) fn of(outcome: &Result<Submitted, ClientError>) -> Option<Self> {
+        match outcome {
+            Ok(Submitted { height, result, .. }) => Some(Self {
+                height: *height,
+                is_done: result.as_ref().is_none_or(|result| result.code == 0),
+            }),
+            Err(error) if error.has_code(ALREADY_EXECUTED) || error.has_code(ALREADY_REJECTED) => {
+                Some(Self {
+                    height: Height(0),
+                    is_done: error.has_code(ALREADY_EXECUTED),
+                })
+            }
+            Err(_) => None,
+        }
+    }
+}
+
+/// The members' answer to a probe.
+pub(crate) enum Recalled {
+    /// The id has this operation, and a retry gets this outcome.
+    Same(Box<Result<Submitted, ClientError>>),
+    /// The id has another operation.
+    Other,
+    /// The ledger does not remember the id, or the members do not tell.
+    Unknown,
+}
+
+/// Returns whether a retry can fail with `error` although its first attempt has executed. That
+/// includes a closed key, whose value a condition can no longer read.
+pub(crate) fn may_hide_retry(error: &ClientError) -> bool {
+    *error == ClientError::Conflict || error.is_closed_key()
+}
+
+/// Returns the error for a write that may be the one that has executed with its id.
+pub(crate) fn id_in_use() -> ClientError {
+    let message = "a write with this id has already executed, and the client cannot tell whether \
+                   it was this one, so nothing more was written";
+    let help = "Do not repeat the write with a new id, or it may take effect twice. Check the \
+                history of its keys, and write only what is missing.";
+    let problem = Problem::new(409, ID_IN_USE, message, help);
+    ClientError::Refused { problem }
+}
+
+impl Client {
+    /// Returns the operation that has `id`, if it can be found. `guesses` are sent to the members,
+    /// so they must be as safe to sign as any operation.
+    pub(crate) async fn first_attempt(
+        &self,
+        (keystore, id): (&Keystore, &str),
+        guesses: Vec<Bytes>,
+    ) -> Result<Option<FirstAttempt>, ClientError> {
+        let shared = &self.shared;
+        if let Some(proved) = shared.proved_attempt(id).await {
+            return Ok(Some(proved.into()));
+        }
+
+        let own = |operation, outcome| FirstAttempt {
+            signer: self.public(),
+            operation,
+            outcome,
+        };
+
+        // What is saved for any other chain may be a secret of an unrelated ledger.
+        let saved = shared.saved_operation(keystore, shared.rules.chain(), id)?;
+        let inherited = match self.predecessor().await? {
+            Some(chain) => shared.saved_operation(keystore, &chain, id)?,
+            None => None,
+        };
+
+        let mut tried = Vec::new();
+        let mut is_taken = false;
+        for guess in saved.iter().cloned().chain(inherited).chain(guesses) {
+            if tried.contains(&guess) {
+                continue;
+            }
+            match shared.recall(id, guess.clone()).await? {
+                Recalled::Same(outcome) => return Ok(Some(own(guess, Some(*outcome)))),
+                Recalled::Other => is_taken = true,
+                Recalled::Unknown => {}
+            }
+            tried.push(guess);
+        }
+
+        if is_taken {
+            return Ok(None);
+        }
+        if let Some(former) = shared.attempt_of_former_key(id, Instant::now()).await? {
+            return Ok(Some(former.into()));
+        }
+        Ok(saved.map(|operation| own(operation, None)))
+    }
+
+    /// Returns the chain of the ledger from which this one was restored, if there is one.
+    pub(crate) async fn predecessor(&self) -> Result<Option<Digest>, ClientError> {
+        let rules = &self.shared.rules;
+        let predecessor_in = |genesis: &Genesis| genesis.successor_of.map(|link| link.chain);
+        if let Some(genesis) = rules.genesis() {
+            return Ok(predecessor_in(genesis));
+        }
+
+        let members = self.members()?;
+        let asked = members.ask(|api, limit| async move {
+            let genesis: Genesis = api.get("/v1/genesis", limit).await?;
+            if genesis.check().is_err() || genesis.chain() != *rules.chain() {
+                return Err(malformed("it serves the genesis file of another ledger"));
+            }
+            Ok(predecessor_in(&genesis))
+        });
+        asked.await.map_err(|error| self.failed(error))
+    }
+}
+
+impl Shared {
+    /// Asks the members whether `operation` has executed with `id`, without letting it execute.
+    pub(crate) async fn recall(&self, id: &str, operation: Bytes) -> Result<Recalled, ClientError> {
+        let probe = Transaction {
+            sequence: sequence_of(&self.secret.public(), id),
+            expiry: Height(0),
+            operation,
+        };
+        let probes = std::slice::from_ref(&probe);
+        let group = SignedGroup::sign(self.rules.chain(), &self.secret, probes);
+
+        let mut submission = self.submission(group, Wait::Durable, Instant::now());
+        submission.id_expiry = Some(probe.expiry);
+        let mut results = self.send(&submission, [probe.sequence]).await;
+        let outcome = results.pop().ok_or(ClientError::Closed)?;
+        let outcome = outcome.map(|submitted| *submitted);
+
+        if Execution::of(&outcome).is_some() {
+            return Ok(Recalled::Same(Box::new(outcome)));
+        }
+        match outcome {
+            Err(ClientError::Conflict) => Ok(Recalled::Other),
+            Ok(_) | Err(ClientError::Refused { .. }) => Ok(Recalled::Unknown),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the operation that this key has signed with `id` for `chain`.
+    pub(crate) fn saved_operation(
+        &self,
+        keystore: &Keystore,
+        chain: &Digest,
+        id: &str,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let Some(kept) = keystore.kept(chain, &self.secret.public(), id)? else {
+            return Ok(None);
+        };
+        let mut transactions = kept.group.transactions(&self.bounds).into_iter().flatten();
+        Ok(transactions.next().map(|transaction| transaction.operation))
+    }
+
+    /// Returns this key's transaction with `id`, if a member proves one.
+    pub(crate) async fn proved_attempt(&self, id: &str) -> Option<ProvedAttempt> {
+        let link = self.link();
+        let prover = link.prover.short();
+        let signer = self.secret.public();
+        let prove = |member, limit| prover.attempt(member, signer, id, limit);
+
+        let (_, proved) = link.hedge.first(self.options.limit, prove).await.ok()?;
+        Some(proved)
+    }
+}
+
+impl Prover {
+    /// Asks `member` to prove the transaction that `signer` has executed with `id`.
+    pub(crate) async fn attempt(
+        &self,
+        member: usize,
+        signer: PublicKey,
+        id: &str,
+        limit: Duration,
+    ) -> Result<ProvedAttempt, AskError> {
+        let name = (signer, sequence_of(&signer, id));
+        let proof = self.transaction(member, name, limit).await?;
+        let shown = proof.as_ref().map(|proof| self.rules.check_proof(proof));
+
+        if let Some(Proof::Transaction(proof)) = proof
+            && let Some(Ok(Shown::Transaction(proved))) = shown
+            && (proved.client, proved.transaction.sequence) == name
+        {
+            let submitted = Submitted {
+                client: signer,
+                sequence: proved.transaction.sequence,
+                height: proved.height,
+                index: None,
+                block: (proved.height == proved.certified).then_some(proved.header),
+                result: Some(Outcome::new(proved.outcome.code, &proved.outcome.bytes)),
+                persistence: Wait::Durable,
+                certificate: Some(proof.certificate.clone()),
+                reply: None,
+            };
+            return Ok(ProvedAttempt {
+                operation: proved.transaction.operation,
+                submitted,
+            });
+        }
+        Err(malformed("it has no valid proof of the transaction"))
+    }
+}
