@@ -130,10 +130,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let named = keystore.as_ref().zip(args.id.as_deref());
     let submitted = sealing.submit(&spaces, named, operation.clone(), wait);
     let submitted = match submitted.await {
-        Err(failure)
-            if args.proof.is_none()
-                && submit_retry::has_succeeded(&failure, &spaces, &operation) =>
-        {
+        Err(failure) if args.proof.is_none() && submit_retry::has_succeeded(&failure) => {
             return submit_retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
         }
         result => result?,

@@ -167,7 +167,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                             code = at_line(line.number, at_key(rejected, key)).report(common);
                         }
                     }
-                    Err(error) if has_succeeded(&error, &line.spaces, &line.operation) => {
+                    Err(error) if has_succeeded(&error) => {
                         submit_retry::print(output)?;
                     }
                     Err(error) if error.first_attempt.is_some() => {

@@ -3,21 +3,22 @@
 //! The members respond with an error, because they have no result to give. The command must still
 //! succeed, or a script that repeats it until it does would never end.
 
-use bytes::Bytes;
 use serde_json::json;
 
 use super::failure::{Failure, FirstAttempt};
 use super::output::Output;
-use crate::client::{ForgettableSpace, needs_salt};
 
-/// Returns whether `failure` only means that `operation` needs no repetition. That is not known
-/// for a forgettable value, which the first attempt may have failed to upload.
-pub(super) fn has_succeeded(
-    failure: &Failure,
-    spaces: &[ForgettableSpace],
-    operation: &Bytes,
-) -> bool {
-    failure.first_attempt == Some(FirstAttempt::Succeeded) && !needs_salt(spaces, operation)
+/// What a command that replaces a key must say. The ledger remembers an id under the key that
+/// signed it, so only the client's own lookups protect a retry with the new key.
+pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
+    that the old key used is recognised, but it can execute twice if its first attempt is still in \
+    flight, if a member signs it (sign-as), if its client or most members run an earlier release, \
+    or if the ledger is restored";
+
+/// Returns whether `failure` only means that the write needs no repetition. The client reports that
+/// only after it has uploaded any forgettable values again.
+pub(super) fn has_succeeded(failure: &Failure) -> bool {
+    failure.first_attempt == Some(FirstAttempt::Succeeded)
 }
 
 /// Prints the line that takes the place of the result.

@@ -109,7 +109,8 @@ where
         }
         ConfidentialError::Undelivered { .. } => {
             "try again, or list more members with --api. If the write was interrupted, its author \
-             must repeat it, on another machine with a new id"
+             must repeat it with its id and key on the same machine, or else put only this value \
+             again"
                 .into()
         }
         ConfidentialError::RevokedReader { .. } => next![

@@ -95,6 +95,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
         dir.join(IDENTITY_FILE).display(),
         retired.display()
     ));
+    say(crate::cli::submit_retry::REPLACED_KEY_WARNING);
     result.print(common)
 }
 

@@ -102,6 +102,7 @@ pub(super) async fn run(
     })?;
 
     fs::remove_file(&path).map_err(|error| Failure::file(&path, &error))?;
+    say(crate::cli::submit_retry::REPLACED_KEY_WARNING);
     Ok(changed)
 }
 
