@@ -17,14 +17,15 @@ import { LedgerError, need, printable } from "./errors.js";
 import { follow } from "./events.js";
 import { throwWithKey } from "./failed-key.js";
 import { feed } from "./feed.js";
+import { hasSucceeded, outcomeOf, recall, settle } from "./first-attempt.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
+import { FormerKeys } from "./former-keys.js";
 import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
 import { Deliveries, signGroup, unlessRejected } from "./groups.js";
 import { Guard } from "./guard.js";
-import { hash } from "./hashes.js";
-import { adjustExpiry, submitUntilRemembered } from "./ids.js";
+import { adjustExpiry, conflict, sequenceOf, submitUntilRemembered } from "./ids.js";
 import { randomBytes } from "./key.js";
 import { Keyring, remember } from "./keyring.js";
 import { backoffMs, isRefusal, Members, pause } from "./members.js";
@@ -38,6 +39,7 @@ import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
 import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
 import { BusinessRules } from "./rules.js";
+import { recogniseSalted } from "./salted-retry.js";
 import { Sealer } from "./sealing.js";
 import { fetchProof, verifyingOnce } from "./view-chain.js";
 import { faultsOf } from "./views.js";
@@ -53,7 +55,6 @@ import { faultsOf } from "./views.js";
 /** @typedef {{from?: Data, limit?: number}} Paging The lowest key, and the items of one page. */
 
 const EXPIRY_BLOCKS = 5000;
-const ID_BYTES_MAX = 128;
 
 export class Client {
   #members;
@@ -107,10 +108,13 @@ export class Client {
       isScoped: () => this.#isScoped,
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
+      formerAttempt: (id) => formerKeys.attempt(id),
+      send: (signed) => this.#send(signed),
       submit: (operation, once) => this.submit(operation, once),
       submitUnchecked: async (key, operation) =>
         this.#send(await this.#sign(key, operation, await this.#present())),
     });
+    const formerKeys = new FormerKeys(ledger);
     this.#keyring = new Keyring(
       ledger,
       new Pins(pins, verifier.genesis.chain, verifier.predecessor),
@@ -272,26 +276,32 @@ export class Client {
         : await randomBytes(32));
     const digest = operations.standIn(key, salt, value);
     const given = { key: bytes(key), salt, value: bytes(value) };
-    const deliver = () =>
-      handOver(this.#members, this.#convincing(), given).catch(async (error) => {
-        if (await this.#isWanted(key, digest)) throw error;
-        return 0;
-      });
-    const plain = operations.put(key, digest);
     const isSized = await guard.hasFormat4();
-    const operation = isSized ? operations.sizedPut(key, digest, given.value.length) : plain;
+    const operation = isSized
+      ? operations.sizedPut(key, digest, given.value.length)
+      : operations.put(key, digest);
     // `put` would seal the digest if the key is confidential after all, and succeed.
-    const submitted = this.submit(operation, { id }).catch((error) => {
-      // An earlier attempt with this id can be from before format 4, or from an older client.
-      if (isSized && error.code === "conflict") return this.submit(plain, { id });
-      throw error;
-    });
-    const proved = await submitted.catch(async (error) => {
-      // The first attempt may have stored the digest and stopped before it delivered the value.
-      if (isOnce && error.code === "fixed" && (await this.#isWanted(key, digest))) await deliver();
-      throw error;
-    });
-    return { ...proved, holders: await deliver() };
+    let first = { outcome: await outcomeOf(this.submit(operation, { id })), salt };
+    if (id !== undefined && first.outcome.code === "conflict") {
+      first = await recogniseSalted(this.#connection, id, isOnce ? "" : id, given);
+    }
+    const { outcome } = first;
+    if (!first.salt) return { ...settle(outcome), holders: 0 };
+
+    const held = operations.standIn(key, first.salt, value);
+    const deliver = () =>
+      handOver(this.#members, this.#convincing(), { ...given, salt: first.salt }).catch(
+        async (error) => {
+          if (await this.#isWanted(key, held)) throw error;
+          return 0;
+        },
+      );
+    // In a `once` space, an earlier put may have stored the digest and stopped there.
+    const mayBeFixed = outcome.codeName === "fixed" || outcome.code === "already_rejected";
+    const isNeeded =
+      hasSucceeded(outcome) || (isOnce && mayBeFixed && (await this.#isWanted(key, held)));
+    const holders = isNeeded ? await deliver() : 0;
+    return { ...settle(outcome), holders };
   }
 
   /** Has every value erased that `key` has held so far. @param {Data} key @param {Once} [once] */
@@ -313,24 +323,46 @@ export class Client {
    */
   async submit(operation, once, ...surplus) {
     checkCall("submit(operation", ["id"], once, surplus);
-    return this.#send(await this.sign(operation, once));
+    const signed = await this.#signUnlessExecuted(operation, once?.id);
+    return signed instanceof Uint8Array ? this.#send(signed) : unlessRejected(signed);
   }
 
   /**
    * The bytes that `send` takes. Kept, they can be sent again for ever and execute once; an id
-   * alone holds for 24 hours, or before format 4 for 5,000 blocks.
+   * alone holds for 24 hours, or before format 4 for 5,000 blocks. Throws `already_executed` or
+   * `already_rejected` if a former key has sent the operation with this id.
    * @param {Uint8Array} operation @param {Once} [once]
    */
   async sign(operation, once = {}, ...surplus) {
     checkCall("sign(operation", ["id"], once, surplus);
+    const signed = await this.#signUnlessExecuted(operation, once.id);
+    if (signed instanceof Uint8Array) return signed;
+    const code = signed.code === 0 ? "already_executed" : "already_rejected";
+    const message = `the write with this id has executed in block ${signed.height}`;
+    const help = "Call submit with the same id to get its result.";
+    throw Object.assign(new LedgerError(code, message, help), { status: 410 });
+  }
+
+  /**
+   * Returns the signed transaction, or its result if it must not be signed again.
+   * @param {Uint8Array} operation @param {string} [id]
+   */
+  async #signUnlessExecuted(operation, id) {
     if (!(operation instanceof Uint8Array)) throw new TypeError("an operation is a Uint8Array");
     const key = this.#ownKey();
     this.#checkSize(operation);
-    const sequence = await sequenceOf(unhex(key.public), once.id);
+    const sequence = id === undefined ? undefined : sequenceOf(unhex(key.public), id);
     const guard = this.#connection.guard();
     await guard.check(operation);
     const height = await guard.height();
-    return this.#sign(key, operation, height, once.id === undefined ? undefined : sequence);
+    const former = id === undefined ? undefined : await this.#connection.formerAttempt(id);
+    if (!former) return this.#sign(key, operation, height, sequence);
+    if (same(former.operation, operation)) return former;
+
+    // The id also has another operation, but this key may have executed it with this one.
+    const outcome = (await recall(this.#connection, id, operation)) ?? conflict();
+    if (outcome instanceof LedgerError) throw outcome;
+    return outcome;
   }
 
   /**
@@ -340,7 +372,7 @@ export class Client {
   async #sign(key, operation, height, sequence) {
     const { chain } = this.verifier.genesis;
     const expiry = this.#expiryAfter(height, sequence !== undefined);
-    sequence ??= await sequenceOf(unhex(key.public));
+    sequence ??= littleEndian(await randomBytes(8));
     return (await signGroup(key, chain, [{ sequence, expiry, operation }])).encoded;
   }
 
@@ -387,9 +419,7 @@ export class Client {
     };
     const submitted = submitUntilRemembered(this.#members, this.#convincing(), expiry, submit);
     const proved = await submitted.catch((cause) => Promise.reject(deliveries.explain(cause)));
-    if (!same(proved.operation, operation)) {
-      throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
-    }
+    if (!same(proved.operation, operation)) throw conflict();
     return unlessRejected(proved);
   }
 
@@ -567,7 +597,7 @@ export class Client {
   async #lookUp(id) {
     if (id === undefined) return undefined;
     const { public: client } = this.#ownKey();
-    const clientSequence = await sequenceOf(unhex(client), id);
+    const clientSequence = sequenceOf(unhex(client), id);
     return this.transaction({ client, clientSequence }).catch((error) => {
       if (!isRefusal(error)) throw error;
     });
@@ -801,16 +831,4 @@ function readSigned(signed) {
 
 function behind() {
   return new LedgerError("behind", "the member is behind the others", "Ask another member.");
-}
-
-/**
- * The sequence that stands for `id`, as on the command line.
- * @param {Uint8Array} client
- * @param {string} [id]
- */
-async function sequenceOf(client, id) {
-  if (id === undefined) return littleEndian(await randomBytes(8));
-  if (bytes(id).length > ID_BYTES_MAX)
-    throw new RangeError(`an id can have at most ${ID_BYTES_MAX} bytes`);
-  return littleEndian(hash("operation", bytes("id\0"), client, bytes(id)).subarray(0, 8));
 }

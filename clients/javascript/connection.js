@@ -33,6 +33,9 @@
  * @property {() => boolean} isScoped Whether the credentials may not read every key.
  * @property {(height: number) => void} reached Makes later reads at least this new.
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
+ * @property {(id: string) => Promise<ProvedTransaction | undefined>} formerAttempt Returns what a
+ *   former key of the client's name has executed with this id.
+ * @property {(signed: Uint8Array<ArrayBuffer>) => Promise<ProvedTransaction>} send
  * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
  * @property {(key: Key, operation: Uint8Array) => Promise<ProvedTransaction>} submitUnchecked
  */

@@ -42,10 +42,18 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   let [holders, cause] = [0, /** @type {unknown} */ (undefined)];
   /** @type {AccessError[]} */
   const denied = [];
+  // A member that has dropped a closed key either says so, or serves the value from its book.
+  const isClosedOrHeld = (/** @type {URL} */ url) =>
+    request(url, `${pathOf(key)}&digest=${digestIn(standIn(key, salt, value))}`, { signal }).then(
+      () => true,
+      (error) => error.code === "closed",
+    );
   const give = async (/** @type {URL} */ url) => {
     for (let round = 0; !signal.aborted; round++) {
       try {
-        await request(url, pathOf(key), init);
+        await request(url, pathOf(key), init).catch(async (error) => {
+          if (error.code !== "absent" || !(await isClosedOrHeld(url))) throw error;
+        });
         if (++holders === needed) timers.push(setTimeout(() => over.abort(), GRACE_MS));
         return;
       } catch (error) {
@@ -75,13 +83,22 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
  * @param {import("./members.js").Ask} ask @param {Uint8Array} key @param {Uint8Array} standing
  */
 export async function fetchValue(ask, key, standing) {
+  return (await fetchSalted(ask, key, standing)).value;
+}
+
+/**
+ * Like `fetchValue`, but also returns the salt.
+ * @param {import("./members.js").Ask} ask @param {Uint8Array} key @param {Uint8Array} standing
+ */
+export async function fetchSalted(ask, key, standing) {
   const { json } = await ask(`${pathOf(key)}&digest=${digestIn(standing)}`);
   const isText = typeof json.value === "string" && !/\p{Surrogate}/u.test(json.value);
   need(isText, "the forgettable value is malformed");
   const value = json.encoding === "hex" ? unhex(json.value) : bytes(json.value);
+  const salt = unhex(json.salt, 32);
   need(
-    same(standIn(key, unhex(json.salt, 32), value), standing),
+    same(standIn(key, salt, value), standing),
     "the value does not match its digest in the ledger",
   );
-  return value;
+  return { salt, value };
 }

@@ -205,10 +205,12 @@ export class Pins {
     await this.#store.set(`${this.#chains[0]}/${name}`, `${JSON.stringify(content, null, 2)}\n`);
   }
 
-  /** @param {string} name */
+  /** Also removes the predecessor's entry, which would count instead. @param {string} name */
   async remove(name) {
-    const [store, path] = [this.#store, `${this.#chains[0]}/${name}`];
-    await (store.delete ? store.delete(path) : store.set(path, ""));
+    const store = this.#store;
+    for (const path of this.#chains.map((chain) => `${chain}/${name}`)) {
+      await (store.delete ? store.delete(path) : store.set(path, ""));
+    }
   }
 
   /** @param {string} name */

@@ -6,12 +6,14 @@
 // block.
 
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
-import { bytes, hex, same, startsWith, unhex } from "./bytes.js";
+import { bytes, hex, part, same, startsWith, unhex } from "./bytes.js";
 import { EpochKeys } from "./confidential.js";
 import { ConfidentialError, isPrivate, shown } from "./disclosure.js";
 import { NotHeld } from "./erasable.js";
 import { LedgerError } from "./errors.js";
+import { findFirst } from "./first-attempt.js";
 import * as format3 from "./format3.js";
+import { idInUse } from "./ids.js";
 import { createSpace, keyPart } from "./operations.js";
 import { disclosureFile } from "./proofs.js";
 
@@ -53,7 +55,13 @@ export async function createConfidential(ledger, keyring, prefix, space, id) {
   if (made) signature = made.signature ? unhex(made.signature) : null;
   const first = { origin, hidesNames, ...facts, grants, ...secrets };
   const operation = format3.createSpace(prefix, settings, rules, first);
-  const proved = await ledger.submit(format3.signed(operation, signature), { id });
+  const submitted = ledger.submit(format3.signed(operation, signature), { id });
+  const proved = await submitted.catch(async (error) => {
+    if (id === undefined || earlier || error.code !== "conflict") throw error;
+    // The id may have created this space with another key, or on another chain.
+    const other = await findFirst(ledger, id, []);
+    throw !other || startsWith(other.operation.subarray(1), part(prefix)) ? idInUse() : error;
+  });
   if (!made) await keyring.pins.update(list, Boolean(signature), ledger.ownKey().public, true);
   return proved;
 }

@@ -7,31 +7,48 @@
 // - A condition on a value becomes a condition on the version that has that value.
 // - With an id, the same input gives the same bytes, so a repeated write executes once.
 
-import { bytes, hex, join, same, startsWith, uint, unhex } from "./bytes.js";
+import { AccessError } from "./access.js";
+import { bytes, join, part, same, startsWith, uint, unhex } from "./bytes.js";
+import { isClosed } from "./closed.js";
 import {
   ConfidentialError,
   envelopeBytes,
   HIDDEN,
   isPrivate,
+  PRIVATE,
   sealedEpoch,
+  standInOf,
   VISIBLE,
 } from "./disclosure.js";
 import { NotHeld, pendingNonce, sealedStandIn, sized, upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
+import {
+  findFirst,
+  hasExecuted,
+  hasSucceeded,
+  outcomeOf,
+  recall,
+  settle,
+} from "./first-attempt.js";
 import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
 import { sha256 } from "./hashes.js";
+import { ATTEMPTS_MAX, conflict, idInUse, idOfAttempt } from "./ids.js";
+import { isRefusal } from "./members.js";
 import * as operations from "./operations.js";
 import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 
 /** @import { Connection } from "./connection.js" */
+/** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
 /** @import { Step, Steps } from "./format3.js" */
 /** @import { Keyring, View } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
+/** @typedef {{plain: Uint8Array, id?: string, nonce?: Uint8Array, isErasable: boolean}} Write */
 /**
  * @typedef {object} Attempt
  * @property {View[]} views The spaces that have been read so far.
  * @property {Uint8Array} [nonce]
  * @property {Steps | null} [saved] What an earlier call with the same id has sent.
+ * @property {string} [signer] The key that signed `saved`, unless that is the client's own.
  * @property {boolean} [isBlank] Zeros take the place of ciphertext, for a dry run.
  * @property {number} [longestBytes] The size of the longest forgettable envelope.
  * @property {{name: string, nonce?: Uint8Array}} [pending] The nonce of forgettable values.
@@ -41,8 +58,10 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 
 /** No key ever has this version, so a condition on it is false. */
 const NO_VERSION = 2n ** 64n - 1n;
-/** How often a write is sealed if the space keeps starting new epochs. */
-const ATTEMPTS_MAX = 3;
+/** The most versions of a key that are tried as the result of a write's first attempt. */
+const GUESSES_MAX = 8;
+/** The tag of the operation that only reads a key. */
+const GET = 2;
 
 export class Sealer {
   #ledger;
@@ -74,40 +93,128 @@ export class Sealer {
     const isErasable = id !== undefined && (await this.#hasErasableKey(plain));
     // The other envelopes stay, so their nonce must not depend on a forgettable value.
     const nonce = idDigest && (isErasable ? idDigest : join([idDigest, sha256(plain)]));
-    for (let number = 1, attemptId = id; ; number++) {
-      const earlier = await this.#ledger.lookUp(attemptId);
-      const saved = earlier && stepsOf(earlier.operation);
-      /** @type {Attempt} */
-      const attempt = { views: [], nonce, saved, erasable: [] };
-      const [{ pins }, signer] = [this.#keyring, this.#ledger.ownKey().public];
-      if (attemptId && isErasable)
-        attempt.pending = await pendingNonce(pins, signer, attemptId, !saved);
-      const finish = () => attempt.pending && pins.remove(attempt.pending.name);
-      const sealed = await this.#seal(plain, attempt);
-      if (earlier && !same(sealed, earlier.operation)) throw conflict();
+    for (let number = 1; ; number++) {
+      const attemptId = id === undefined ? undefined : idOfAttempt(id, number);
       try {
-        const proved = await this.#ledger.submit(sealed, { id: attemptId });
-        await this.#deliver(
-          attempt,
-          describeOperation(plain)?.name === "propose",
-          proved.certified.height,
-        );
-        await finish();
-        return proved;
+        return await this.#send({ plain, nonce, isErasable, id: attemptId });
       } catch (error) {
-        if (!(error instanceof LedgerError && error.proved)) throw error;
-        await finish();
+        if (!(error instanceof LedgerError)) throw error;
+        if (await this.#wasSealedAgain(id, number, error)) continue;
+        if (!error.proved) throw error;
         const isCas = operations.readOperation(plain)?.name === "cas";
         if (isCas && error.code === "unmet") throw mismatch(error);
         const isStale = error.code === "stale_epoch" && number < ATTEMPTS_MAX;
-        if (!isStale || !(await this.#hasNewEpoch(sealed))) throw error;
+        if (!isStale || !(await this.#hasNewEpoch(error.proved.operation))) throw error;
       }
       const warning =
         "a confidential write was sealed again, because its space has started a new epoch; " +
         "a reader that was just removed can open the rejected attempt";
       globalThis.process?.emitWarning?.(warning, "EpochWarning");
-      attemptId = idDigest && `resealed-${number + 1}-${hex(idDigest)}`;
     }
+  }
+
+  /** Seals and submits one attempt. @param {Write} write */
+  async #send(write) {
+    const { plain, id } = write;
+    let sealed;
+    try {
+      const earlier = await this.#ledger.lookUp(id);
+      const attempt = await this.#begin(write, earlier?.operation);
+      sealed = await this.#seal(plain, attempt);
+      if (earlier && !same(sealed, earlier.operation)) throw conflict();
+      const outcome = await outcomeOf(this.#ledger.submit(sealed, { id }));
+      return await this.#finish(write, attempt, outcome);
+    } catch (error) {
+      // A condition cannot read the value of a closed key any more.
+      const isConflict = error instanceof LedgerError && error.code === "conflict";
+      if (id === undefined || !(isConflict || isClosed(error))) throw error;
+      const first = await findFirst(this.#ledger, id, sealed ? await this.#guesses(sealed) : []);
+      if (!first) throw isClosed(error) ? error : idInUse();
+      return this.#repeat(write, first);
+    }
+  }
+
+  /**
+   * Seals a write like its first attempt, which it must then equal.
+   * @param {Write} write @param {FirstAttempt} first
+   */
+  async #repeat(write, first) {
+    if (!stepsOf(first.operation)) throw conflict();
+    const attempt = await this.#begin(write, first.operation, first.signer);
+    const sealed = await this.#seal(write.plain, attempt).catch((error) => {
+      // A new key may not have been granted the epoch of its predecessor's write.
+      throw error instanceof ConfidentialError ? idInUse() : error;
+    });
+    if (!same(sealed, first.operation)) throw conflict();
+    return this.#finish(write, attempt, first.outcome);
+  }
+
+  /**
+   * @param {Write} write @param {Uint8Array} [earlier] What was signed with the same id.
+   * @param {string} [signer] The key that signed it, unless that is the client's own.
+   */
+  async #begin({ id, nonce, isErasable }, earlier, signer) {
+    const saved = earlier && stepsOf(earlier);
+    /** @type {Attempt} */
+    const attempt = { views: [], nonce, saved, signer, erasable: [] };
+    if (id && isErasable) {
+      const own = this.#ledger.ownKey().public;
+      attempt.pending = await pendingNonce(this.#keyring.pins, own, id, !saved);
+    }
+    return attempt;
+  }
+
+  /** @param {Write} write @param {Attempt} attempt @param {Outcome} outcome */
+  async #finish({ plain }, attempt, outcome) {
+    if (hasSucceeded(outcome)) {
+      const height = outcome instanceof LedgerError ? Infinity : outcome.certified.height;
+      await this.#deliver(attempt, describeOperation(plain)?.name === "propose", height);
+    }
+    if (attempt.pending && hasExecuted(outcome)) {
+      await this.#keyring.pins.remove(attempt.pending.name);
+    }
+    return settle(outcome);
+  }
+
+  /**
+   * Returns whether there is a later attempt. A result that is gone shows no new epoch.
+   * @param {string | undefined} id @param {number} number @param {LedgerError} error
+   */
+  async #wasSealedAgain(id, number, { code }) {
+    const isOpen = ["already_rejected", "id_in_use"].includes(code) && number < ATTEMPTS_MAX;
+    if (id === undefined || !isOpen) return false;
+    const harmless = join([Uint8Array.of(GET), part(PRIVATE)]);
+    return Boolean(await recall(this.#ledger, idOfAttempt(id, number + 1), harmless));
+  }
+
+  /**
+   * Returns what `sealed` would be if it had made one of this key's newest versions.
+   * @param {Uint8Array} sealed
+   */
+  async #guesses(sealed) {
+    const steps = /** @type {Steps} */ (stepsOf(sealed));
+    const step = steps.do.find(({ key, value }) => value && isPrivate(key));
+    if (!step?.value) return [];
+    const { key, value: ours } = step;
+    const history = this.#ledger.page({ name: "history", key, from: null, limit: 100 });
+    const page = await history.catch((error) => {
+      if (!isRefusal(error) && !(error instanceof AccessError)) throw error;
+    });
+
+    // The ledger stores a stand-in without the epoch that follows it in an operation.
+    const epoch = ours.subarray((standInOf(ours) ?? ours).length);
+    const own = (page?.entries ?? []).filter(
+      (entry) => entry.value && entry.client === this.#ledger.ownKey().public,
+    );
+    return own.slice(0, GUESSES_MAX).map(({ value, version }) => {
+      const change = { key, value: join([/** @type {Uint8Array} */ (value), epoch]) };
+      const before = { key, version: BigInt(version ?? 1) - 1n };
+      const isOnVersion = (/** @type {Step} */ other) => same(other.key, key) && "version" in other;
+      return assemble(sealed, {
+        if: steps.if.map((other) => (isOnVersion(other) ? before : other)),
+        do: steps.do.map((other) => (other === step ? change : other)),
+      });
+    });
   }
 
   /** Returns whether it names a confidential and forgettable key. @param {Uint8Array} plain */
@@ -130,14 +237,17 @@ export class Sealer {
    * Uploads the forgettable values of a successful operation.
    * @param {Attempt} attempt @param {boolean} isProposed @param {number} height
    */
-  async #deliver({ erasable }, isProposed, height) {
-    const writer = { client: this.#ledger.ownKey().public, signer: null };
+  async #deliver({ erasable, signer }, isProposed, height) {
+    const writer = { client: signer ?? this.#ledger.ownKey().public, signer: null };
     for (const { key, held, value, envelope } of erasable) {
       if (envelope) {
         await upload(this.#ledger, key, envelope, isProposed);
         continue;
       }
-      const opened = await this.#opener.open(key, held, writer, height);
+      const opened = await this.#opener.open(key, held, writer, height).catch((error) => {
+        if (!isClosed(error)) throw error;
+      });
+      if (!opened) continue;
       if (opened instanceof NotHeld && opened.reason !== "not_found") continue;
       if (opened instanceof ConfidentialError) throw opened;
       if (!same(opened.value, value)) throw conflict();
@@ -208,14 +318,7 @@ export class Sealer {
     for (const [at, step] of steps.if.entries()) {
       sealed.if.push(await this.#condition(step, at, attempt));
     }
-    const operation = operations.readOperation(plain) ?? describeOperation(plain);
-    const [{ key, value } = sealed.if[0]] = sealed.do;
-    if (operation?.name === "put") return operations.put(key, value);
-    if (operation?.name === "del") return operations.del(key);
-    if (operation?.name === "cas" && !operation.old) return operations.cas(key, null, value);
-    const transaction = operations.transact(sealed);
-    if (operation?.name !== "propose") return transaction;
-    return propose(operation.parties, operation.seconds, transaction);
+    return assemble(plain, sealed);
   }
 
   /**
@@ -258,7 +361,7 @@ export class Sealer {
     const keys = await (earlier
       ? this.#keyring.keys(view, earlier)
       : this.#keyring.currentKeys(view));
-    const signer = unhex(this.#ledger.ownKey().public);
+    const signer = unhex(attempt.signer ?? this.#ledger.ownKey().public);
     const used = keys.isErasable ? attempt.pending?.nonce : nonce;
     const { storedKey, envelope } = await keys.seal(key, signer, value, used);
     if (!keys.isErasable) return { key: storedKey, value: envelope };
@@ -298,8 +401,19 @@ export class Sealer {
   }
 }
 
-function conflict() {
-  return new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
+/**
+ * Encodes `sealed` in the form of the operation `like`, or else as a transaction.
+ * @param {Uint8Array} like @param {any} sealed
+ */
+function assemble(like, sealed) {
+  const operation = operations.readOperation(like) ?? describeOperation(like);
+  const [{ key, value } = sealed.if[0]] = sealed.do;
+  if (operation?.name === "put") return operations.put(key, value);
+  if (operation?.name === "del") return operations.del(key);
+  if (operation?.name === "cas" && !operation.old) return operations.cas(key, null, value);
+  const transaction = operations.transact(sealed);
+  if (operation?.name !== "propose") return transaction;
+  return propose(operation.parties, operation.seconds, transaction);
 }
 
 /** Reports a false condition as a plain `compareAndSet` does. @param {LedgerError} it */

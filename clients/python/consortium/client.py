@@ -16,11 +16,12 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from statistics import median_low
 from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
-from . import business_rules, erasable, ids, proposals, readers, sealing, terms
+from . import business_rules, erasable, ids, proposals, readers, salted_retry, sealing, terms
 from .agreement import agreed, is_absent
 from .answers import Closing
 from .cancellation import sleep
@@ -43,6 +44,8 @@ from .event_proofs import Event as Event
 from .events import Events
 from .failed_key import naming_the_key
 from .feed import Feed
+from .first_attempt import Outcome, has_code, has_succeeded, outcome_of, recall, settle
+from .former_keys import attempt_of_former_key
 from .guard import Guard
 from .keyring import Cache
 from .keys import Key
@@ -52,7 +55,7 @@ from .member import Member
 from .members import PAUSE, Members
 from .opening import Opener
 from .operations import STAND_IN, encode_put, encode_sized_put
-from .proofs import Genesis, Json, Page, Result, Value, read_group, value_in
+from .proofs import Genesis, Page, Result, Value, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
 from .reads import Read
@@ -161,6 +164,8 @@ class Client:
         self._creations: dict[bytes, float] = {}
         self._has_format_4 = False
         self._caches: dict[str | None, Cache] = {}
+        # For each signing key, until when its former keys are cached, and those keys.
+        self._former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]] = {}
         self._lock = threading.RLock()
 
     def __enter__(self) -> Self:
@@ -324,33 +329,24 @@ class Client:
         held = stand_in(key, salt, value)
         plain = encode_put(key, held)
         sized = encode_sized_put(key, held, len(value)) if guard.has_format_4() else plain
-        try:
-            # `put` would seal the stand-in if the key is confidential after all, and succeed.
-            result = self._submit_sized(sized, plain, id)
-        except Rejected as error:
-            # The first attempt may have stored the stand-in and stopped before the delivery.
-            if is_once and error.code == "fixed" and self._is_wanted(key, held):
-                self._deliver(key, salt, value)
-            raise
-        self._deliver(key, salt, value)
-        return result
-
-    def _submit_sized(self, sized: bytes, plain: bytes, id: str | None) -> Result:
-        try:
-            return self.submit(sized, id=id)
-        except Refused as error:
-            if error.code != "conflict" or sized == plain:
-                raise
-        # An earlier attempt with this id can be from before format 4, or from an older client.
-        return self.submit(plain, id=id)
+        # `put` would seal the stand-in if the key is confidential after all, and succeed.
+        outcome = outcome_of(lambda: self.submit(sized, id=id))
+        if id is not None and has_code(outcome, "conflict"):
+            outcome, first_salt = salted_retry.recognise(self, id, salt_id or "", key, value)
+            if not first_salt:
+                return settle(outcome)
+            salt, held = first_salt, stand_in(key, first_salt, value)
+        # In a `once` space, an earlier put may have stored the stand-in and stopped there.
+        if has_succeeded(outcome) or (
+            is_once and may_be_fixed(outcome) and self._is_wanted(key, held)
+        ):
+            self._deliver(key, salt, value)
+        return settle(outcome)
 
     def _deliver(self, key: bytes, salt: bytes, value: bytes) -> None:
         """Sends a forgettable value to all members, and requires that f + 1 of them store it."""
-        path, listed = f"/v1/forgettable?encoding=hex&key={key.hex()}", len(self._members.order)
-
-        def give(member: Member, seconds: float) -> Json:
-            return member.ask(path, seconds, "PUT", salt + value)
-
+        give = partial(erasable.give, key=key, salt=salt, value=value)
+        listed = len(self._members.order)
         try:
             self._members.ask(give, listed, self._members.convincing(self.genesis.seats))
         except AccessError as error:
@@ -375,9 +371,10 @@ class Client:
         if id is None:
             return b""
         key = self._own_key()
-        return key.saved_operation(self.genesis.chain, id) or ids.executed_operation(
-            self._members, self.genesis, key.public, key._sequence(id)
-        )
+        if saved := key.saved_operation(self.genesis.chain, id):
+            return saved
+        proved = ids.executed(self._members, self.genesis, key.public, key._sequence(id))
+        return proved.operation if proved else b""
 
     def _own_key(self) -> Key:
         if self.key is None:
@@ -397,10 +394,23 @@ class Client:
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
         """Signs and sends an operation in the binary encoding of the ledger's application."""
-        return self._send(self.sign(operation, id=id))
+        signed = self._sign(operation, id)
+        return settle(signed) if isinstance(signed, Result) else self._send(signed)
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
-        """Returns a signed transaction for `send`. It expires after about 5,000 blocks."""
+        """Returns a signed transaction for `send`. It expires after about 5,000 blocks.
+
+        Raises `already_executed` or `already_rejected` if a former key has sent it with `id`.
+        """
+        signed = self._sign(operation, id)
+        if isinstance(signed, Result):
+            code = "already_rejected" if signed.code else "already_executed"
+            message = f"the write with this id has executed in block {signed.height}"
+            raise Refused(410, code, message)
+        return signed
+
+    def _sign(self, operation: bytes, id: str | None) -> bytes | Result:
+        """Returns the signed transaction, or its result if it must not be signed again."""
         operation = raw(operation)
         key = self._own_key()
         self._check_size(operation)
@@ -408,7 +418,21 @@ class Client:
         guard.check(operation)
         present = guard.height
         ahead = self._expiry(present, has_id=id is not None) - present
-        return key.sign(self.genesis.chain, operation, present, ahead, id)
+        if id is None:
+            return key.sign(self.genesis.chain, operation, present, ahead, None)
+
+        saved = key.saved_operation(self.genesis.chain, id)
+        former = attempt_of_former_key(self, id)
+        if former and former.operation == operation:
+            return former
+        if not former and saved in (b"", operation):
+            return key.sign(self.genesis.chain, operation, present, ahead, id)
+
+        # The id also has another operation, but this key may have executed it with this one.
+        outcome = recall(self, id, operation) or ids.conflict()
+        if isinstance(outcome, Refused):
+            raise outcome
+        return outcome
 
     def _check_size(self, operation: bytes) -> None:
         most = self.genesis.parameters["transaction_bytes_max"]
@@ -766,6 +790,13 @@ class Client:
     change_readers = readers.change_readers
     trust_space = readers.trust_space
     disclose = readers.disclose
+
+
+def may_be_fixed(outcome: Outcome) -> bool:
+    """Returns whether a write was rejected, perhaps because its key can be written only once."""
+    if isinstance(outcome, Result):
+        return outcome.code_name == "fixed"
+    return outcome.code == "already_rejected"
 
 
 def asking(query: Query, state: int | None) -> tuple[str, Callable[[object], Page[Any]]]:

@@ -7,12 +7,13 @@ keeps that nonce in a file, but only until the envelope is delivered.
 
 import secrets
 import time
+from functools import partial
 
 from . import terms
 from .cancellation import sleep
 from .disclosure import ENVELOPE_SALT, ConfidentialError
 from .encoding import decode, fixed
-from .errors import Refused, Unreachable, need
+from .errors import AccessError, Refused, Unreachable, need
 from .interface import ClientInterface
 from .member import Member
 from .operations import CAS, PUT, SIZE_CLASSES_KIB, STAND_IN, TRANSACT
@@ -71,15 +72,33 @@ def path_of(key: bytes) -> str:
     return f"/v1/forgettable?encoding=hex&key={key.hex()}"
 
 
+def give(member: Member, seconds: float, key: bytes, salt: bytes, value: bytes) -> None:
+    """Sends a forgettable value to one member, which does not need it if its prefix is closed."""
+    try:
+        member.ask(path_of(key), seconds, "PUT", salt + value)
+    except Refused as error:
+        if error.code != "absent" or not is_closed_or_held(member, seconds, key, salt, value):
+            raise
+
+
+def is_closed_or_held(
+    member: Member, seconds: float, key: bytes, salt: bytes, value: bytes
+) -> bool:
+    """A member that has dropped a closed key either says so, or serves the value from its book."""
+    digest = stand_in(key, salt, value)[-64:].decode()
+    try:
+        member.ask(f"{path_of(key)}&digest={digest}", seconds)
+    except (AccessError, Refused) as error:
+        return error.code == "closed"
+    return True
+
+
 def upload(client: ClientInterface, key: bytes, envelope: bytes, is_proposed: bool) -> None:
     """Sends an envelope to all members, and requires that f + 1 of them store it."""
     members = client._members
-
-    def give(member: Member, seconds: float) -> object:
-        return member.ask(path_of(key), seconds, "PUT", ENVELOPE_SALT + envelope)
-
+    send = partial(give, key=key, salt=ENVELOPE_SALT, value=envelope)
     try:
-        members.ask(give, len(members.order), members.convincing(client.genesis.seats))
+        members.ask(send, len(members.order), members.convincing(client.genesis.seats))
     except (Refused, Unreachable):
         # The value may have been forgotten or replaced in the meantime.
         held, page = stand_in(key, ENVELOPE_SALT, envelope), client.page(Query("history", key))

@@ -6,9 +6,10 @@ format 4. Writes without an id must avoid that mark.
 Earlier formats remember a transaction until the latest expiry with which it was ordered. A faulty
 member could keep an attempt that expires later, and submit it when the first one is forgotten. All
 clients therefore compute the same expiry, which rises in large steps, and an attempt that outlives
-the executed one must reach f + 1 members. See docs/use/write-a-client.md.
+the executed one must reach f + 1 members. See docs/use/clients.md.
 """
 
+import hashlib
 from typing import cast
 
 from .errors import AccessError, Refused, need
@@ -19,6 +20,28 @@ from .results import Result
 from .view_chain import fetch_proof
 
 EXPIRY_STEP_BLOCKS = 1000
+ATTEMPTS_MAX = 3
+"""How often a confidential write is sealed if its space keeps starting new epochs."""
+
+
+def id_of_attempt(id: str, attempt: int) -> str:
+    """Returns the id of an attempt of a confidential write. A rejected one has used up its id."""
+    return id if attempt == 1 else f"resealed-{attempt}-{hashlib.sha256(id.encode()).hexdigest()}"
+
+
+def conflict() -> Refused:
+    """Returns the error for an id that provably has another operation."""
+    return Refused(409, "conflict", "this id was already used for another operation")
+
+
+def id_in_use() -> Refused:
+    """Returns the error for a write that may be the one that has executed with its id."""
+    message = (
+        "a write with this id has already executed, and the client cannot tell whether it was this "
+        "one, so nothing more was written. Do not repeat the write with a new id, or it may take "
+        "effect twice. Check the history of its keys, and write only what is missing."
+    )
+    return Refused(409, "id_in_use", message)
 
 
 def adjust_expiry(genesis: Genesis, expiry: int, *, has_id: bool) -> int:
@@ -45,18 +68,19 @@ def prove(member: Member, seconds: float, genesis: Genesis, client: str, sequenc
     return cast(Result, shown)
 
 
-def executed_operation(members: Members, genesis: Genesis, client: str, sequence: int) -> bytes:
-    """Returns the operation of a transaction, or no bytes if no member proves that it executed."""
+def executed(members: Members, genesis: Genesis, client: str, sequence: int) -> Result | None:
+    """Returns a transaction, or None if no member proves that it executed."""
 
-    def look_up(member: Member, seconds: float) -> bytes:
+    def look_up(member: Member, seconds: float) -> Result | None:
         try:
-            return prove(member, seconds, genesis, client, sequence).operation
+            return prove(member, seconds, genesis, client, sequence)
         except AccessError:
-            return b""
+            return None
         except Refused as error:
             if error.code not in ("not_found", "pruned"):
                 raise
-            return b""
+            return None
 
     # One correct member would not be enough, because it may lag.
-    return max(members.ask(look_up, 2 * members.faults(genesis.seats) + 1))
+    results = members.ask(look_up, 2 * members.faults(genesis.seats) + 1)
+    return max(filter(None, results), key=lambda result: result.height, default=None)

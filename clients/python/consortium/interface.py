@@ -30,6 +30,7 @@ class ClientInterface(Protocol):
     _creations: dict[bytes, float]
     _has_format_4: bool
     _caches: dict[str | None, Cache]
+    _former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]]
 
     def page(self, query: Query, state: int | None = None) -> Page[Any]: ...
     def rules(self, prefix: Text, at: Moment | None = None) -> FoundRules: ...

@@ -130,16 +130,17 @@ class Key:
         group.take(24)
         return group.part(64)
 
-    def _sequence(self, id: str) -> int:
-        return int.from_bytes(self._id_digest(id)[:8], "little")
+    def _chains_with(self, id: str) -> list[bytes]:
+        """Returns the chains for which a transaction is saved under `id`."""
+        paths = (home_of(self._home) / "ids").glob(f"*/{id_digest(self._public, id).hex()}.json")
+        names = (path.parent.name for path in paths)
+        return [bytes.fromhex(name) for name in names if re.fullmatch("[0-9a-f]{64}", name)]
 
-    def _id_digest(self, id: str) -> bytes:
-        if len(id.encode()) > 128:
-            raise ValueError("an id can have at most 128 bytes")
-        return digest("operation", b"id\0" + self._public + id.encode())
+    def _sequence(self, id: str) -> int:
+        return sequence_of(self._public, id)
 
     def _id_path(self, chain: bytes, id: str) -> Path:
-        name = self._id_digest(id)
+        name = id_digest(self._public, id)
         return private(private(home_of(self._home)) / "ids" / chain.hex()) / f"{name.hex()}.json"
 
     def pin_folder(self, chain: bytes) -> Path:
@@ -177,6 +178,17 @@ class Key:
         name = digest("group", group)
         signature = self._secret.sign(statement("group", chain, self._public, name))
         return Signed(transactions, name, self._public + part(group, 64) + signature)
+
+
+def sequence_of(public: bytes, id: str) -> int:
+    """Returns the sequence number that stands for `id` in the transactions of a key."""
+    return int.from_bytes(id_digest(public, id)[:8], "little")
+
+
+def id_digest(public: bytes, id: str) -> bytes:
+    if len(id.encode()) > 128:
+        raise ValueError("an id can have at most 128 bytes")
+    return digest("operation", b"id\0" + public + id.encode())
 
 
 def home_of(given: str | os.PathLike[str] | None) -> Path:

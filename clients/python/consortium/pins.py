@@ -267,11 +267,13 @@ class Pins:
         os.replace(draft.name, folder / name)
 
     def remove(self, name: str) -> None:
-        (self._folders[0] / name).unlink(missing_ok=True)
+        """Removes a file, and the predecessor's, which would otherwise count in its place."""
+        for folder in self._folders:
+            (folder / name).unlink(missing_ok=True)
 
     def expire(self, start: str, seconds: float) -> None:
         """Removes the files whose names begin with `start` and that are older than `seconds`."""
-        for path in self._folders[0].glob(f"{start}*"):
+        for path in (path for folder in self._folders for path in folder.glob(f"{start}*")):
             with suppress(FileNotFoundError):
                 if path.stat().st_mtime < time.time() - seconds:
                     path.unlink()

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from . import terms
+from . import first_attempt, ids, terms
 from .answers import AnnouncedKey, ConfidentialSpace
 from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError
-from .encoding import Text, raw, u
+from .encoding import Text, part, raw, u
 from .errors import Error, Forgotten, Refused, warn_signer
 from .interface import ClientInterface
 from .keyring import Keyring, need_library
@@ -167,10 +167,24 @@ def create_confidential(
         signature = bytes.fromhex(made.get("signature", ""))
     facts = origin + u(8, HIDDEN if hide_keys else VISIBLE) + first.id + first.check
     operation = start + b"\1" + facts + terms.readers_and_grants(readers, grants)
-    result = client.submit(terms.signed(operation, signature), id=id)
+    try:
+        result = client.submit(terms.signed(operation, signature), id=id)
+    except Refused as error:
+        if id is not None and error.code == "conflict" and may_be_same_creation(client, id, prefix):
+            raise ids.id_in_use() from None
+        raise
     if not made:
         signatures.pins.update(first, bool(signature), client._own_key().public, is_trusted=True)
     return result
+
+
+def may_be_same_creation(client: ClientInterface, id: str, prefix: bytes) -> bool:
+    """Returns whether `id` may have created this space with another key or on another chain."""
+    first = first_attempt.find(client, id)
+    if not first:
+        return True
+    is_comparable = first.operation == client._saved_operation(id)
+    return not is_comparable and first.operation[1:].startswith(part(prefix))
 
 
 def grant_past(keyring: Keyring, prefix: bytes, added: Readers, first: int) -> None:

@@ -10,24 +10,28 @@ Invariants:
 import hashlib
 import warnings
 from contextlib import suppress
+from itertools import count
 
-from . import erasable, terms
+from . import erasable, first_attempt, ids, terms
 from .disclosure import (
     ENVELOPE_SALT,
     HIDDEN,
     PRIVATE,
+    SEALED_STAND_IN,
     VISIBLE,
     ConfidentialError,
     envelope_bytes,
     sealed_epoch,
 )
 from .encoding import part, u
-from .errors import EpochWarning, Refused, Rejected
+from .errors import AccessError, EpochWarning, Refused, Rejected
+from .first_attempt import FirstAttempt, Outcome, has_executed, has_succeeded, outcome_of, settle
 from .guard import Guard
+from .ids import conflict
 from .interface import ClientInterface
 from .keyring import View
 from .opening import Opener
-from .operations import CAS, DELETE, PUT
+from .operations import CAS, DELETE, GET, PUT
 from .proofs import Result
 from .records import Query, stand_in
 from .reservation import is_unreserved, may_be_unreserved
@@ -35,8 +39,8 @@ from .terms import Step, Transaction
 
 NO_VERSION = 2**64 - 1
 """No key ever has this version, so a condition on it is false."""
-ATTEMPTS_MAX = 3
-"""How often a write is sealed if the space keeps starting new epochs."""
+GUESSES_MAX = 8
+"""The most versions of a key that are tried as the result of a write's first attempt."""
 
 
 def is_confidential(client: ClientInterface, plain: bytes) -> bool:
@@ -52,36 +56,133 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
         return client.submit(plain, id=id)
     if result := submit_unreserved(client, plain, id):
         return result
-    name = None if id is None else hashlib.sha256(id.encode()).digest()
-    is_erasable = id is not None and Sealer(client).has_erasable_key(plain)
-    # The other envelopes stay, so their nonce must not depend on a forgettable value.
-    nonce = name and name + (b"" if is_erasable else hashlib.sha256(plain).digest())
-    attempt = 1
-    while True:
-        saved = terms.transaction_of(terms.decode(client._saved_operation(id)))
-        sealer = Sealer(client, nonce, saved)
-        if id is not None and is_erasable:
-            sealer.resume(id)
-        sealed = sealer.seal(plain)
+    write = Write(client, plain, id)
+    for attempt in count(1):
         try:
-            result = client.submit(sealed, id=id)
+            return write.send(attempt)
         except Rejected as error:
-            sealer.finish()
             if plain[0] == CAS and error.code == "unmet":
                 error.code, error.args = "mismatch", ("mismatch",)
-            is_stale = error.code == "stale_epoch" and attempt < ATTEMPTS_MAX
-            if not (is_stale and has_new_epoch(client, sealed)):
+            is_stale = error.code == "stale_epoch" and attempt < ids.ATTEMPTS_MAX
+            if not (is_stale and has_new_epoch(client, error.result.operation)):
                 raise
-        else:
-            sealer.deliver(result.height, is_proposed=plain.startswith(terms.PROPOSE))
-            sealer.finish()
-            return result
+        except Refused as error:
+            if not write.was_sealed_again(attempt, error):
+                raise
+            continue
         why = "a confidential write was sealed again, because its space has started a new epoch"
         risk = "a reader that was just removed can open the rejected attempt"
         # The level points at the caller of `Client.put`.
         warnings.warn(f"{why}; {risk}", EpochWarning, 3)
-        attempt += 1
-        id = f"resealed-{attempt}-{name.hex()}" if name else None
+    raise AssertionError("the last attempt returns or raises")
+
+
+class Write:
+    """The attempts of one confidential write."""
+
+    def __init__(self, client: ClientInterface, plain: bytes, id: str | None) -> None:
+        self._client, self._plain, self._id = client, plain, id
+        name = None if id is None else hashlib.sha256(id.encode()).digest()
+        self._is_erasable = id is not None and Sealer(client).has_erasable_key(plain)
+        # The other envelopes stay, so their nonce must not depend on a forgettable value.
+        self._nonce = name and name + (b"" if self._is_erasable else hashlib.sha256(plain).digest())
+
+    def send(self, attempt: int) -> Result:
+        client = self._client
+        id = None if self._id is None else ids.id_of_attempt(self._id, attempt)
+        sealed = b""
+        try:
+            sealer = self._sealer(id, client._saved_operation(id))
+            sealed = sealer.seal(self._plain)
+            return self._finish(sealer, outcome_of(lambda: client.submit(sealed, id=id)))
+        except Refused as error:
+            # A condition cannot read the value of a closed key any more.
+            if id is None or error.code not in ("conflict", "closed"):
+                raise
+            first = first_attempt.find(client, id, guesses(client, sealed))
+            if not first:
+                raise error if error.code == "closed" else ids.id_in_use() from None
+        return self._repeat(id, first)
+
+    def was_sealed_again(self, attempt: int, error: Refused) -> bool:
+        """Returns whether there is a later attempt. A result that is gone shows no new epoch."""
+        is_open = error.code in ("already_rejected", "id_in_use") and attempt < ids.ATTEMPTS_MAX
+        if self._id is None or not is_open:
+            return False
+        later = ids.id_of_attempt(self._id, attempt + 1)
+        return first_attempt.recall(self._client, later, u(8, GET) + part(PRIVATE)) is not None
+
+    def _repeat(self, id: str, first: FirstAttempt) -> Result:
+        """Seals the write like its `first` attempt, which it must then equal."""
+        if not terms.transaction_of(terms.decode(first.operation)):
+            raise conflict()
+        sealer = self._sealer(id, first.operation, first.signer)
+        try:
+            sealed = sealer.seal(self._plain)
+        except ConfidentialError as error:
+            # A new key may not have been granted the epoch of its predecessor's write.
+            raise ids.id_in_use() from error
+        if sealed != first.operation:
+            raise conflict()
+        return self._finish(sealer, first_attempt.repeat(self._client, id, first))
+
+    def _sealer(self, id: str | None, earlier: bytes, signer: str = "") -> "Sealer":
+        saved = terms.transaction_of(terms.decode(earlier))
+        sealer = Sealer(self._client, self._nonce, saved, signer)
+        if id is not None and self._is_erasable:
+            sealer.resume(id)
+        return sealer
+
+    def _finish(self, sealer: "Sealer", outcome: Outcome) -> Result:
+        if has_succeeded(outcome):
+            height = outcome.height if isinstance(outcome, Result) else self._client._seen
+            sealer.deliver(height, is_proposed=self._plain.startswith(terms.PROPOSE))
+        if has_executed(outcome):
+            sealer.finish()
+        return settle(outcome)
+
+
+def guesses(client: ClientInterface, sealed: bytes) -> list[bytes]:
+    """Returns what `sealed` would be if it had made one of this key's newest versions."""
+    write = terms.transaction_of(terms.decode(sealed))
+    changes = write.changes if write else ()
+    step = next((it for it in changes if it.key.startswith(PRIVATE) and it.value), None)
+    if not (write and step and step.value):
+        return []
+    try:
+        versions = client.page(Query("history", step.key)).items
+    except (AccessError, Refused):
+        return []
+
+    # The ledger stores a stand-in without the epoch that follows it in an operation.
+    epoch = step.value[step.value.index(b"@") :] if SEALED_STAND_IN.fullmatch(step.value) else b""
+    own = [it for it in versions if it.client == client._own_key().public and it.value]
+    found = []
+    for version in own[:GUESSES_MAX]:
+        change = Step(step.key, version.value + epoch)
+        before = Step(step.key, None, version.version - 1)
+        conditions = (
+            before if it.key == step.key and it.version is not None else it
+            for it in write.conditions
+        )
+        guess = Transaction(
+            tuple(conditions), tuple(change if it is step else it for it in changes)
+        )
+        found.append(assemble(sealed, guess))
+    return found
+
+
+def assemble(like: bytes, sealed: Transaction) -> bytes:
+    """Encodes `sealed` in the form of the operation `like`, or else as a transaction."""
+    if proposal := (terms.decode(like) or {}).get("propose"):
+        return terms.propose(proposal["parties"], proposal["seconds"], sealed)
+    if like[0] == DELETE:
+        return like[:1] + part(sealed.changes[0].key)
+    if like[0] == PUT or (like[0] == CAS and sealed.conditions[0] == Step(sealed.changes[0].key)):
+        absent = b"\0" if like[0] == CAS else b""
+        change = sealed.changes[0]
+        return like[:1] + part(change.key) + absent + part(change.value or b"")
+    return sealed.to_bytes()
 
 
 def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> Result | None:
@@ -113,13 +214,17 @@ def has_new_epoch(client: ClientInterface, sealed: bytes) -> bool:
 
 
 class Sealer(Opener):
-    """Seals one operation. `saved` is what an earlier call with the same id has signed."""
+    """Seals one operation. `saved` was signed with the same id, by `signer` or else by this key."""
 
     def __init__(
-        self, client: ClientInterface, nonce: bytes | None = None, saved: Transaction | None = None
+        self,
+        client: ClientInterface,
+        nonce: bytes | None = None,
+        saved: Transaction | None = None,
+        signer: str = "",
     ) -> None:
         super().__init__(client)
-        self._nonce, self._saved = nonce, saved
+        self._nonce, self._saved, self._signer = nonce, saved, signer
         self._views: list[View] = []
         self._longest_bytes = 0
         self._pending: tuple[bytes | None, str] = None, ""
@@ -145,11 +250,15 @@ class Sealer(Opener):
         """Uploads the forgettable values of a successful operation."""
         for key, envelope in self._envelopes.items():
             erasable.upload(self.client, key, envelope, is_proposed)
-        signer = self.client._own_key().public
+        signer = self._signer or self.client._own_key().public
         for step, value in self._repeated:
             try:
-                if self._open(step.key, step.value or b"", signer, None, height).value != value:
+                opened = self._open(step.key, step.value or b"", signer, None, height)
+                if opened.value != value:
                     raise conflict()
+            except Refused as error:
+                if error.code != "closed":
+                    raise
             except erasable.NotHeld as error:
                 if error.reason == "not_found":
                     raise
@@ -169,9 +278,7 @@ class Sealer(Opener):
             raise
 
     def _seal(self, plain: bytes) -> bytes:
-        operation = terms.decode(plain)
-        given = terms.transaction_of(operation)
-        assert operation
+        given = terms.transaction_of(terms.decode(plain))
         assert given
         # The saved operation can have one more condition, which declares a size class.
         if self._saved and (
@@ -186,15 +293,7 @@ class Sealer(Opener):
             puts.get(at) or Step(self._stored(it.key)) for at, it in enumerate(given.changes)
         ]
         conditions = [self._condition(at, it) for at, it in enumerate(given.conditions)]
-        sealed = Transaction(tuple(conditions), tuple(changes))
-        if proposal := operation.get("propose"):
-            return terms.propose(proposal["parties"], proposal["seconds"], sealed)
-        if plain[0] == DELETE:
-            return plain[:1] + part(changes[0].key)
-        if plain[0] == PUT or (plain[0] == CAS and given.conditions[0].value is None):
-            absent = b"\0" if plain[0] == CAS else b""
-            return plain[:1] + part(changes[0].key) + absent + part(changes[0].value or b"")
-        return sealed.to_bytes()
+        return assemble(plain, Transaction(tuple(conditions), tuple(changes)))
 
     def _known(self, key: bytes) -> View | None:
         return next((it for it in self._views if key.startswith(it.space.prefix)), None)
@@ -214,7 +313,7 @@ class Sealer(Opener):
         if self._saved and not epoch:
             raise conflict()
         keys = self.keys(view, epoch) if epoch else self.current_keys(view)
-        signer = bytes.fromhex(self.client._own_key().public)
+        signer = bytes.fromhex(self._signer or self.client._own_key().public)
         sealed = keys.seal(
             key, signer, value, self._pending[0] if keys.is_erasable else self._nonce
         )
@@ -279,7 +378,3 @@ class Blanker(Sealer):
         if any(it.forgettable for it in spaces.items):
             blank = stand_in(stored_key, ENVELOPE_SALT, blank) + b"@%d" % space.epoch
         return Step(stored_key, blank)
-
-
-def conflict() -> Refused:
-    return Refused(409, "conflict", "this id was already used for another operation")

@@ -1,0 +1,89 @@
+// @ts-check
+// Finds the first attempt of a write whose retry does not have the same bytes.
+//
+// The ledger compares operations byte for byte, but a salted or encrypted value depends on the key,
+// the chain, the epoch and the ledger's state. If one of them has changed, members answer a retry
+// with `conflict`, and a caller that then took a new id would write twice. The client therefore
+// finds the operation that has the id, and compares its content with the retry.
+//
+// Members can prove that operation only while they have its block. After pruning or a restore, the
+// client guesses it, and checks each guess with a *probe*. That is a transaction which has expired
+// before it is signed. Members still say whether its id was used for the same operation, but it can
+// never execute, so a wrong guess does no harm.
+
+import { AccessError } from "./access.js";
+import { unhex } from "./bytes.js";
+import { LedgerError } from "./errors.js";
+import { signGroup, unlessRejected } from "./groups.js";
+import { sequenceOf } from "./ids.js";
+import { isRefusal } from "./members.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { ProvedTransaction } from "./proofs.js" */
+/**
+ * @typedef {ProvedTransaction | LedgerError} Outcome The result of a write, which may be a
+ *   rejection, or the reason why it has none.
+ */
+/** @typedef {{signer: string, operation: Uint8Array, outcome: Outcome}} FirstAttempt */
+
+/** @param {Promise<ProvedTransaction>} write @returns {Promise<Outcome>} */
+export function outcomeOf(write) {
+  return write.catch((error) => {
+    if (!(error instanceof LedgerError)) throw error;
+    return error.proved ?? error;
+  });
+}
+
+/** Reverses `outcomeOf`. @param {Outcome} outcome */
+export function settle(outcome) {
+  if (outcome instanceof LedgerError) throw outcome;
+  return unlessRejected(outcome);
+}
+
+/** @param {Outcome} outcome */
+export const hasSucceeded = ({ code }) => code === 0 || code === "already_executed";
+
+/** @param {Outcome} outcome */
+export const hasExecuted = ({ code }) =>
+  typeof code === "number" || code === "already_executed" || code === "already_rejected";
+
+/**
+ * Asks what `operation` would get with `id`, without letting it execute. Returns nothing if the
+ * ledger does not remember the id, or the members do not tell.
+ * @param {Connection} ledger @param {string} id @param {Uint8Array} operation
+ */
+export async function recall(ledger, id, operation) {
+  const key = ledger.ownKey();
+  const probe = { sequence: sequenceOf(unhex(key.public), id), expiry: 0, operation };
+  const { encoded } = await signGroup(key, ledger.verifier.genesis.chain, [probe]);
+
+  const outcome = await outcomeOf(ledger.send(encoded));
+  // With `pruned`, the members have accepted the probe as a duplicate, but cannot prove that.
+  if (hasExecuted(outcome) || outcome.code === "conflict" || outcome.code === "pruned") {
+    return outcome;
+  }
+  if (isRefusal(outcome) || outcome instanceof AccessError) return undefined;
+  throw outcome;
+}
+
+/**
+ * Returns the operation that has `id`. `guesses` are sent, so they must be safe to sign.
+ * @param {Connection} ledger @param {string} id @param {Uint8Array[]} guesses
+ * @returns {Promise<FirstAttempt | undefined>}
+ */
+export async function findFirst(ledger, id, guesses) {
+  const own = await ledger.lookUp(id).catch((error) => {
+    if (!(error instanceof AccessError)) throw error;
+  });
+  if (own) return { signer: own.client, operation: own.operation, outcome: own };
+
+  let isTaken = false;
+  for (const operation of guesses) {
+    const outcome = await recall(ledger, id, operation);
+    if (outcome?.code === "conflict") isTaken = true;
+    else if (outcome) return { signer: ledger.ownKey().public, operation, outcome };
+  }
+
+  const former = isTaken ? undefined : await ledger.formerAttempt(id);
+  return former && { signer: former.client, operation: former.operation, outcome: former };
+}
