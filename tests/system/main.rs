@@ -26,6 +26,7 @@ mod forgetting;
 mod frozen;
 mod generated;
 mod http;
+mod ids;
 mod import;
 mod javascript;
 mod ledger;

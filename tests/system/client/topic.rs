@@ -1,6 +1,10 @@
 //! Runs the rows of one topic against every client, on a ledger of the topic's own.
 
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde_json::json;
 
 use super::calls::put;
 use super::drivers::{self, Rust};
@@ -18,8 +22,8 @@ pub(crate) use rows;
 
 pub(crate) struct Topic {
     // The members must stop before their directory is removed.
-    _dev: Option<Dev>,
-    _members: Vec<Running>,
+    dev: Option<Dev>,
+    members: Vec<Running>,
     place: Place,
 }
 
@@ -39,8 +43,8 @@ impl Topic {
         let place = Place::new();
         let dev = Dev::start(&place, options);
         Self {
-            _dev: Some(dev),
-            _members: Vec::new(),
+            dev: Some(dev),
+            members: Vec::new(),
             place,
         }
     }
@@ -48,8 +52,8 @@ impl Topic {
     /// Uses `members` that already run in the directory `ledger`.
     pub(crate) fn of(place: Place, members: Vec<Running>) -> Self {
         Self {
-            _dev: None,
-            _members: members,
+            dev: None,
+            members,
             place,
         }
     }
@@ -63,6 +67,11 @@ impl Topic {
 
     /// Runs the selected rows with the selected clients, and then reports all that failed.
     pub(crate) fn check(self, rows: &[(&str, Behaviour)]) {
+        self.then(rows);
+    }
+
+    /// Like [`Topic::check`], but keeps the ledger for further steps.
+    pub(crate) fn then(self, rows: &[(&str, Behaviour)]) -> Self {
         let clients = selected("TEST_CLIENT", &drivers::NAMES, |name| name);
         let rows = selected("TEST_ROW", rows, |row| row.0);
         let mut failed = Vec::new();
@@ -79,6 +88,40 @@ impl Topic {
             }
         }
         assert!(failed.is_empty(), "{failed:#?}");
+        self
+    }
+
+    /// Replaces a ledger of one member with its successor, and moves the old one to `old`.
+    pub(crate) fn restore(self, old: &str) -> Self {
+        const DIR: &str = "ledger/member-0";
+        let archive = format!("{old}-archive");
+        let place = self.place;
+        fs::remove_file(place.path("ledger/cluster.json")).expect("removed");
+        place.done(&["archive", &archive, "--dir", DIR]);
+        for process in self.dev.map(|dev| dev.0).into_iter().chain(self.members) {
+            process.end("TERM");
+        }
+
+        fs::rename(place.path("ledger"), place.path(old)).expect("moved");
+        let mut private = DirBuilder::new();
+        let created = private.recursive(true).mode(0o700).create(place.path(DIR));
+        created.expect("a directory");
+        let copy = |from: &str, to: &str| fs::copy(place.path(from), place.path(to));
+        let identity = format!("{old}/member-0/identity.key");
+        copy(&identity, "ledger/member-0/identity.key").expect("copied");
+
+        let genesis = format!("{old}/member-0/genesis.json");
+        let source = ["--archive", &archive, "--genesis", &genesis];
+        place.done(&[&["restore", "--dir", DIR], &source[..]].concat());
+        copy("ledger/member-0/genesis.json", "ledger/genesis.json").expect("copied");
+        let member = place.start(DIR);
+        place.done(&["client", "restore", "--dir", DIR]);
+
+        // A scene finds the members in the file that `dev` writes.
+        let api = format!("http://{}", place.api_address(DIR));
+        let cluster = json!({ "members": [{ "api": api }] }).to_string();
+        fs::write(place.path("ledger/cluster.json"), cluster).expect("written");
+        Self::of(place, vec![member])
     }
 }
 

@@ -18,6 +18,7 @@ mod once;
 mod proofs;
 mod pruning;
 mod reads;
+mod retries;
 mod safeguards;
 mod spaces;
 mod terms;

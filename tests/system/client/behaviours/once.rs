@@ -32,6 +32,7 @@ fn all_clients_behave_alike() {
         one_false_height_does_not_move_the_expiry,
         one_member_cannot_decide_a_dry_run,
         one_member_cannot_fail_a_write_by_rejecting_it,
+        one_member_can_neither_skip_nor_block_nor_repeat_a_write,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
 }
@@ -304,6 +305,50 @@ fn one_member_cannot_fail_a_write_by_rejecting_it(scene: &mut Scene<'_>) {
         assert!(is_resent.load(Ordering::Relaxed));
         scene.settle();
         assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
+    }
+}
+
+/// The liar hides the key that the client has replaced, and lists a stranger's key instead. It also
+/// answers every lookup of a transaction in one of two false ways.
+fn one_member_can_neither_skip_nor_block_nor_repeat_a_write(scene: &mut Scene<'_>) {
+    for lie in ["not_found", "pruned"] {
+        let call = |name: &str| {
+            let key = format!("{}/{lie}/{name}", scene.name);
+            (with_id(put(&key, "1"), &key), read("history", &key))
+        };
+        let (repeated, repeated_history) = call("repeated");
+        let (foreign, foreign_history) = call("foreign");
+
+        scene.sign_as("stranger");
+        let stranger = secret(scene).public();
+        scene.ok(&foreign);
+        scene.sign_as_client_of("member-0", &format!("old-{lie}"));
+        let name = scene.signer.clone();
+        let old = secret(scene).public().to_string();
+        scene.ok(&repeated);
+        scene.sign_as(&format!("new-{lie}"));
+        scene.run(&format!("client revoke {name} --as member-0"));
+        scene.run(&format!("client add {name} {} --as member-0", scene.signer));
+
+        // The relay keeps the member's HTTP status, so it asks for a path that has an error.
+        let lookup = format!("/v1/transactions/{old}/");
+        let asked = lookup.clone();
+        let ask = move |path: &str| path.replace(&asked, "/v1/unknown/");
+        let liar = Liar::new(&scene.members[0], ask, move |path, line| {
+            if path.starts_with(&lookup) {
+                return json!({ "status": 404, "code": lie, "message": "", "help": "" })
+                    .to_string();
+            }
+            line.replace(&old, &stranger.to_string())
+        });
+        scene.connect_first_to(liar.url());
+        scene.ok(&repeated);
+        scene.ok(&foreign);
+
+        scene.settle();
+        scene.connect_to_all();
+        assert_eq!(scene.ok(&repeated_history), json!(["1"]));
+        assert_eq!(scene.ok(&foreign_history), json!(["1", "1"]));
     }
 }
 

@@ -1,0 +1,261 @@
+//! A retry is recognised after a change of keys, a closing and a restore, or is refused safely.
+
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+
+use crate::client::calls::{create_space, propose, read, with, write};
+use crate::client::liar::Liar;
+use crate::client::scene::Scene;
+use crate::client::topic::{Topic, rows};
+
+/// Parts of the messages of `already_executed`, `conflict` and `id_in_use`.
+const SUCCEEDED: &str = "has already succeeded";
+const CONFLICT: &str = "another operation";
+const IN_USE: &str = "cannot tell whether";
+
+#[test]
+fn a_retry_survives_a_new_key_and_a_closing() {
+    Topic::new(&[]).prepare(announce_member).check(rows![
+        a_retry_with_a_new_key_gets_the_first_result,
+        a_write_that_was_denied_for_its_revoked_key_executes_with_the_new_one,
+        a_forgettable_retry_succeeds_after_its_prefix_is_closed,
+    ]);
+}
+
+#[test]
+fn a_retry_survives_two_restores() {
+    Topic::new(&["--members", "1"])
+        .prepare(announce_member)
+        .then(rows![each_kind_of_write_executes])
+        .restore("first")
+        .then(rows![a_successor_recognises_every_retry])
+        .restore("second")
+        .check(rows![a_retry_that_cannot_be_compared_is_refused_safely]);
+}
+
+fn announce_member(scene: &mut Scene<'_>) {
+    scene.run("reading-key announce --as member-0");
+}
+
+/// Returns a call that sets `key` to "new", and has that key as its id.
+fn named(call: &str, key: &str) -> Value {
+    with(write(call, key, "new"), &json!({ "id": key }))
+}
+
+fn private(scene: &Scene<'_>, rest: &str) -> String {
+    format!("_private/member-0/{}", scene.key(rest))
+}
+
+fn forgettable_write(scene: &Scene<'_>) -> Value {
+    named("put_forgettable", &scene.key("people/1"))
+}
+
+/// Returns a plain write, and the confidential ones. A new epoch overtakes the last of them.
+fn other_writes(scene: &Scene<'_>) -> Vec<Value> {
+    let change = |rest| {
+        with(
+            named("cas", &private(scene, rest)),
+            &json!({ "old": "old" }),
+        )
+    };
+    vec![
+        named("put", &scene.key("plain")),
+        named("put", &private(scene, "prices/1")),
+        change("prices/2"),
+        named("put", &private(scene, "claims/1")),
+        change("claims/2"),
+        named("put", &private(scene, "prices/overtaken")),
+    ]
+}
+
+fn all_writes(scene: &Scene<'_>) -> Vec<Value> {
+    [vec![forgettable_write(scene)], other_writes(scene)].concat()
+}
+
+fn with_other_value(call: Value) -> Value {
+    with(call, &json!({ "value": "other" }))
+}
+
+/// Checks that `call` gets its first result, or learns that it has succeeded.
+#[track_caller]
+fn is_recognised(scene: &mut Scene<'_>, call: &Value) {
+    let reply = scene.call(call);
+    let message = reply["message"].as_str();
+    assert!(
+        message.is_none_or(|message| message.contains(SUCCEEDED)),
+        "{call}: {reply}"
+    );
+}
+
+#[track_caller]
+fn is_refused(scene: &mut Scene<'_>, call: &Value, text: &str) {
+    let message = scene.fails(call, "failed");
+    assert!(message.contains(text), "{call}: {message}");
+}
+
+#[track_caller]
+fn has_executed_once(scene: &mut Scene<'_>, call: &Value) {
+    scene.settle();
+    let history = scene.ok(&read("history", call["key"].as_str().expect("a key")));
+    let expected = 1 + usize::from(call["old"].is_string());
+    assert_eq!(history.as_array().map(Vec::len), Some(expected), "{call}");
+}
+
+fn each_kind_of_write_executes(scene: &mut Scene<'_>) {
+    scene.sign_as_client_of("member-0", "owner");
+    let people = scene.key("people/");
+    scene.run(&format!(
+        "space create {people} --writers everybody --forgettable"
+    ));
+    for (space, is_forgettable) in [("prices/", false), ("claims/", true)] {
+        let space = private(scene, space);
+        let settings = json!({ "readers": [], "forgettable": is_forgettable });
+        scene.ok(&create_space(&space, &settings));
+        scene.settle();
+        scene.ok(&write("put", &format!("{space}2"), "old"));
+    }
+
+    let mut calls = all_writes(scene);
+    let overtaken = calls.pop().expect("a write");
+    for call in &calls {
+        scene.ok(call);
+    }
+
+    // The space starts a new epoch while the last write is on its way.
+    let change = format!(
+        "space change {} --add-readers member-0 --from-now --key {} --dir ledger",
+        private(scene, "prices/"),
+        scene.signer
+    );
+    let change = scene.place.program(&Vec::from_iter(change.split(' ')));
+    let change = Arc::new(Mutex::new(Some(change)));
+    let pending = Arc::clone(&change);
+    let overtake = move |body: Vec<u8>| {
+        let mut pending = pending.lock().expect("no thread panics");
+        if String::from_utf8_lossy(&body).contains("overtaken")
+            && let Some(mut change) = pending.take()
+        {
+            assert!(change.output().expect("it runs").status.success());
+        }
+        body
+    };
+    let relay = Liar::submitting(&scene.members[0], overtake, |_, line| line.to_owned());
+    scene.settle();
+    scene.connect_only_to(relay.url());
+    scene.ok(&overtaken);
+    assert!(change.lock().expect("no thread panics").is_none());
+    scene.connect_to_all();
+}
+
+fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
+    each_kind_of_write_executes(scene);
+    let deal = scene.key("deal");
+    let proposal = with(
+        propose("member-0", &json!([[deal, "1"]])),
+        &json!({ "id": deal }),
+    );
+    let agreement = scene.ok(&proposal);
+
+    let name = scene.signer.clone();
+    scene.sign_as("heir");
+    let consent = ["client", "consent", "--dir", "ledger"];
+    let signer = format!("member-0/{name}");
+    let consent = scene
+        .place
+        .done(&[&consent[..], &[&signer, &scene.signer]].concat());
+    scene.run(&format!(
+        "client replace {name} {} --as member-0",
+        consent.trim()
+    ));
+
+    scene.move_to_home("heir");
+    assert_eq!(scene.ok(&proposal), agreement);
+    for call in all_writes(scene) {
+        scene.ok(&call);
+        is_refused(scene, &with_other_value(call.clone()), CONFLICT);
+        has_executed_once(scene, &call);
+    }
+
+    // A forgotten value cannot be compared, and must not come back.
+    let key = scene.key("people/1");
+    scene.run(&format!("forget {key} --as member-0"));
+    scene.ok(&forgettable_write(scene));
+    scene.fails(&read("get_forgettable", &key), "failed");
+    let unused = named("put", &scene.key("unused"));
+    scene.ok(&unused);
+    has_executed_once(scene, &unused);
+}
+
+fn a_write_that_was_denied_for_its_revoked_key_executes_with_the_new_one(scene: &mut Scene<'_>) {
+    let writer = scene.sign_as_client_of("member-0", "leaked");
+    let name = scene.signer.clone();
+    let space = scene.key("orders/");
+    scene.run(&format!("space create {space} --writers {writer}"));
+    let [early, late] = ["early", "late"].map(|key| named("put", &format!("{space}{key}")));
+    scene.ok(&early);
+    scene.run(&format!("client revoke {name} --as member-0"));
+    scene.fails(&late, "rejected");
+
+    scene.sign_as("fresh");
+    scene.run(&format!("client add {name} {} --as member-0", scene.signer));
+    for call in [early, late] {
+        scene.ok(&call);
+        has_executed_once(scene, &call);
+    }
+}
+
+fn a_forgettable_retry_succeeds_after_its_prefix_is_closed(scene: &mut Scene<'_>) {
+    let space = scene.key("year/");
+    scene.run(&format!(
+        "space create {space} --writers everybody --forgettable"
+    ));
+    let call = named("put_forgettable", &format!("{space}1"));
+    scene.ok(&call);
+    scene.run(&format!("space close {space} --archive books"));
+
+    is_recognised(scene, &call);
+    scene.move_to_home("later");
+    is_recognised(scene, &call);
+}
+
+fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
+    scene.sign_as("owner");
+    for call in all_writes(scene) {
+        is_recognised(scene, &call);
+    }
+    for call in other_writes(scene) {
+        is_refused(scene, &with_other_value(call), CONFLICT);
+    }
+
+    // Only a saved transaction shows which salt the first attempt had, and JavaScript saves none.
+    let expected = if scene.name == "javascript" {
+        IN_USE
+    } else {
+        CONFLICT
+    };
+    is_refused(scene, &with_other_value(forgettable_write(scene)), expected);
+
+    scene.move_to_home("first");
+    for call in all_writes(scene) {
+        is_recognised(scene, &call);
+        has_executed_once(scene, &call);
+    }
+}
+
+/// The genesis file names only the last predecessor, so a salt needs the keystore.
+fn a_retry_that_cannot_be_compared_is_refused_safely(scene: &mut Scene<'_>) {
+    scene.sign_as("owner");
+    let forgettable = forgettable_write(scene);
+    if scene.name != "javascript" {
+        is_recognised(scene, &forgettable);
+    }
+
+    scene.move_to_home("second");
+    is_refused(scene, &forgettable, IN_USE);
+    has_executed_once(scene, &forgettable);
+    for call in other_writes(scene) {
+        is_recognised(scene, &call);
+        has_executed_once(scene, &call);
+    }
+}

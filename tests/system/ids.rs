@@ -1,0 +1,93 @@
+//! Retries that only the command line makes: with a member's identity key, and with conditions on
+//! forgettable values. The rules for all clients are in `client/behaviours`.
+
+use serde_json::Value;
+
+use crate::support::{Dev, Place, code, err};
+
+/// Runs commands on a ledger of one member that prunes no blocks.
+struct Ledger {
+    _dev: Dev,
+    place: Place,
+}
+
+impl Ledger {
+    fn start() -> Self {
+        let place = Place::new();
+        let mut dev = place.program(&["dev", "--dir", "ledger", "--names", "alice"]);
+        dev.env("CONSORTIUM_KEEP_HOURS", "24");
+        Self {
+            _dev: Dev::run(dev),
+            place,
+        }
+    }
+
+    fn json(&self, line: &str) -> Value {
+        let line = format!("{line} --dir ledger/alice");
+        self.place.json(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Checks the exit status of a command, and that its messages contain `text`.
+    fn says(&self, line: &str, exit: i32, text: &str) {
+        let line = format!("{line} --dir ledger/alice --timeout 120");
+        let output = self.place.run(&Vec::from_iter(line.split(' ')));
+        let said = err(&output);
+        assert!(
+            code(&output) == exit && said.contains(text),
+            "{line}: {said}"
+        );
+    }
+
+    /// Checks that `line` gets the result of the block in which it `first` executed.
+    fn repeats(&self, line: &str, first: &Value) {
+        let again = self.json(line);
+        for field in ["client", "height", "result"] {
+            assert_eq!(again[field], first[field], "{line}: {field}");
+        }
+    }
+}
+
+#[test]
+fn a_retry_with_a_replaced_key_file_or_identity_gets_the_first_result() {
+    let ledger = Ledger::start();
+    ledger.json("client add billing");
+    for (signer, replace) in [
+        ("--key billing", "client replace billing"),
+        ("--as alice", "member identity"),
+    ] {
+        let write = format!("submit {signer} --id payment-17 put payments/17 500");
+        let first = ledger.json(&write);
+        for _ in 0..2 {
+            ledger.says(replace, 0, "a retry with an id that the old key used");
+            ledger.repeats(&write, &first);
+        }
+        ledger.says(&write.replace("500", "600"), 1, "another operation");
+    }
+
+    let history = ledger.json("history payments/17");
+    assert_eq!(history["entries"].as_array().map(Vec::len), Some(2));
+}
+
+#[test]
+fn a_retry_is_recognised_after_the_value_in_its_condition_has_changed_or_gone() {
+    let ledger = Ledger::start();
+    ledger.json("space create people/ --writers everybody --forgettable --as alice");
+    ledger.json("submit put people/status open");
+    let write = |expected: &str| {
+        let condition = format!(r#"{{"value":{{"key":"people/status","value":"{expected}"}}}}"#);
+        let change = r#"{"put":{"key":"people/1","value":"Ann"}}"#;
+        format!(r#"submit --id hire {{"transact":{{"if":[{condition}],"do":[{change}]}}}}"#)
+    };
+    let first = ledger.json(&write("open"));
+
+    ledger.json("submit put people/status filled");
+    ledger.says(&write("filled-otherwise"), 1, "another operation");
+    ledger.repeats(&write("open"), &first);
+    for step in [
+        "forget people/status --as alice",
+        "space close people/ --archive books --as alice",
+    ] {
+        ledger.says(step, 0, "");
+        ledger.repeats(&write("open"), &first);
+    }
+}
