@@ -49,6 +49,8 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
                 dir.join(IDENTITY_FILE).display(),
                 retired.display()
             ));
+            say(crate::cli::submit_retry::REPLACED_KEY_WARNING);
+
             let result = OperationResult::accepted("identity", height);
             remains.into_iter().fold(result, OperationResult::remaining)
         }
