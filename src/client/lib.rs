@@ -1,13 +1,14 @@
 //! The Rust client, which submits transactions, reads the ledger and verifies the responses.
 //!
-//! - [`Client`] signs and submits operations with one key, and reads values with proofs.
+//! - [`entries`] writes, reads, lists, follows and proves entries in every kind of space.
+//! - [`Client`] signs and submits operations with one key.
 //! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
-//! - [`feed`] follows what has really changed, for programs that keep a copy of the data.
+//! - [`feed`] also shows the steps of agreements, and where each transaction ends.
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
 //! - [`Discovery`] finds the members, and authenticates with a key that the ledger knows.
 //! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
 //! - [`TrustRoot`] says what responses are verified against, which is normally the genesis file.
-//! - [`confidential`] encrypts and decrypts the values of confidential spaces.
+//! - [`confidential`] creates confidential spaces, and changes their readers.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
 //! Operations that arrive while a request is in flight are batched into one *transaction group*,
@@ -21,7 +22,6 @@
 //! ```no_run
 //! use std::sync::Arc;
 //!
-//! use consortium_client::application::records::Transaction;
 //! use consortium_client::blocks::Genesis;
 //! use consortium_client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 //!
@@ -32,18 +32,20 @@
 //! let trust = TrustRoot::of(&genesis)?;
 //! let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
 //!
-//! client.transact(Transaction::default().put("order/17", "paid")).await?;
-//! let order = client.get(b"order/17").await?; // verified against the genesis file
-//! println!("{:?} at height {}", order.value, order.height);
+//! let entries = client.entries();
+//! entries.write("order/17", "paid").await?;
+//! let order = entries.read("order/17").await?; // verified against the genesis file
+//! println!("{:?} in version {:?}", order.content, order.version);
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! `docs/use/write-a-client.md` is the full guide.
+//! `docs/use/write-a-client.md` and `docs/use/entries.md` are the full guide.
 
 mod compat;
 pub mod confidential;
 mod connect;
+pub mod entries;
 mod error;
 pub mod feed;
 mod invisible;

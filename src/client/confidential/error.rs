@@ -120,8 +120,7 @@ pub enum ConfidentialError<E = ClientError> {
         /// The reader.
         who: Who,
     },
-    /// The space differs from what the client remembers of it. See
-    /// [`Keyring::trust`](super::Keyring::trust).
+    /// The space differs from what the client remembers of it. See `Keyring::trust`.
     #[error("the space {} has changed unexpectedly: {what}", prefix.escape_ascii())]
     Changed {
         /// The space's prefix.
@@ -160,12 +159,46 @@ impl<E> ConfidentialError<E> {
         )
     }
 
+    /// Returns the error of the request that failed, or else this error for any kind of source.
+    pub(crate) fn without_request<F>(self) -> Result<ConfidentialError<F>, E> {
+        use ConfidentialError as Same;
+
+        Ok(match self {
+            Self::Client(error) => return Err(error),
+            Self::NoSpace { key } => Same::NoSpace { key },
+            Self::NotReader { prefix } => Same::NotReader { prefix },
+            Self::NoGrant { prefix, epoch } => Same::NoGrant { prefix, epoch },
+            Self::BadGrant {
+                prefix,
+                epoch,
+                granter,
+            } => Same::BadGrant {
+                prefix,
+                epoch,
+                granter,
+            },
+            Self::OtherLedger { prefix } => Same::OtherLedger { prefix },
+            Self::Unreadable { key, signer } => Same::Unreadable { key, signer },
+            Self::Unnamed { key, signer } => Same::Unnamed { key, signer },
+            Self::UnknownName { who } => Same::UnknownName { who },
+            Self::NoReadingKey { who } => Same::NoReadingKey { who },
+            Self::UnsignedReadingKey { who } => Same::UnsignedReadingKey { who },
+            Self::OtherKey { who, key } => Same::OtherKey { who, key },
+            Self::Forgotten { key } => Same::Forgotten { key },
+            Self::Undelivered { key } => Same::Undelivered { key },
+            Self::RevokedReader { prefix, who } => Same::RevokedReader { prefix, who },
+            Self::Changed { prefix, what } => Same::Changed { prefix, what },
+            Self::Absent { key } => Same::Absent { key },
+            Self::Invalid { reason } => Same::Invalid { reason },
+        })
+    }
+
     pub(super) fn invalid(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Invalid { reason }
     }
 
-    pub(super) fn no_space(key: &[u8]) -> Self {
+    pub(crate) fn no_space(key: &[u8]) -> Self {
         let key = Bytes::copy_from_slice(key);
         Self::NoSpace { key }
     }

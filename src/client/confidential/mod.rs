@@ -1,7 +1,7 @@
 //! Confidential spaces, whose values every member certifies but only the readers can decrypt.
 //!
-//! With the feature `confidential`, a `Keyring` creates such spaces, encrypts what a [`Client`]
-//! writes, and decrypts what it reads. Without the feature, the crate can still verify a
+//! With the feature `confidential`, a `Keyring` creates such spaces and changes their readers, and
+//! [`entries`](crate::entries) encrypts and decrypts. Without it, the crate can still verify a
 //! [`DisclosureFile`], and a [`Client`] still refuses to send a plain value under [`PRIVATE`],
 //! unless it can prove that the ledger has a format in which that is an ordinary prefix.
 //!
@@ -13,20 +13,23 @@
 mod disclosure;
 #[cfg(feature = "confidential")]
 mod erasable;
-#[cfg(feature = "confidential")]
+// Without the feature, `entries` still needs this module and the three others with this attribute,
+// to recognise confidential keys and to keep hidden names out of its requests.
+#[cfg_attr(not(feature = "confidential"), allow(dead_code, unreachable_pub))]
 mod error;
-#[cfg(feature = "confidential")]
+#[cfg_attr(not(feature = "confidential"), allow(dead_code, unreachable_pub))]
 mod forms;
 #[cfg(feature = "confidential")]
 mod keyring;
 #[cfg(feature = "confidential")]
 mod memory;
-#[cfg(feature = "confidential")]
+#[cfg_attr(not(feature = "confidential"), allow(dead_code, unreachable_pub))]
 mod opener;
-#[cfg(feature = "confidential")]
+#[cfg_attr(not(feature = "confidential"), allow(dead_code, unreachable_pub))]
 mod opening;
 #[cfg(feature = "confidential")]
 mod pins;
+mod place;
 #[cfg(feature = "confidential")]
 mod prepared;
 #[cfg(feature = "confidential")]
@@ -46,21 +49,23 @@ use consortium_blocks::Genesis;
 pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 
 pub use self::disclosure::{Disclosed, DisclosureFile};
-#[cfg(feature = "confidential")]
+pub use self::error::ConfidentialError;
 pub(crate) use self::opening::Name;
+pub(crate) use self::place::Place;
 pub(crate) use self::reservation::LastProbe;
 #[cfg(feature = "confidential")]
 pub use self::{
-    error::{ConfidentialError, Unreadable},
-    keyring::Keyring,
-    opening::OpenedAnswer,
-    readers::Change,
-    sealing::Sealer,
+    error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,
     signatures::fingerprint,
 };
 #[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::{
+    forms::private_keys,
+    opener::{Fetched, Opener, Pages, Verified},
+};
+#[cfg(not(feature = "confidential"))]
+pub(crate) use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
 };

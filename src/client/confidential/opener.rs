@@ -1,34 +1,26 @@
 //! Finds confidential spaces and a reader's grants in verified state, and caches them.
 //!
 //! The state comes from any source of [`Pages`], so that members and archives are read alike.
-//!
-//! Invariants:
-//! - A request never contains the part of a caller's key that follows the prefix of an existing
-//!   space, because that name may be hidden. Stored keys are public and may be sent. If no listed
-//!   space contains the key, the search for a removed space sends the key up to each of its slashes
-//!   in turn. Enforced by `existing`.
+//! `place` explains how the space of a caller's key is found without revealing a hidden name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    ConfidentialSpace, ENVELOPE_SALT, LIMIT_MAX, Next, Query, Range, StoredGrant, digest_in,
+    ConfidentialSpace, ENVELOPE_SALT, LIMIT_MAX, Query, Range, StoredGrant, digest_in,
     sealed_epoch, stand_in, without_epoch,
 };
 use consortium_committee::Height;
-use consortium_confidential::{
-    Disclosure, Epoch, EpochKeys, Header, Names, Opened, PRIVATE, ReadingSecret, Space,
-};
+use consortium_confidential::{Disclosure, EpochKeys, Header, Names, Opened, PRIVATE, Space};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
-use super::pins::Predecessors;
 use super::{ConfidentialError, is_private};
-use crate::write::guard::{PAGE_SPACES, resume};
-use crate::{AskError, Members, Page, TrustRoot, lock};
+use crate::{AskError, Members, Page, Proved, TrustRoot, lock};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
 pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
@@ -42,6 +34,9 @@ const DELIVERY_RETRY: Duration = Duration::from_millis(50);
 /// How long a reader does not wait again after it has waited in vain, so that a writer that uploads
 /// nothing cannot slow it down much.
 const IMPATIENT_FOR: Duration = Duration::from_secs(30);
+
+/// The pause before a state that was too old is requested again.
+const STATE_RETRY: Duration = Duration::from_millis(20);
 
 pub(super) type Failed<P> = ConfidentialError<<P as Pages>::Error>;
 
@@ -63,6 +58,12 @@ pub trait Pages {
         _stand_in: &[u8],
     ) -> impl Future<Output = Result<Fetched, Self::Error>> {
         std::future::ready(Ok(Fetched::Absent))
+    }
+
+    /// Returns whether this process computes the answers itself, as it does from an archive. Nobody
+    /// else then sees a query, and waiting cannot bring a missing envelope.
+    fn is_local(&self) -> bool {
+        false
     }
 }
 
@@ -95,14 +96,51 @@ impl Fetched {
 /// The members as a source of pages, for a reader that has no [`Client`](crate::Client).
 #[derive(Clone, Debug)]
 pub struct Verified {
-    members: Members,
-    rules: TrustRoot,
+    pub(crate) members: Members,
+    pub(crate) rules: TrustRoot,
+    /// The lowest height that a state may have. An older one could lack a write, a space or an
+    /// epoch that the reader already knows of.
+    floor: Arc<AtomicU64>,
 }
 
 impl Verified {
     /// Creates the source. `rules` must come from a genesis file.
     pub fn new(members: Members, rules: TrustRoot) -> Self {
-        Self { members, rules }
+        Self {
+            members,
+            rules,
+            floor: Arc::default(),
+        }
+    }
+
+    pub(crate) fn floor(&self) -> Height {
+        Height(self.floor.load(Ordering::Relaxed))
+    }
+
+    /// Makes all later states include the block at the verified `height`.
+    pub(crate) fn include(&self, height: Height) {
+        self.floor.fetch_max(height.0, Ordering::Relaxed);
+    }
+
+    /// Repeats `read` until its state is recent enough. `read` receives the height that it needs.
+    pub(crate) async fn recent<T, F>(&self, read: impl Fn(Height) -> F) -> Result<T, AskError>
+    where
+        T: Proved,
+        F: Future<Output = Result<T, AskError>>,
+    {
+        let floor = self.floor();
+        let start = Instant::now();
+        loop {
+            let found = read(floor).await?;
+            if found.header().height >= floor {
+                return Ok(found);
+            }
+            if start.elapsed() >= self.members.limit {
+                return Err(AskError::Silent);
+            }
+
+            sleep(STATE_RETRY.max(start.elapsed() / 4)).await;
+        }
     }
 }
 
@@ -110,7 +148,8 @@ impl Pages for Verified {
     type Error = AskError;
 
     async fn first(&self, query: Query) -> Result<Page, AskError> {
-        self.members.query(query, &self.rules).await
+        self.recent(|floor| self.members.query_since(floor, query.clone(), &self.rules))
+            .await
     }
 
     async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
@@ -124,8 +163,8 @@ impl Pages for Verified {
 
 /// A space as one state showed it.
 #[derive(Debug)]
-pub(super) struct Seen {
-    pub(super) space: ConfidentialSpace,
+pub(crate) struct Seen {
+    pub(crate) space: ConfidentialSpace,
     /// When the request was sent.
     pub(super) at: Instant,
     pub(super) height: Height,
@@ -133,7 +172,8 @@ pub(super) struct Seen {
     pub(super) is_stale: bool,
     is_of_other_ledger: bool,
     /// Saves a keyring from reading its pins for every key.
-    pub(super) predecessors: OnceLock<Predecessors>,
+    #[cfg(feature = "confidential")]
+    pub(super) predecessors: std::sync::OnceLock<super::pins::Predecessors>,
 }
 
 /// A space with the reader's grants that have been fetched.
@@ -174,7 +214,7 @@ impl<P: Pages> Opener<P> {
         }
     }
 
-    /// Returns the space that contains `key`. For a reader, this can be one that was removed.
+    /// Returns the space that contains `key`. This can be a removed space that still has entries.
     pub async fn space(&self, key: &[u8]) -> Result<Option<ConfidentialSpace>, Failed<P>> {
         Ok(self.find(key).await?.map(|seen| seen.space.clone()))
     }
@@ -185,7 +225,10 @@ impl<P: Pages> Opener<P> {
         let Some(seen) = self.find(key).await? else {
             return Ok(Bytes::copy_from_slice(key));
         };
+        self.stored_key_in(&seen, key).await
+    }
 
+    pub(crate) async fn stored_key_in(&self, seen: &Seen, key: &[u8]) -> Result<Bytes, Failed<P>> {
         let ConfidentialSpace { prefix, names, .. } = &seen.space;
         // Someone who is not a reader can only mean the stored key.
         let is_stored = self.secret.is_none() && Space::has_stored_form(prefix, *names, key);
@@ -193,7 +236,7 @@ impl<P: Pages> Opener<P> {
             return Ok(Bytes::copy_from_slice(key));
         }
 
-        let stored = self.any_keys(&seen).await?.stored_key(key);
+        let stored = self.any_keys(seen).await?.stored_key(key);
         Ok(stored.map_err(ConfidentialError::invalid)?.into())
     }
 
@@ -245,11 +288,12 @@ impl<P: Pages> Opener<P> {
         Ok(Some(envelope))
     }
 
-    /// Looks for the envelope behind the stand-in `held`, and waits briefly if it is missing.
-    pub(super) async fn fetch(&self, key: &[u8], held: &[u8]) -> Result<Fetched, Failed<P>> {
+    /// Looks for what the stand-in `held` stands for, and waits briefly if that is missing.
+    pub(crate) async fn fetch(&self, key: &[u8], held: &[u8]) -> Result<Fetched, Failed<P>> {
         let stored = without_epoch(held);
         let start = Instant::now();
-        let is_patient = lock(&self.gave_up).is_none_or(|at| at.elapsed() > IMPATIENT_FOR);
+        let is_patient = !self.pages.is_local()
+            && lock(&self.gave_up).is_none_or(|at| at.elapsed() > IMPATIENT_FOR);
 
         loop {
             let fetched = self.pages.envelope(key, stored).await;
@@ -311,7 +355,7 @@ impl<P: Pages> Opener<P> {
         open(&*self.keys(&seen, epoch).await?).ok_or_else(unreadable)
     }
 
-    pub(super) fn public(&self) -> Option<PublicKey> {
+    pub(crate) fn public(&self) -> Option<PublicKey> {
         self.secret.as_ref().map(SecretKey::public)
     }
 
@@ -345,7 +389,7 @@ impl<P: Pages> Opener<P> {
     }
 
     /// Returns the space of a stored key, from a state that has `epoch` if there is one.
-    pub(super) async fn of_stored(
+    pub(crate) async fn of_stored(
         &self,
         stored_key: &[u8],
         epoch: u32,
@@ -359,67 +403,16 @@ impl<P: Pages> Opener<P> {
         }
     }
 
-    /// Returns the space of a caller's key.
-    pub(super) async fn find(&self, key: &[u8]) -> Result<Option<Arc<Seen>>, Failed<P>> {
-        if !is_private(key) {
-            return Ok(None);
-        }
-
-        if let Some(seen) = self.cached(key, |cached| {
-            cached.is_recent().then(|| cached.seen.clone())
-        }) {
-            return Ok(Some(seen));
-        }
-
-        let existing = self.existing(key).await?;
-        if existing.is_some() || self.secret.is_none() {
-            return Ok(existing);
-        }
-
-        // A removed space is in no list, so try the prefixes that it is likely to have.
-        for end in memchr::memchr_iter(b'/', key).skip(1) {
-            if let Some(seen) = self.load(&key[..=end], 1).await? {
-                return Ok(Some(seen));
-            }
-        }
-        Ok(None)
+    /// Returns the cached space that contains `key`, however long ago it was read.
+    pub(super) fn known(&self, key: &[u8]) -> Option<Arc<Seen>> {
+        self.cached(key, |cached| Some(cached.seen.clone()))
     }
 
-    /// Reads the space of a caller's key from the newest state, unless it has been removed.
-    pub(super) async fn existing(&self, key: &[u8]) -> Result<Option<Arc<Seen>>, Failed<P>> {
-        let exists = |seen: &Arc<Seen>| !seen.space.is_removed;
-        if let Some(known) = self
-            .cached(key, |cached| Some(cached.seen.clone()))
-            .filter(exists)
-        {
-            let again = self.load(&known.space.prefix, known.space.epoch).await?;
-            if let Some(seen) = again.filter(exists) {
-                return Ok(Some(seen));
-            }
-        }
-
-        let Some(end) = memchr::memchr_iter(b'/', key).nth(1) else {
-            return Ok(None);
-        };
-
-        let mut range = Range::of(Bytes::copy_from_slice(&key[..=end]));
-        range.limit = PAGE_SPACES;
-        loop {
-            let answer = self.first(Query::Spaces(range.clone())).await?.answer;
-            let mut prefixes = answer.spaces.iter().map(|space| &space.prefix);
-            if let Some(prefix) =
-                prefixes.find(|prefix| prefix.len() > end && key.starts_with(prefix))
-            {
-                return Ok(self.load(prefix, 1).await?.filter(exists));
-            }
-
-            match answer.next {
-                Some(Next::Key(next)) if let Some(from) = resume(key, &next) => {
-                    range.from = Bytes::copy_from_slice(from);
-                }
-                Some(_) | None => return Ok(None),
-            }
-        }
+    /// Returns the cached space that contains `key`, if it need not be read again.
+    pub(super) fn recently_seen(&self, key: &[u8]) -> Option<Arc<Seen>> {
+        self.cached(key, |cached| {
+            cached.is_recent().then(|| cached.seen.clone())
+        })
     }
 
     /// Returns the prefixes of the spaces under `_private/` that overlap the public `prefix`.
@@ -460,7 +453,8 @@ impl<P: Pages> Opener<P> {
             height: page.height,
             time_us: page.time_us,
             is_stale: page.stale_for.is_some(),
-            predecessors: OnceLock::new(),
+            #[cfg(feature = "confidential")]
+            predecessors: Default::default(),
         });
 
         let mut cache = lock(&self.cache);
@@ -517,21 +511,8 @@ impl<P: Pages> Opener<P> {
             return Err(self.without_grant(space, epoch));
         };
 
-        let reading = ReadingSecret::derive(secret.seed(), stored.grant.generation);
-        // The current epoch's check comes from the space, on which all its readers agree.
-        let is_current = epoch == space.epoch;
-        let check = if is_current {
-            space.check
-        } else {
-            stored.check
-        };
-
-        let opened = Space::new(space.origin, &prefix, space.names, space.id).and_then(|public| {
-            let epoch = Epoch::new(epoch, check);
-            let reader = secret.public();
-            reading.open_grant(&public, epoch, reader.as_bytes(), &stored.grant.bytes)
-        });
-        let keys = Arc::new(opened.map_err(|_| ConfidentialError::BadGrant {
+        let opened = open_grant(secret, space, &stored);
+        let keys = Arc::new(opened.ok_or(ConfidentialError::BadGrant {
             prefix,
             epoch,
             granter: stored.granter,
@@ -566,7 +547,7 @@ impl<P: Pages> Opener<P> {
     }
 
     /// Returns the keys of any epoch, which is enough to compute stored keys or start an epoch.
-    pub(super) async fn any_keys(&self, seen: &Seen) -> Result<Arc<EpochKeys>, Failed<P>> {
+    pub(crate) async fn any_keys(&self, seen: &Seen) -> Result<Arc<EpochKeys>, Failed<P>> {
         if let Some(keys) = self.of(seen, |cached| cached.keys.values().next().cloned()) {
             return Ok(keys);
         }
@@ -608,6 +589,35 @@ impl<P: Pages> Opener<P> {
         let next = self.pages.next(page).await;
         next.map_err(ConfidentialError::Client)
     }
+}
+
+/// Returns the keys of the epoch of `stored`, if that grant opens for the holder of `secret`.
+#[cfg(feature = "confidential")]
+fn open_grant(
+    secret: &SecretKey,
+    space: &ConfidentialSpace,
+    stored: &StoredGrant,
+) -> Option<EpochKeys> {
+    use consortium_confidential::{Epoch, ReadingSecret};
+
+    // The current epoch's check comes from the space, on which all its readers agree.
+    let grant = &stored.grant;
+    let check = if grant.epoch == space.epoch {
+        space.check
+    } else {
+        stored.check
+    };
+
+    let public = Space::new(space.origin, &space.prefix, space.names, space.id).ok()?;
+    let epoch = Epoch::new(grant.epoch, check);
+    let reading = ReadingSecret::derive(secret.seed(), grant.generation);
+    let opened = reading.open_grant(&public, epoch, secret.public().as_bytes(), &grant.bytes);
+    opened.ok()
+}
+
+#[cfg(not(feature = "confidential"))]
+fn open_grant(_: &SecretKey, _: &ConfidentialSpace, _: &StoredGrant) -> Option<EpochKeys> {
+    None
 }
 
 /// Returns the item whose prefix covers `key`. The prefixes must not overlap.

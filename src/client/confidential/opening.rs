@@ -7,15 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Answer, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version, digest_in, sealed_epoch,
+    Answer, Entry, LIMIT, Query, Transaction, Version, digest_in, sealed_epoch,
 };
 use consortium_committee::Height;
 use consortium_confidential::{Header, Names, Space};
 use consortium_crypto::PublicKey;
 
+use super::error::Unreadable;
 use super::forms::Form;
 use super::opener::{Failed, Opener, Pages};
-use super::{ConfidentialError, DisclosureFile, Unreadable, forms, is_private};
+use super::{ConfidentialError, DisclosureFile, Place, forms, is_private};
 use crate::{ClientError, Page};
 
 /// All pages of an answer, decrypted.
@@ -42,17 +43,6 @@ pub(crate) enum Name {
     False,
 }
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "only some queries have a range"
-)]
-fn range_of(query: &mut Query) -> Option<&mut Range> {
-    match query {
-        Query::List(range, _) | Query::Diff(range, ..) => Some(range),
-        _ => None,
-    }
-}
-
 impl<P: Pages> Opener<P> {
     /// Returns the envelope in `version`, or its stand-in unless that was forgotten. An entry from
     /// before format 3 can have a plain value instead, or the stand-in of one.
@@ -77,28 +67,18 @@ impl<P: Pages> Opener<P> {
     }
 
     /// Returns `query` as the members may see it. A range of hidden names becomes its whole space.
-    pub async fn stored_query(&self, mut query: Query) -> Result<Query, Failed<P>> {
-        if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
-            &mut query
-        {
-            *key = self.stored_key(key).await?;
-        } else if let Some(range) = range_of(&mut query)
-            && let Some(prefix) = self.hiding(&range.prefix).await?
-        {
-            *range = Range::of(prefix);
-            range.limit = LIMIT_MAX;
-        }
-        Ok(query)
+    /// A key in no space is shortened if the ledger has no entry for it.
+    pub async fn stored_query(&self, query: Query) -> Result<Query, Failed<P>> {
+        let place = self.place_of(&query).await?;
+        self.stored_query_at(&place, query).await
     }
 
     /// Reads and decrypts all pages of the answer to `query`.
-    pub async fn query(&self, mut query: Query) -> Result<OpenedAnswer<P::Error>, Failed<P>> {
-        let first = self.first(self.stored_query(query.clone()).await?).await?;
-        let range = range_of(&mut query).cloned();
-        let hidden = match range {
-            Some(range) if self.hiding(&range.prefix).await?.is_some() => Some(range),
-            Some(_) | None => None,
-        };
+    pub async fn query(&self, query: Query) -> Result<OpenedAnswer<P::Error>, Failed<P>> {
+        let place = self.place_of(&query).await?;
+        let stored = self.stored_query_at(&place, query.clone()).await?;
+        let first = self.first(stored).await?;
+        let hidden = place.widened_range(&query);
 
         let mut all = Answer::default();
         let mut unreadable = Vec::new();
@@ -106,6 +86,10 @@ impl<P: Pages> Opener<P> {
         while let Some(page) = next {
             next = self.next(&page).await?;
             let mut answer = page.answer;
+            if matches!(place, Place::Unused { .. }) {
+                answer = Answer::default();
+            }
+
             let failed = self.open_answer(&mut answer).await?;
 
             if let Some(range) = &hidden {

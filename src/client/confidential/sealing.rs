@@ -447,8 +447,8 @@ impl Keyring {
     async fn key_to_sign(&self, key: &Bytes) -> Result<Bytes, ConfidentialError> {
         let opener = &self.0.opener;
         if !self.check_space_of(key).await? {
-            let page = opener.first(Query::Get(key.clone(), None)).await?;
-            if page.answer.entries.is_empty() {
+            let found = opener.query(Query::Get(key.clone(), None)).await?;
+            if found.answer.entries.is_empty() {
                 return Err(ConfidentialError::no_space(key));
             }
         }

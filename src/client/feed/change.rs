@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Position;
+use crate::confidential::ConfidentialError;
 
 /// One thing that has happened to a key, to a prefix or to an agreement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +46,10 @@ pub struct Change {
     pub is_last: bool,
     /// The position after this change.
     pub position: Position,
+    /// Whether `value` has been decrypted, and so is the plain value whatever it looks like.
+    pub(crate) is_decrypted: bool,
+    /// The error behind `problem`, if a value did not open for the reader.
+    pub(crate) error: Option<Box<ConfidentialError>>,
 }
 
 /// The kind of a [`Change`].
@@ -110,6 +115,8 @@ impl Change {
             time_us,
             is_last: false,
             position: Position::default(),
+            is_decrypted: false,
+            error: None,
         }
     }
 

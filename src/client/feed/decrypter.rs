@@ -1,72 +1,28 @@
 //! Decrypts the puts and deletions of a feed for one reader.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::Query;
-use consortium_committee::Height;
 use consortium_crypto::SecretKey;
-use tokio::time::{Instant, sleep};
 
 use super::{Change, UNKNOWN_NAME, unreadable};
-use crate::confidential::{ConfidentialError, Fetched, Name, Opener, Pages};
+use crate::confidential::{ConfidentialError, Name, Opener, Verified};
 use crate::error::malformed;
-use crate::{AskError, Members, Page, TrustRoot};
+use crate::{AskError, Members, TrustRoot};
 
 /// The number of remembered hidden names at which the cache starts over.
 const NAMES_MAX: usize = 4096;
-const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) struct Decrypter {
-    opener: Opener<RecentPages>,
+    opener: Opener<Verified>,
     /// The keys behind stored keys. A space may not retain the version that names a deleted key.
     names: BTreeMap<Bytes, Bytes>,
-}
-
-/// Reads states that include the current event. An older one could lack its space or its epoch.
-struct RecentPages {
-    members: Members,
-    rules: TrustRoot,
-    floor: Height,
-}
-
-impl Pages for RecentPages {
-    type Error = AskError;
-
-    async fn first(&self, query: Query) -> Result<Page, AskError> {
-        let start = Instant::now();
-        let members = &self.members;
-        while start.elapsed() < members.limit {
-            let page = members.query_since(self.floor, query.clone(), &self.rules);
-            let page = page.await?;
-            if page.height >= self.floor {
-                return Ok(page);
-            }
-            sleep(RETRY).await;
-        }
-
-        Err(AskError::Silent)
-    }
-
-    async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
-        self.members.next_page(page, &self.rules).await
-    }
-
-    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, AskError> {
-        Fetched::ask(&self.members, key, stand_in).await
-    }
 }
 
 impl Decrypter {
     pub(super) fn new(members: Members, rules: TrustRoot, secret: SecretKey) -> Self {
         let chain = *rules.chain();
-        let floor = Height(0);
-        let pages = RecentPages {
-            members,
-            rules,
-            floor,
-        };
+        let pages = Verified::new(members, rules);
         Self {
             opener: Opener::new(pages, chain, Some(secret)),
             names: BTreeMap::new(),
@@ -75,7 +31,7 @@ impl Decrypter {
 
     /// Decrypts a put or a deletion. Returns `None` for the deletion of a key that cannot exist.
     pub(super) async fn open(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
-        self.opener.pages.floor = change.height;
+        self.opener.pages.include(change.height);
         let stored_key = change.stored_key.clone();
         self.opener.expire_below(&stored_key, change.height);
 
@@ -87,10 +43,14 @@ impl Decrypter {
                 Ok(opened) => {
                     change.key = opened.key.into();
                     change.value = Some(opened.value.into());
+                    change.is_decrypted = true;
                     self.remember(&change);
                     return Ok(Some(change));
                 }
-                Err(error) if error.is_about_content() => problem = Some(error.to_string()),
+                Err(error) if error.is_about_content() => {
+                    problem = Some(error.to_string());
+                    change.error = error.without_request().ok().map(Box::new);
+                }
                 Err(error) => return Err(failed(error)),
             }
         }

@@ -110,7 +110,7 @@ impl Interest {
 }
 
 /// Returns what precedes the tag, if `stored_key` has the form of a hidden name.
-pub(super) fn before_tag(stored_key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn before_tag(stored_key: &[u8]) -> Option<&[u8]> {
     let (space, tag) = stored_key.split_last_chunk::<TAG_DIGITS>()?;
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     (is_private(space) && tag.iter().all(is_digit)).then_some(space)

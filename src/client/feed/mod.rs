@@ -29,7 +29,8 @@ use consortium_blocks::time;
 use consortium_committee::Height;
 
 pub use self::change::{Cause, Change, Kind};
-use self::effects::{Interest, before_tag};
+use self::effects::Interest;
+pub(crate) use self::effects::before_tag;
 pub use self::position::{ParsePositionError, Position};
 use crate::confidential::{Header, is_possible, is_private};
 use crate::error::{invalid, malformed};

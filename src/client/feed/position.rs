@@ -33,7 +33,7 @@ impl Position {
     }
 
     /// Binds the position to `chain`. Returns `None` if it comes from another ledger.
-    pub(super) fn on(self, chain: &Digest) -> Option<Self> {
+    pub(crate) fn on(self, chain: &Digest) -> Option<Self> {
         let ledger = chain.0.first_chunk().copied();
         (self.ledger.is_none() || self.ledger == ledger).then_some(Self { ledger, ..self })
     }

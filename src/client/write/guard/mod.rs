@@ -35,7 +35,6 @@ use self::checks::{Checker, Creations, is_known_to_pass};
 pub use self::near_miss::NEAR_MISS_CODE;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
-#[cfg(feature = "confidential")]
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
 use super::session::Job;
 use crate::confidential::is_possible;

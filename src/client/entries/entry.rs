@@ -1,0 +1,177 @@
+//! What a read, a listing, a history and a follower return for one key.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::Version;
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
+use serde::de::DeserializeOwned;
+
+use super::Error;
+use crate::confidential::ConfidentialError;
+
+/// A key with its content, and the facts about the write that gave it that content.
+///
+/// Those facts are missing if no write is known. They are also missing if a read can prove only
+/// the value, which is so with the application `kv` and with a token that may read only a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key as its writer gave it. If that is a hidden name which could not be decrypted, this
+    /// is the stored key.
+    pub key: Bytes,
+    /// The key as the ledger stores it, which differs in a space that hides names.
+    pub stored_key: Bytes,
+    /// The value, or the reason why there is none.
+    pub content: Content,
+    /// The version number for a [`Condition`](consortium_application::records::Condition), which is
+    /// 0 if the key has never been written. A follower does not learn it.
+    pub version: Option<u64>,
+    /// The height of the write's block.
+    pub height: Option<Height>,
+    /// The time of that block, in microseconds since the Unix epoch.
+    pub time_us: Option<u64>,
+    /// The key that signed the write, which is the proposer's if an agreement made it.
+    pub client: Option<PublicKey>,
+    /// The names of all who signed the write. A key without a name is not listed.
+    pub signers: Vec<String>,
+    /// The age of the state that was read, if it may be out of date. That is so if too few members
+    /// responded to confirm it, and in an archive.
+    pub stale_for: Option<Duration>,
+}
+
+/// What a key holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Content {
+    /// The plain value. It is never ciphertext or a salted digest.
+    Value(Bytes),
+    /// The key has no value, because it was deleted or has never been written.
+    Absent,
+    /// The value was erased at its owner's request.
+    Forgotten,
+    /// The key has a value that cannot be read.
+    Unreadable(Unreadable),
+    /// The key lies in a closed prefix, and the members or the archive do not have its book. In a
+    /// listing, one such entry stands for all keys that begin with its key.
+    Closed,
+    /// The key has a forgettable value, which was deliberately not fetched.
+    Withheld,
+}
+
+/// The reason why a value cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unreadable {
+    /// The value is encrypted, and there is no key to try. Call
+    /// [`Entries::read_as`](super::Entries::read_as), and enable the feature `confidential`.
+    #[error("it is confidential, and no reader was named")]
+    NoReader,
+    /// The value is encrypted, and does not open with the reader's key.
+    #[error(transparent)]
+    Encrypted(Box<ConfidentialError>),
+    /// The ledger has the salted digest of a forgettable value, but the value has not arrived. If
+    /// the write was interrupted, its author must repeat it.
+    #[error("it is forgettable, and has not been delivered")]
+    Undelivered,
+    /// The space no longer retains the version that the key had at that height or time.
+    #[error("its version is no longer retained")]
+    NotRetained,
+}
+
+impl Entry {
+    /// Returns an entry about whose write nothing is known.
+    pub(super) fn new(stored_key: Bytes, content: Content) -> Self {
+        Self {
+            key: stored_key.clone(),
+            stored_key,
+            content,
+            version: None,
+            height: None,
+            time_us: None,
+            client: None,
+            signers: Vec::new(),
+            stale_for: None,
+        }
+    }
+
+    /// Adds the facts about the write of `version`.
+    pub(super) fn written_as(self, version: &Version) -> Self {
+        Self {
+            version: Some(version.number),
+            height: Some(Height(version.height)),
+            time_us: Some(version.time_us),
+            client: Some(version.client),
+            signers: version.signers().map(str::to_owned).collect(),
+            ..self
+        }
+    }
+
+    /// Returns the value, or `None` if the key is absent.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoValue`] for any other content, so that a value which cannot be read is never
+    /// mistaken for a missing one.
+    pub fn value(&self) -> Result<Option<&Bytes>, Error> {
+        match &self.content {
+            Content::Value(value) => Ok(Some(value)),
+            Content::Absent => Ok(None),
+            Content::Forgotten | Content::Unreadable(_) | Content::Closed | Content::Withheld => {
+                Err(self.no_value())
+            }
+        }
+    }
+
+    /// Parses the value as JSON, or returns `None` if the key is absent.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entry::value`], and with [`Error::Json`] if the value is not a `T`.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        let Some(value) = self.value()? else {
+            return Ok(None);
+        };
+
+        serde_json::from_slice(value).map(Some).map_err(|source| {
+            let key = self.key.clone();
+            Error::Json { key, source }
+        })
+    }
+
+    pub(super) fn no_value(&self) -> Error {
+        Error::NoValue {
+            key: self.key.clone(),
+            content: self.content.clone(),
+        }
+    }
+}
+
+/// Says in words what the key holds, without showing a value.
+impl fmt::Display for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Value(value) => write!(f, "a value of {} bytes", value.len()),
+            Self::Absent => f.write_str("absent"),
+            Self::Forgotten => f.write_str("forgotten"),
+            Self::Unreadable(why) => write!(f, "unreadable: {why}"),
+            Self::Closed => f.write_str("closed"),
+            Self::Withheld => f.write_str("withheld"),
+        }
+    }
+}
+
+impl Content {
+    /// Returns the content of an encrypted value that does not open because of `error`.
+    pub(super) fn unopened(error: ConfidentialError) -> Self {
+        if matches!(error, ConfidentialError::Forgotten { .. }) {
+            Self::Forgotten
+        } else if matches!(error, ConfidentialError::Undelivered { .. }) {
+            Self::Unreadable(Unreadable::Undelivered)
+        } else {
+            Self::Unreadable(Unreadable::Encrypted(Box::new(error)))
+        }
+    }
+}

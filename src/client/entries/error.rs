@@ -1,0 +1,121 @@
+//! The one error type of all calls on entries.
+
+use bytes::Bytes;
+use consortium_api::{CLOSED_CODE, Submitted};
+use consortium_application::code_name;
+
+use super::Content;
+use crate::confidential::ConfidentialError;
+use crate::{AskError, ClientError, printable};
+
+/// The reason why a call on [`Entries`](super::Entries) failed.
+///
+/// A read of an entry that is absent, forgotten, unreadable or closed does not fail. Its
+/// [`Content`] says so instead.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The ledger has executed the write and rejected it, so nothing has changed.
+    #[error("the ledger rejected the write: {}", describe_rejection(*code, reason))]
+    #[non_exhaustive]
+    Rejected {
+        /// The result code, such as [`Code::Unmet`](consortium_application::records::Code::Unmet).
+        code: u16,
+        /// The ledger's explanation, which may be empty.
+        reason: String,
+        /// The transaction, whose rejection [`Client::prove`](crate::Client::prove) can prove.
+        submitted: Box<Submitted>,
+    },
+    /// The client could not complete a write, or has refused a request. After a timeout the write
+    /// may still execute, so repeat it only with the same id.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The members did not give a valid answer to a read.
+    #[error(transparent)]
+    Read(#[from] AskError),
+    /// A confidential space cannot be used, for example because the key is not one of its readers.
+    #[error(transparent)]
+    Confidential(ConfidentialError),
+    /// The archive is inaccessible or damaged, or cannot answer the request.
+    #[error(transparent)]
+    Archive(Box<dyn std::error::Error + Send + Sync>),
+    /// The archive lacks the book of a closed prefix.
+    #[error("the archive has no copy of these closed keys")]
+    NoBook,
+    /// The call needs the value of a key, but the key has other content.
+    #[error("the entry '{}' is {content}", key.escape_ascii())]
+    #[non_exhaustive]
+    NoValue {
+        /// The key.
+        key: Bytes,
+        /// What it holds.
+        content: Content,
+    },
+    /// The closed key that was to be forgotten has never had a value, so nothing was sent.
+    #[error("the closed key '{}' has never had a value, so nothing was sent", key.escape_ascii())]
+    #[non_exhaustive]
+    NeverWritten {
+        /// The key.
+        key: Bytes,
+    },
+    /// A value cannot be converted from or to JSON.
+    #[error("the value of '{}' is not the expected JSON: {source}", key.escape_ascii())]
+    #[non_exhaustive]
+    Json {
+        /// The key.
+        key: Bytes,
+        /// What is wrong with the value.
+        source: serde_json::Error,
+    },
+    /// The [`TrustRoot`](crate::TrustRoot) has no genesis file. Reads need one, and so do writes
+    /// under `_private/`.
+    #[error("this call needs the genesis file; create the client with TrustRoot::of")]
+    NeedsGenesis,
+    /// The ledger's application, the source of the entries or this build cannot do what was asked.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Unsupported {
+        /// What is missing.
+        reason: &'static str,
+    },
+    /// A key, a value or a transaction is invalid, so nothing was sent.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Invalid {
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+impl Error {
+    pub(super) fn unsupported(reason: &'static str) -> Self {
+        Self::Unsupported { reason }
+    }
+
+    pub(super) fn invalid(reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        Self::Invalid { reason }
+    }
+
+    /// Converts an error of a keyring or an opener, whose requests fail with `E`.
+    pub(super) fn of_confidential<E: Into<Self>>(error: ConfidentialError<E>) -> Self {
+        match error.without_request() {
+            Ok(error) => Self::Confidential(error),
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Returns whether the source claims that it lacks a closed key. Nothing has proved that yet.
+    pub(super) fn claims_closed(&self) -> bool {
+        matches!(self, Self::NoBook)
+            || matches!(self, Self::Read(error) if error.has_code(CLOSED_CODE))
+    }
+}
+
+fn describe_rejection(code: u16, reason: &str) -> String {
+    let name = code_name(code).map_or_else(|| format!("code {code}"), str::to_owned);
+    if reason.is_empty() {
+        return name;
+    }
+    format!("{name} ({})", printable(reason))
+}

@@ -1,0 +1,309 @@
+//! Follows the changes of entries, for a program that keeps a copy of them.
+//!
+//! The feed finds and decrypts the changes. This module gives each its [`Content`], and decides
+//! what a follower learns about forgettable values.
+//!
+//! Invariants:
+//! - A forgettable value is not returned unless the program has asked for that. Enforced by
+//!   `Fetching`.
+//! - A change is passed only after it has been opened, so none is lost if a call fails or is
+//!   cancelled. Enforced by `peek`.
+
+use std::fmt;
+
+use bytes::Bytes;
+use consortium_application::records::Query;
+use consortium_confidential::Names;
+
+use super::reader::{Fetching, Stored};
+use super::source::Origin;
+use super::{Content, Entries, Entry, Error, StoredForm, Unreadable};
+use crate::AskError;
+use crate::confidential::ConfidentialError;
+use crate::feed::{self, Feed, Kind, Position, before_tag};
+
+/// What a [`Follower`] reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// A key has new content. Unless that is a value, drop the key from your copy.
+    Entry(Box<Entry>),
+    /// Keys under a prefix have changed in a way that cannot be reported one by one, for example
+    /// by a vote. Drop them from your copy, and list them again with the same [`Entries`].
+    #[non_exhaustive]
+    Reload {
+        /// The prefix.
+        prefix: Bytes,
+    },
+}
+
+/// The changes of the entries under one prefix, in ledger order.
+pub struct Follower {
+    feed: Feed,
+    /// The change that has been taken from the feed, but has not been returned yet.
+    pending: Option<feed::Change>,
+    position: Position,
+    opening: Opening,
+}
+
+/// What is needed to open a change.
+struct Opening {
+    entries: Entries,
+    prefix: Bytes,
+    fetching: Fetching,
+}
+
+impl fmt::Debug for Follower {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Follower")
+            .field("position", &self.position)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Entries {
+    /// Follows the changes under `prefix`, from the position of a [`Listing`](super::Listing) or
+    /// of an earlier follower. A forgettable value is [`Content::Withheld`], unless you call
+    /// [`Follower::reveal`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unsupported`] for an archive, and [`Error::Client`] if `from` belongs to another
+    /// ledger.
+    pub fn follow(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        from: impl Into<Position>,
+    ) -> Result<Follower, Error> {
+        let Origin::Members(live) = self.reader.origin() else {
+            return Err(Error::unsupported(
+                "an archive cannot be followed, so ask the members",
+            ));
+        };
+        if self.reader.trust().genesis().is_none() {
+            return Err(Error::NeedsGenesis);
+        }
+
+        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        let feed = live
+            .members()?
+            .changes(prefix.clone(), from, self.reader.trust())?;
+        #[cfg(feature = "confidential")]
+        let feed = match &self.reader.secret {
+            Some(secret) => feed.read_as(secret.clone()),
+            None => feed,
+        };
+
+        Ok(Follower {
+            position: feed.position(),
+            feed,
+            pending: None,
+            opening: Opening {
+                entries: self.clone(),
+                prefix,
+                fetching: Fetching::Nothing,
+            },
+        })
+    }
+}
+
+impl Follower {
+    /// Fetches forgettable values too.
+    ///
+    /// **[`Entries::forget`] cannot reach your copy of them.** You must erase all values that you
+    /// have kept of a key when it becomes [`Content::Forgotten`], and of all keys under the prefix
+    /// of a [`Change::Reload`]. A value that is still [`Unreadable::Undelivered`] after a few
+    /// seconds is reported as such, and no later change says that it has arrived.
+    #[must_use]
+    pub fn reveal(mut self) -> Self {
+        self.opening.fetching = Fetching::All;
+        self
+    }
+
+    /// Returns the position after the last change that was returned. Save it with your copy.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Waits for the next change, indefinitely if there is none. It is safe to cancel.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Read`] if the members fail for too long. The next call continues at the same
+    /// position.
+    pub async fn next(&mut self) -> Result<Change, Error> {
+        loop {
+            let Some(change) = self.peek().await? else {
+                continue;
+            };
+
+            let change = Box::pin(self.opening.describe(&change)).await?;
+            self.pass();
+            if let Some(change) = change {
+                return Ok(change);
+            }
+        }
+    }
+
+    /// Like [`Feed::step`]. After [`Follower::reveal`], a put has its value instead of a salted
+    /// digest, or is unreadable.
+    #[doc(hidden)]
+    pub async fn step(&mut self) -> Result<Option<feed::Change>, Error> {
+        let Some(mut change) = self.peek().await? else {
+            return Ok(None);
+        };
+
+        if self.opening.fetching == Fetching::All && change.kind == Kind::Put {
+            let entry = Box::pin(self.opening.put(&change)).await?;
+            if let Content::Value(value) = entry.content {
+                // A hidden name outside the prefix stays as the feed has it.
+                if entry.key.starts_with(&self.opening.prefix) {
+                    change.key = entry.key;
+                    change.value = Some(value);
+                }
+            } else {
+                change.kind = Kind::Unreadable;
+                change.value = None;
+                change.problem = Some(format!("the value is {}", entry.content));
+            }
+        }
+
+        self.pass();
+        Ok(Some(change))
+    }
+
+    /// Returns the most recent error of the stream, like [`Feed::trouble`].
+    #[doc(hidden)]
+    pub fn trouble(&self) -> Option<&AskError> {
+        self.feed.trouble()
+    }
+
+    /// Returns the next change without passing it, or `None` after a transaction that has none.
+    async fn peek(&mut self) -> Result<Option<feed::Change>, Error> {
+        if self.pending.is_none() {
+            self.pending = self.feed.step().await?;
+        }
+        if self.pending.is_none() {
+            self.pass();
+        }
+        Ok(self.pending.clone())
+    }
+
+    fn pass(&mut self) {
+        self.pending = None;
+        self.position = self.feed.position();
+    }
+}
+
+impl Opening {
+    /// Returns what `change` means for a copy of the entries, if anything.
+    async fn describe(&self, change: &feed::Change) -> Result<Option<Change>, Error> {
+        let with_content = |content| {
+            let mut entry = Entry::new(change.stored_key.clone(), content);
+            if !change.key.is_empty() {
+                entry.key = change.key.clone();
+            }
+            entry
+        };
+
+        let mut entry = match change.kind {
+            Kind::Put => self.put(change).await?,
+            Kind::Delete => with_content(Content::Absent),
+            Kind::Unreadable => with_content(self.unreadable(change)),
+            Kind::Forget => match self.space_of_hidden_name(change).await? {
+                Some(space) => return Ok(Some(self.reload(change, &space))),
+                None => with_content(Content::Forgotten),
+            },
+            Kind::Reload => return Ok(Some(self.reload(change, &change.key))),
+            Kind::Proposed | Kind::Accepted | Kind::Executed | Kind::Rejected => return Ok(None),
+        };
+
+        // The feed passes on every forgettable value whose hidden name may be under the prefix.
+        if entry.key != entry.stored_key && !entry.key.starts_with(&self.prefix) {
+            return Ok(None);
+        }
+
+        entry.height = Some(change.height);
+        entry.time_us = Some(change.time_us);
+        entry.client = change.client;
+        entry.signers.clone_from(&change.signers);
+        Ok(Some(Change::Entry(Box::new(entry))))
+    }
+
+    async fn put(&self, change: &feed::Change) -> Result<Entry, Error> {
+        let reader = &self.entries.reader;
+        let key = &change.stored_key;
+        let value = change.value.clone().unwrap_or_default();
+        if change.is_decrypted || reader.form(key, &value) == StoredForm::Plain {
+            let mut entry = Entry::new(key.clone(), Content::Value(value));
+            entry.key = change.key.clone();
+            return Ok(entry);
+        }
+
+        self.entries.include(change.height);
+        let stored = Stored {
+            key,
+            value: &value,
+            client: change.client,
+            height: change.height,
+        };
+        let mut entry = reader.open(stored, self.fetching).await?;
+
+        // No forgettable space has the key now. If the key is gone too, it may have had one.
+        if entry.content == Content::Value(value) {
+            let page = reader.origin().page(Query::Get(key.clone(), None)).await;
+            match page {
+                Ok(page) if page.answer.entries.is_empty() => entry.content = Content::Forgotten,
+                Err(error) if !error.claims_closed() => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(entry)
+    }
+
+    fn unreadable(&self, change: &feed::Change) -> Content {
+        if let Some(error) = &change.error {
+            return Content::unopened(ConfidentialError::clone(error));
+        }
+
+        match (&self.entries.reader.secret, change.client) {
+            (Some(_), Some(signer)) => {
+                let key = change.stored_key.clone();
+                Content::unopened(ConfidentialError::Unnamed { key, signer })
+            }
+            (None, _) | (_, None) => Content::Unreadable(Unreadable::NoReader),
+        }
+    }
+
+    /// Returns the prefix of the space if `change` erases a name that is hidden, and that this
+    /// reader may have seen. The name is erased with the value, so the reader cannot be told which
+    /// key to drop.
+    async fn space_of_hidden_name(&self, change: &feed::Change) -> Result<Option<Bytes>, Error> {
+        let reader = &self.entries.reader;
+        if reader.secret.is_none() || before_tag(&change.stored_key).is_none() {
+            return Ok(None);
+        }
+
+        self.entries.include(change.height);
+        let seen = reader.opener.of_stored(&change.stored_key, 1).await;
+        let seen = seen.map_err(Error::of_confidential)?;
+        let Some(seen) = seen.filter(|seen| seen.space.names == Names::Hidden) else {
+            return Ok(None);
+        };
+
+        match reader.opener.any_keys(&seen).await {
+            Ok(_) => Ok(Some(seen.space.prefix.clone())),
+            Err(error) if error.is_about_content() => Ok(None),
+            Err(error) => Err(Error::of_confidential(error)),
+        }
+    }
+
+    /// Returns the reload of the keys that are under both `prefix` and the follower's prefix.
+    fn reload(&self, change: &feed::Change, prefix: &Bytes) -> Change {
+        self.entries.include(change.height);
+        self.entries.expire_spaces();
+
+        let prefix = prefix.max(&self.prefix).clone();
+        Change::Reload { prefix }
+    }
+}

@@ -1,0 +1,298 @@
+//! The one place that chooses whether the values of an operation are signed as they are, salted or
+//! encrypted.
+//!
+//! A signed operation stays in its block even if the ledger rejects it. The choice therefore never
+//! rests on one member's word. A key under `_private/` is encrypted unless a probe proves that the
+//! ledger does not reserve that prefix, and the guard finds the forgettable spaces of all others.
+//!
+//! Invariants:
+//! - Only an operation that has passed the guard can be submitted. Enforced by `Checked`.
+//! - Operations that are submitted concurrently and need no request keep their order. Enforced by
+//!   `unreserved`, whose lock is fair.
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+#[cfg(feature = "confidential")]
+use consortium_application::records::{Agreement, Transaction};
+use tokio::sync::Mutex;
+
+use super::source::Origin;
+use super::{Entries, Error};
+#[cfg(feature = "confidential")]
+use crate::confidential::Keyring;
+use crate::confidential::{is_possible, private_keys};
+use crate::{Client, ForgettableSpace, Keystore};
+
+/// An operation with plain keys and values that has passed the guard. Submit it at once, because
+/// the spaces can change.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    operation: Bytes,
+    spaces: Vec<ForgettableSpace>,
+    private_keys: Vec<Bytes>,
+    #[cfg(feature = "confidential")]
+    has_repeatable_salts: bool,
+}
+
+impl Checked {
+    /// Returns the operation.
+    pub fn operation(&self) -> &Bytes {
+        &self.operation
+    }
+
+    /// Returns the forgettable spaces for which it has values that will not be encrypted.
+    pub fn forgettable_spaces(&self) -> &[ForgettableSpace] {
+        &self.spaces
+    }
+
+    /// Returns the keys of its conditions and changes that can be confidential.
+    pub fn confidential_keys(&self) -> &[Bytes] {
+        &self.private_keys
+    }
+
+    /// Derives the salts from the client's key, so that a later process can finish the uploads. It
+    /// has no effect on a write with an id or with confidential keys.
+    #[cfg(feature = "confidential")]
+    #[must_use]
+    pub fn with_repeatable_salts(mut self) -> Self {
+        self.has_repeatable_salts = true;
+        self
+    }
+}
+
+/// A client, with a keyring for the operations that need one.
+pub(super) struct Writer {
+    pub(super) client: Client,
+    keystore: Option<Keystore>,
+    #[cfg(feature = "confidential")]
+    keyring: std::sync::OnceLock<Keyring>,
+    /// Whether the ledger is known to reserve `_private/`, or `None` before the first lookup.
+    is_reserved: Mutex<Option<bool>>,
+}
+
+impl Writer {
+    pub(super) fn new(client: Client, keystore: Option<Keystore>) -> Self {
+        Self {
+            client,
+            keystore,
+            #[cfg(feature = "confidential")]
+            keyring: Default::default(),
+            is_reserved: Mutex::default(),
+        }
+    }
+
+    pub(super) fn keystore(&self) -> Result<Keystore, Error> {
+        match &self.keystore {
+            Some(keystore) => Ok(keystore.clone()),
+            None => Ok(Keystore::from_environment()?),
+        }
+    }
+
+    fn has_spaces(&self) -> bool {
+        is_possible(self.client.shared.rules.genesis())
+    }
+
+    async fn submit(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Error> {
+        let operation = checked.operation.clone();
+        let spaces = &checked.spaces;
+
+        if let Some(key) = checked.private_keys.last()
+            && self.has_spaces()
+        {
+            return match self.unreserved(&operation, key).await? {
+                Some(client) => Ok(client.submit_salting(spaces, id, operation, wait).await?),
+                None => Box::pin(self.submit_sealed(operation, id, wait)).await,
+            };
+        }
+
+        #[cfg(feature = "confidential")]
+        if checked.has_repeatable_salts && id.is_none() {
+            return Ok(self.client.submit_repeatably(spaces, operation).await?);
+        }
+        Ok(self
+            .client
+            .submit_salting(spaces, id, operation, wait)
+            .await?)
+    }
+
+    /// Returns a client that may send `operation` as it is, if the ledger is proved not to reserve
+    /// `_private/`. `key` is one of the operation's keys there.
+    async fn unreserved(&self, operation: &[u8], key: &[u8]) -> Result<Option<Client>, Error> {
+        if !self.client.may_be_unreserved(operation) {
+            return Ok(None);
+        }
+
+        let mut is_reserved = self.is_reserved.lock().await;
+        if is_reserved.is_none() {
+            // If the key has a confidential space, the members would only refuse the probe.
+            *is_reserved = Some(Box::pin(self.has_confidential_space(key)).await);
+        }
+        if *is_reserved == Some(true) {
+            return Ok(None);
+        }
+        drop(is_reserved);
+
+        let client = self.client.unreserved(operation).await?;
+        if client.is_none() {
+            *self.is_reserved.lock().await = Some(true);
+        }
+        Ok(client)
+    }
+}
+
+#[cfg(feature = "confidential")]
+impl Writer {
+    fn keyring(&self) -> Result<&Keyring, Error> {
+        if let Some(keyring) = self.keyring.get() {
+            return Ok(keyring);
+        }
+        if self.client.shared.rules.genesis().is_none() {
+            return Err(Error::NeedsGenesis);
+        }
+
+        let keystore = self.keystore()?;
+        Ok(self
+            .keyring
+            .get_or_init(|| Keyring::new(&self.client, Some(keystore))))
+    }
+
+    async fn has_confidential_space(&self, key: &[u8]) -> bool {
+        match self.keyring() {
+            Ok(keyring) => matches!(keyring.space(key).await, Ok(Some(_))),
+            Err(_) => false,
+        }
+    }
+
+    async fn submit_sealed(
+        &self,
+        operation: Bytes,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Error> {
+        let submitted = self.keyring()?.submit(operation, id, wait).await;
+        submitted.map_err(Error::of_confidential)
+    }
+
+    /// Returns the key under which the ledger stores the values of `key`. Without a genesis file,
+    /// it is the key itself, which the guard refuses if it may be a hidden name.
+    pub(super) async fn key_to_forget(&self, key: &Bytes) -> Result<Bytes, Error> {
+        let has_genesis = self.client.shared.rules.genesis().is_some();
+        if !crate::confidential::is_private(key) || !has_genesis || !self.has_spaces() {
+            return Ok(key.clone());
+        }
+
+        let stored_key = Box::pin(self.keyring()?.key_to_forget(key)).await;
+        stored_key.map_err(Error::of_confidential)
+    }
+}
+
+#[cfg(not(feature = "confidential"))]
+impl Writer {
+    async fn has_confidential_space(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    async fn submit_sealed(
+        &self,
+        _: Bytes,
+        _: Option<(&Keystore, &str)>,
+        _: Wait,
+    ) -> Result<Submitted, Error> {
+        Err(Error::unsupported(
+            "writing under _private/ needs the feature `confidential` of consortium-client, so \
+             nothing was sent",
+        ))
+    }
+
+    /// Returns `key`, which the guard refuses if it may be a hidden name.
+    pub(super) async fn key_to_forget(&self, key: &Bytes) -> Result<Bytes, Error> {
+        Ok(key.clone())
+    }
+}
+
+#[doc(hidden)]
+impl Entries {
+    /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
+    /// the last call of [`Client::expire_spaces`].
+    pub async fn check(&self, operation: Bytes) -> Result<Checked, Error> {
+        let spaces = self.writer()?.client.inspect(&operation).await?;
+        Ok(Checked {
+            private_keys: private_keys(&operation),
+            operation,
+            spaces,
+            #[cfg(feature = "confidential")]
+            has_repeatable_salts: false,
+        })
+    }
+
+    /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
+    pub async fn submit(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Error> {
+        let submitted = self.writer()?.submit(checked, id, wait).await?;
+
+        // The height is verified only if there is a result.
+        if submitted.result.is_some() {
+            self.include(submitted.height);
+        }
+        Ok(submitted)
+    }
+
+    pub(super) fn writer(&self) -> Result<&Writer, Error> {
+        let Some(writer) = &self.writer else {
+            return Err(Error::unsupported(
+                "these entries can only be read; get them from a Client to write",
+            ));
+        };
+
+        // Without addresses, the guard cannot look up the spaces, and would let every value pass.
+        if let Origin::Members(live) = self.reader.origin() {
+            live.members()?;
+        }
+        Ok(writer)
+    }
+}
+
+#[cfg(feature = "confidential")]
+#[doc(hidden)]
+impl Entries {
+    /// Returns `operation` with its confidential keys and values encrypted. Pass the result only to
+    /// [`Client::dry_run`], which checks it and salts its other values.
+    pub async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
+        let writer = self.writer()?;
+        if !writer.has_spaces() || private_keys(&operation).is_empty() {
+            return Ok(operation);
+        }
+
+        let sealed = Box::pin(writer.keyring()?.seal_for_dry_run(&operation)).await;
+        sealed.map_err(Error::of_confidential)
+    }
+
+    /// Fails if the client remembers another confidential space for one of the keys of `opened`,
+    /// which is the decrypted transaction of `agreement`. Otherwise makes sure that the members
+    /// have the agreement's forgettable values.
+    pub async fn prepare_acceptance(
+        &self,
+        agreement: &Agreement,
+        opened: &Transaction,
+    ) -> Result<(), Error> {
+        let writer = self.writer()?;
+        if !writer.has_spaces() || !super::operations::has_private_key(opened) {
+            return Ok(());
+        }
+
+        let keyring = writer.keyring()?;
+        let checked = Box::pin(keyring.check_spaces(opened)).await;
+        checked.map_err(Error::of_confidential)?;
+        let secured = Box::pin(keyring.secure_values(agreement)).await;
+        secured.map_err(Error::of_confidential)
+    }
+}
