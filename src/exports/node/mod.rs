@@ -24,9 +24,9 @@ pub use consortium_node::{
 pub use consortium_offline::{
     ArchiveError, ArchiveReader, ArchivedTransaction, Archiver, CertifiedState, FAULTS_MAX, Fault,
     GroupSeen, Legacy, ReadArchiveError, Round, SnapshotFault, SnapshotVerdict, SnapshotsVerdict,
-    Tail, Verdict, VerifyArchive, VerifyDir, VerifyError, archive_group, archive_legacy,
-    forgettable_successor, process_on, verify_archive, verify_dir, verify_group, verify_legacy,
-    verify_snapshots,
+    Tail, Verdict, VerifyArchive, VerifyDir, VerifyError, archive_entries, archive_group,
+    archive_legacy, forgettable_successor, process_on, verify_archive, verify_dir, verify_group,
+    verify_legacy, verify_snapshots,
 };
 
 /// The settings of one member, which come from `member.toml` and the environment.

@@ -2,9 +2,11 @@
 //!
 //! [`verify_dir`] and [`verify_archive`] check a member's directory or an archive by executing its
 //! blocks again, and an [`Archiver`] copies the chain to a directory or an object store. None of
-//! them writes to the member's directory. The top package exports them as part of `node`.
+//! them writes to the member's directory. [`archive_entries`] reads the entries in an archive and
+//! in its closed books. The top package exports them as part of `node`.
 
 mod archive;
+mod entries;
 #[doc(hidden)]
 pub mod forgettable_successor;
 mod log_files;
@@ -13,6 +15,7 @@ mod verify;
 pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 #[doc(hidden)]
 pub use self::archive::{Contents, MissingBlocks};
+pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
 #[doc(hidden)]
 pub use self::verify::{
     ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_gaps,

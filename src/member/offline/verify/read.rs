@@ -26,7 +26,7 @@ use consortium_blocks::{
 };
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Verifier};
-use consortium_datadir::forgettable::files::{Name, Place};
+use consortium_datadir::forgettable::files::{Name, Place, Salted};
 use consortium_membership::register::Register;
 use consortium_replica::{Applied, Block, Verdict};
 use consortium_storage::{Objects, ObjectsError};
@@ -487,6 +487,11 @@ impl ArchiveReader {
     ///
     /// Fails if the value's object cannot be read or does not match the digest.
     pub fn forgettable(&self, key: &[u8], digest: Digest) -> Result<Option<Bytes>> {
+        Ok(self.salted(key, digest)?.map(|salted| salted.value))
+    }
+
+    /// Like [`ArchiveReader::forgettable`], but also returns the salt.
+    pub(crate) fn salted(&self, key: &[u8], digest: Digest) -> Result<Option<Salted>> {
         let chain = self.views.chain();
         let place = &Place::of(key);
         let number = archive::forgettable::number_of(&self.objects, chain, place, digest);
@@ -497,8 +502,7 @@ impl ArchiveReader {
         let object = archive::forgettable::object(chain, place, Name::Value(number, digest));
         let found = archive::forgettable::fetch(&self.objects, chain, place, number, digest);
         let found = found.map_err(|error| unfetched(&object, error))?;
-        let found = found.map_err(|what| invalid(&object, what))?;
-        Ok(found.map(|salted| salted.value))
+        found.map_err(|what| invalid(&object, what))
     }
 
     fn invalid(&self, what: impl ToString) -> ReadArchiveError {

@@ -1,0 +1,209 @@
+//! Reads one closed prefix from an archive, with proofs against the state in its anchor.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_application::records::closed::{Batch, Source as ClosedSource};
+use consortium_application::records::{Closing, Query, digest_in};
+use consortium_blocks::Genesis;
+use consortium_blocks::proof::{Proof, StateProof};
+use consortium_client::entries::{self, SaltedValue, Source};
+use consortium_client::{Page, TrustRoot};
+use consortium_crypto::Digest;
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+
+use super::archive::encode;
+use super::{ArchiveQueryError, was_forgotten};
+
+/// A closed prefix with a verified anchor. Its pages are verified as they are read. All methods
+/// block.
+pub struct Book {
+    /// The books of the archive in which this one is, or to which it is being copied.
+    pub books: Arc<Books>,
+    /// The proof of the state around the closed prefix.
+    pub anchor: StateProof,
+    /// That state.
+    pub source: ClosedSource,
+    /// The closing, as that state has it.
+    pub closing: Closing,
+    /// The digest of the closed pages, after which the book's objects are named.
+    pub content: Digest,
+    /// The genesis file against which the anchor was verified.
+    pub genesis: Genesis,
+    trust: TrustRoot,
+}
+
+/// A version whose value is stored outside the pages.
+pub struct StandIn {
+    /// The stored key.
+    pub key: Bytes,
+    /// The value's salted digest.
+    pub digest: Digest,
+    number: u64,
+}
+
+impl Book {
+    /// Verifies that `anchor` is for the closing of `prefix` in the ledger of `genesis`.
+    pub fn of(
+        books: &Arc<Books>,
+        genesis: &Genesis,
+        prefix: &[u8],
+        anchor: StateProof,
+    ) -> Result<Self, String> {
+        let trust = TrustRoot::of(genesis).map_err(|error| error.to_string())?;
+        let root = trust
+            .anchor_root(&anchor)
+            .map_err(|error| error.to_string())?;
+        let source = ClosedSource::from_anchor(&root, &anchor.map);
+        let source = source.map_err(|error| error.to_string())?;
+
+        let closing = source
+            .closing_of(prefix)
+            .filter(|closing| closing.prefix == prefix);
+        let sealed = closing.and_then(|closing| Some((closing.content?, closing)));
+        let (content, closing) = sealed.ok_or("its state has no sealed closing of this prefix")?;
+
+        Ok(Self {
+            books: Arc::clone(books),
+            genesis: genesis.clone(),
+            anchor,
+            source,
+            closing,
+            content,
+            trust,
+        })
+    }
+
+    /// Returns the book whose anchor is the object `name`.
+    pub fn stored(
+        books: &Arc<Books>,
+        genesis: &Genesis,
+        name: &str,
+    ) -> Result<Self, ArchiveQueryError> {
+        let (prefix, anchor) = books.anchor(name)?;
+        Self::of(books, genesis, &prefix, anchor).map_err(|what| {
+            let object = name.to_owned();
+            ArchiveQueryError::Anchor { object, what }
+        })
+    }
+
+    /// Runs a query, and returns one page.
+    pub fn query(&self, query: &Query) -> Result<Page, ArchiveQueryError> {
+        encode(query)?;
+
+        let certified = self.anchor.header.height;
+        if let Some(height) = query.height().filter(|height| *height > certified.0) {
+            return Err(ArchiveQueryError::AboveBook { height, certified });
+        }
+
+        let map = self
+            .books
+            .read(&self.content, |fetch| self.source.prove(query, fetch))?;
+        let proof = StateProof {
+            map: map.into(),
+            ..self.anchor.clone()
+        };
+        Ok(Page::of(Proof::State(proof), &self.trust)?)
+    }
+
+    /// Returns the archive's copy of the forgettable value of `key` with the salted `digest`.
+    pub(super) fn salted(
+        &self,
+        key: &[u8],
+        digest: Digest,
+    ) -> Result<SaltedValue, ArchiveQueryError> {
+        if self.books.is_erased(&self.content, key)? {
+            return Ok(SaltedValue::Forgotten);
+        }
+        if let Some(found) = self.books.value(&self.content, key, &digest)? {
+            return Ok(SaltedValue::Found(found.salt, found.value));
+        }
+
+        // A value that was forgotten before the closing was never copied.
+        if was_forgotten(key, digest, |query| self.query(query))? {
+            return Ok(SaltedValue::Forgotten);
+        }
+        Ok(SaltedValue::Missing)
+    }
+
+    /// Reads the batch of pages that starts at `from` from the archive, and verifies it.
+    pub fn batch(&self, from: &[u8]) -> Result<Batch, BookError> {
+        let prefix = &self.closing.prefix;
+        self.books.read(&self.content, |fetch| {
+            self.source.pages(prefix, from, BATCH_BYTES, fetch)
+        })
+    }
+
+    /// Verifies that the archive has all pages. `progress` gets the verified and the total bytes.
+    pub fn verify_pages(&self, mut progress: impl FnMut(u64, u64)) -> Result<(), BookError> {
+        let mut next = Some(Bytes::new());
+        let mut bytes = 0;
+        let total = self.closing.bytes;
+
+        while let Some(from) = next {
+            let batch = self.batch(&from)?;
+            bytes += batch_bytes(&batch);
+            progress(bytes.min(total), total);
+            next = batch.next;
+        }
+
+        Ok(())
+    }
+
+    /// Returns the versions in `batch` that have a forgettable value.
+    pub fn stand_ins(batch: &Batch) -> Vec<StandIn> {
+        let entries = batch.pages.iter().flat_map(|page| page.versions());
+        let stand_ins = entries.filter_map(|entry| {
+            let version = entry.version?;
+            Some(StandIn {
+                key: entry.key,
+                number: version.number,
+                digest: digest_in(&version.value?)?,
+            })
+        });
+        stand_ins.collect()
+    }
+
+    /// Returns whether this version was forgotten before its prefix was closed.
+    pub fn is_forgotten(&self, stand_in: &StandIn) -> Result<bool, BookError> {
+        let query = Query::History {
+            key: stand_in.key.clone(),
+            from: Some(stand_in.number),
+            limit: 1,
+        };
+
+        let answer = self
+            .books
+            .read(&self.content, |fetch| self.source.answer(&query, fetch))?;
+        let mut entries = answer.entries.into_iter();
+        Ok(entries.any(|entry| entry.version.is_some_and(|version| version.is_forgotten)))
+    }
+}
+
+impl Source for Book {
+    fn trust(&self) -> &TrustRoot {
+        &self.trust
+    }
+
+    fn page(&self, query: &Query) -> Result<Page, entries::Error> {
+        Ok(self.query(query)?)
+    }
+
+    fn map_proof(&self, _: &[u8]) -> Result<Option<Proof>, entries::Error> {
+        Ok(None)
+    }
+
+    fn forgettable(&self, key: &[u8], digest: Digest) -> Result<SaltedValue, entries::Error> {
+        Ok(self.salted(key, digest)?)
+    }
+
+    fn book(&self, _: &[u8]) -> Result<Option<Arc<dyn Source>>, entries::Error> {
+        Ok(None)
+    }
+}
+
+/// Returns the size of the leaves in `batch`.
+pub fn batch_bytes(batch: &Batch) -> u64 {
+    let leaves = batch.pages.iter().filter(|page| page.id.level == 0);
+    leaves.map(|page| page.bytes.len() as u64).sum()
+}
