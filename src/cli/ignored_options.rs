@@ -40,7 +40,7 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
             // At an https address, the directory supplies the key and the genesis file.
             let is_plain =
                 value::<String>(given, "api").is_some_and(|url| !url.starts_with("https://"));
-            ignore("dir", is_plain && !has("genesis"), why);
+            ignore("dir", is_plain && !has("genesis") && !has("archive"), why);
             ignore(
                 "api",
                 has("archive"),

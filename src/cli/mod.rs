@@ -80,6 +80,7 @@ mod upgrade;
 mod variables;
 mod verify;
 mod views;
+mod writer;
 
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,6 @@ use std::process::ExitCode;
 use bytes::Bytes;
 
 use super::args::{Common, SubmitArgs, WaitFor};
-use super::confidential;
 use super::error_probability;
 use super::failure::{Failure, SIZE_LIMIT};
 use super::outcome::{Kind, describe};
@@ -22,6 +21,7 @@ use super::submit_line::operation_of_json;
 use super::submit_lines::{self, Sender};
 use super::submit_retry;
 use super::target::Targets;
+use super::writer::Writer;
 use crate::api::{Submitted, Wait};
 use crate::application::kv::{KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX};
 use crate::application::records;
@@ -98,8 +98,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
 
     let Some(operation) = operation else {
         let sender = Sender {
-            // Each line is inspected when it is read.
-            sealing: confidential::Sealing::new(&targets, &client.without_lookups(), &args.signing),
+            // Each line is checked when it is read.
+            writer: Writer::new(&targets, &client.without_lookups(), &args.signing),
             client,
             chance,
             wait: args.wait.into(),
@@ -109,9 +109,9 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         return submit_lines::submit(common, &sender).await;
     };
 
-    let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
+    let writer = Writer::new(&targets, &client, &args.signing);
     if args.dry_run {
-        let sealed = sealing.sealed(operation.clone()).await?;
+        let sealed = writer.seal_for_dry_run(operation.clone()).await?;
         super::rules::dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -125,14 +125,15 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         args.wait.into()
     };
 
-    let spaces = client.inspect(&operation).await?;
+    let checked = writer.check(operation.clone()).await?;
+    let spaces = checked.forgettable_spaces();
     super::rules::revision::warn_of_fractions(&targets, &operation).await;
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let submitted = sealing.submit(&spaces, named, operation.clone(), wait);
+    let submitted = writer.submit(&checked, named, wait);
     let submitted = match submitted.await {
         Err(failure)
             if args.proof.is_none()
-                && submit_retry::has_succeeded(&failure, &spaces, &operation) =>
+                && submit_retry::has_succeeded(&failure, spaces, &operation) =>
         {
             return submit_retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
         }
@@ -276,6 +277,11 @@ pub(super) fn table(kind: Kind, submitted: &Submitted) -> String {
         .result
         .as_ref()
         .map(|outcome| describe(kind, outcome));
+    table_with(submitted, result)
+}
+
+/// Like [`table`], with `result` as the description of the outcome.
+pub(super) fn table_with(submitted: &Submitted, result: Option<String>) -> String {
     pairs(&[
         ("client", submitted.client.to_string()),
         ("sequence", submitted.sequence.to_string()),

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use super::confidential::LineOrder;
 use super::failure::Failure;
-use super::forgettable::expects_value;
-use crate::application::records::Operation;
-use crate::client::{Client, ClientError, ForgettableSpace};
+use super::writer::Writer;
+use crate::application::kv;
+use crate::application::records::{Condition, Operation};
+use crate::client::entries::{Checked, Error};
+use crate::client::{Client, ClientError};
 
 /// While lines are in flight, new input is collected for this long between two lookups.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(20);
@@ -23,31 +24,25 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// A line that may be signed.
-pub(super) struct Checked {
-    /// The forgettable spaces for which the line has values.
-    pub(super) spaces: Vec<ForgettableSpace>,
-    /// Whether the line must wait for all earlier ones, and later lines for its result.
-    pub(super) is_alone: bool,
-}
-
 #[derive(Default)]
 pub(super) struct LineCheck {
     /// When the cached spaces were last discarded.
     expired_at: Option<Instant>,
     follows_space_change: bool,
-    order: LineOrder,
+    was_confidential: bool,
 }
 
 impl LineCheck {
-    /// Checks the next line. `is_busy` says whether earlier lines are in flight.
+    /// Checks the next line. `is_busy` says whether earlier lines are in flight. Also returns
+    /// whether the line must wait for all earlier ones, and later lines for its result.
     pub(super) async fn line(
         &mut self,
         client: &Client,
+        writer: &Writer,
         operation: &Bytes,
         read_at: Option<Instant>,
         is_busy: bool,
-    ) -> Result<Checked, Failure> {
+    ) -> Result<(Checked, bool), Failure> {
         let is_first = self.expired_at.is_none();
         if self.follows_space_change || read_at >= self.expired_at {
             let is_recent = |last: &Instant| is_busy && last.elapsed() < LOOKUP_INTERVAL;
@@ -59,12 +54,12 @@ impl LineCheck {
         }
 
         let start = Instant::now();
-        let spaces = loop {
-            match client.inspect(operation).await {
+        let checked = loop {
+            match writer.entries.check(operation.clone()).await {
                 Err(error) if !is_first && may_recover(&error) && start.elapsed() < RETRY_LIMIT => {
                     sleep(RETRY_PAUSE).await;
                 }
-                inspected => break inspected?,
+                checked => break checked.map_err(|error| writer.failure(error))?,
             }
         };
 
@@ -75,16 +70,56 @@ impl LineCheck {
                 | Operation::ClaimSpace(..)
                 | Operation::RemoveSpace(_))
         );
-        // For a condition on a forgettable value, the client must first read the current one.
-        let is_alone = self.order.must_be_alone(operation)
-            || self.follows_space_change
-            || !spaces.is_empty() && expects_value(operation);
-        Ok(Checked { spaces, is_alone })
+        // A confidential line may have to wait for keys, so it must not travel with other lines.
+        let confidential = checked.confidential_keys();
+        let is_confidential = !confidential.is_empty();
+        let was_confidential = std::mem::replace(&mut self.was_confidential, is_confidential);
+        let is_mixed = is_confidential != was_confidential
+            || is_confidential && confidential != keys_of(operation);
+
+        // For a condition on a secret value, the client must first read the current one.
+        let has_secrets = is_confidential || !checked.forgettable_spaces().is_empty();
+        let is_alone =
+            is_mixed || self.follows_space_change || has_secrets && expects_value(operation);
+        Ok((checked, is_alone))
     }
 }
 
 /// Returns false if the check has refused the line, or the members have refused the credentials.
-fn may_recover(error: &ClientError) -> bool {
+fn may_recover(error: &Error) -> bool {
+    let Error::Client(error) = error else {
+        return false;
+    };
+
     let is_invalid = matches!(error, ClientError::Refused { problem } if problem.status == 422);
     !is_invalid && !error.is_access_denied()
+}
+
+/// Returns the keys that an operation of `kv` or `records` reads or writes.
+pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
+    match Operation::from_bytes(operation) {
+        Ok(Operation::Transact(all)) => {
+            let read = all.conditions.into_iter().map(|(key, _)| key);
+            read.chain(all.changes.into_iter().map(|(key, _)| key))
+                .collect()
+        }
+        Ok(other) => other.keys(),
+        Err(_) => {
+            let key = kv::Operation::from_bytes(operation)
+                .ok()
+                .and_then(|operation| operation.key());
+            key.map(Bytes::copy_from_slice).into_iter().collect()
+        }
+    }
+}
+
+fn expects_value(operation: &[u8]) -> bool {
+    let decoded = Operation::from_bytes(operation).ok();
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
+        let mut conditions = transaction.conditions.iter();
+        return conditions.any(|(_, condition)| matches!(condition, Condition::Value(_)));
+    }
+
+    let read = kv::Operation::from_bytes(operation);
+    matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
 }

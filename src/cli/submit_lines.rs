@@ -20,20 +20,19 @@ use futures_util::stream::{FuturesOrdered, unfold};
 use tokio::sync::mpsc;
 
 use super::args::Common;
-use super::confidential::Sealing;
 use super::failure::Failure;
 use super::outcome::Kind;
 use super::output::Output;
 use super::rejection::{at_key, rejection};
 use super::submit::row;
-use super::submit_check::{Checked, LineCheck};
+use super::submit_check::{LineCheck, keys_of};
 use super::submit_line::operation_of_line;
 use super::submit_retry::{self, has_succeeded};
+use super::writer::Writer;
 use crate::api::{Outcome, Submitted, Wait};
-use crate::application::{kv, records};
 use crate::blocks::{Chance, WithChance, saved_text};
-use crate::client::confidential::private_keys;
-use crate::client::{Client, ForgettableSpace, Keystore};
+use crate::client::entries::Checked;
+use crate::client::{Client, Keystore};
 
 /// The maximum number of lines in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -44,7 +43,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The client and the options that apply to every line.
 pub(crate) struct Sender {
     pub(crate) client: Client,
-    pub(crate) sealing: Sealing,
+    pub(crate) writer: Writer,
     pub(crate) wait: Wait,
     /// The error probability to print with each result, if finality is probabilistic.
     pub(crate) chance: Option<Chance>,
@@ -63,10 +62,7 @@ impl Sender {
             .map(|(_, prefix)| format!("{prefix}:{}", line.number));
         let keystore = self.named.as_ref().map(|(keystore, _)| keystore);
         let named = keystore.zip(id.as_deref());
-        let result = self
-            .sealing
-            .submit(&line.spaces, named, line.operation.clone(), wait)
-            .await;
+        let result = self.writer.submit(&line.checked, named, wait).await;
         (line, result)
     }
 }
@@ -74,32 +70,11 @@ impl Sender {
 /// A parsed input line.
 struct Line {
     number: u64,
-    operation: Bytes,
-    /// The forgettable spaces (key prefixes with erasable values) that may contain this line's
-    /// keys.
-    spaces: Vec<ForgettableSpace>,
+    checked: Checked,
     /// The keys that no other line in flight may name. Lines with ids are separate requests, so a
     /// later one could otherwise overtake one that the ledger has postponed. A line with a
     /// confidential value can be overtaken while it is sealed again.
     keys: Vec<Bytes>,
-}
-
-/// Returns the keys that an operation of `kv` or `records` reads or writes.
-pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
-    match records::Operation::from_bytes(operation) {
-        Ok(records::Operation::Transact(all)) => {
-            let read = all.conditions.into_iter().map(|(key, _)| key);
-            read.chain(all.changes.into_iter().map(|(key, _)| key))
-                .collect()
-        }
-        Ok(other) => other.keys(),
-        Err(_) => {
-            let key = kv::Operation::from_bytes(operation)
-                .ok()
-                .and_then(|operation| operation.key());
-            key.map(Bytes::copy_from_slice).into_iter().collect()
-        }
-    }
 }
 
 /// Submits every line of standard input and prints one result per line.
@@ -154,20 +129,22 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                 for key in &line.keys {
                     busy_keys.remove(key);
                 }
+                let operation = line.checked.operation();
+                let spaces = line.checked.forgettable_spaces();
                 match result {
                     Ok(submitted) => {
                         let answer = WithChance::new(&submitted, sender.chance);
-                        let kind = Kind::of(&line.operation);
+                        let kind = Kind::of(operation);
                         output.line(&answer, |_| row(kind, &submitted, sender.chance))?;
                         if let Some(outcome) = submitted.result.clone()
                             && outcome.code != 0
                         {
                             let rejected = rejections.explain(sender, &line, outcome).await;
-                            let key = sender.client.failed_key(&line.operation, &submitted).await;
+                            let key = sender.client.failed_key(operation, &submitted).await;
                             code = at_line(line.number, at_key(rejected, key)).report(common);
                         }
                     }
-                    Err(error) if has_succeeded(&error, &line.spaces, &line.operation) => {
+                    Err(error) if has_succeeded(&error, spaces, operation) => {
                         submit_retry::print(output)?;
                     }
                     Err(error) if error.first_attempt.is_some() => {
@@ -207,18 +184,23 @@ async fn next_line(
         return Ok(None);
     };
 
-    let checked = check.line(&sender.client, &operation, source.read_at(), is_busy.get());
-    let Checked { spaces, is_alone } = checked.await.map_err(|error| at_line(number, error))?;
+    let checked = check.line(
+        &sender.client,
+        &sender.writer,
+        &operation,
+        source.read_at(),
+        is_busy.get(),
+    );
+    let (checked, is_alone) = checked.await.map_err(|error| at_line(number, error))?;
 
     let keys = if sender.named.is_some() {
         keys_of(&operation)
     } else {
-        private_keys(&operation)
+        checked.confidential_keys().to_vec()
     };
     let line = Line {
         number,
-        operation,
-        spaces,
+        checked,
         keys,
     };
     Ok(Some((line, is_alone)))
@@ -239,7 +221,7 @@ impl Rejections {
             return failure.clone();
         }
 
-        let failure = rejection(&sender.client, &line.operation, &outcome).await;
+        let failure = rejection(&sender.client, line.checked.operation(), &outcome).await;
         self.recent.push_front((outcome, failure.clone()));
         self.recent.truncate(Self::REMEMBERED_MAX);
         failure

@@ -6,6 +6,7 @@
 
 mod archive;
 mod directories;
+mod entries;
 
 use consortium_datadir::config::ConfigError;
 use consortium_datadir::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
@@ -14,6 +15,7 @@ use consortium_keyfiles::protected::CommandError;
 
 use std::io;
 
+pub(super) use self::entries::of_entries;
 use super::failure::Failure;
 use super::next_step::{NextStep, Piece, next, on_ledger, on_member};
 use super::system_errors;

@@ -7,14 +7,12 @@ use std::path::Path;
 
 use super::show;
 use crate::application::records::{Agreement, AgreementState, Query};
+use crate::cli::advice;
 use crate::cli::args::Common;
-use crate::cli::confidential::explain;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, say};
 use crate::cli::reads::archive::Archive;
-use crate::cli::reads::source::ReadSource;
 use crate::cli::signing::Signing;
-use crate::client::confidential::Opener;
 use crate::crypto::Digest;
 
 pub(super) async fn run(
@@ -24,19 +22,18 @@ pub(super) async fn run(
     proof: Option<&Path>,
     signing: &Signing,
 ) -> Result<(), Failure> {
-    let mut archive = Archive::at_end(common, url)?;
+    let mut source = Archive::at_end(common, url)?.into_source();
     let query = Query::Agreement(id);
-    let mut page = archive.page(&query)?;
+    let mut page = source.first(query.clone()).await?;
     let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
         (agreement, page.time_us)
     } else {
-        drop(archive);
-        archive = Archive::open(common, url)?;
-        search(&mut archive, id)?
+        drop(source);
+        let mut archive = Archive::open(common, url)?;
+        let found = search(&mut archive, id)?;
+        source = archive.into_source();
+        found
     };
-
-    let chain = archive.genesis.chain();
-    let source = ReadSource::Archive(Box::new(archive));
 
     if let Some(path) = proof {
         let page = source.first(query).await?;
@@ -50,9 +47,11 @@ pub(super) async fn run(
     }
 
     if let Some(name) = signing.name() {
-        let opener = Opener::new(&source, chain, Some(signing.secret(common)?));
-        let opened = opener.open_transaction(&agreement.transaction, &agreement.proposer.client);
-        agreement.transaction = opened.await.map_err(|error| explain(error, Some(name)))?;
+        let entries = source.entries().read_as(signing.secret(common)?);
+        let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
+        let opened = opened.await;
+        agreement.transaction =
+            opened.map_err(|error| advice::of_entries(error, None, Some(name)))?;
     }
 
     let document = show::document(&agreement, time_us);

@@ -19,7 +19,7 @@ use self::propose::propose;
 pub(super) use self::propose::{Proposer, announce, proposal};
 use self::prospects::Prospects;
 use super::args::Common;
-use super::confidential::{Sealing, survey};
+use super::confidential::survey;
 use super::error_probability;
 use super::failure::Failure;
 use super::file::acceptance::DocumentCheck;
@@ -31,6 +31,7 @@ use super::reads::source::ArchiveOption;
 use super::records::read::Reader;
 use super::rejection::{at_key, rejection};
 use super::signing::{NearMiss, Signing, note_unknown_signers};
+use super::writer::Writer;
 use crate::api::{Submitted, Wait};
 use crate::application::records::{
     Agreement, AgreementState, Code, Operation, PROPOSAL_SECONDS_MAX, Query, Who,
@@ -192,7 +193,8 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             }
             if signing.key.is_some() || signing.member.is_some() {
                 let client = client_of(common, &reader, signing).await?;
-                agreement = opened(&reader, &client, signing, &agreement).await?;
+                let writer = Writer::new(&reader.targets, &client, signing);
+                agreement = opened(&writer, &page, &agreement).await?;
             }
 
             let document = show::document(&agreement, page.time_us);
@@ -208,13 +210,14 @@ pub(super) async fn read(
     signing: &Signing,
 ) -> Result<Agreement, Failure> {
     let reader = Reader::find(common, false).await?;
-    let (_, agreement) = fetch(&reader, id).await?;
+    let (page, agreement) = fetch(&reader, id).await?;
     if signing.name().is_none() {
         return Ok(agreement);
     }
 
     let client = client_of(common, &reader, signing).await?;
-    opened(&reader, &client, signing, &agreement).await
+    let writer = Writer::new(&reader.targets, &client, signing);
+    opened(&writer, &page, &agreement).await
 }
 
 async fn accept(
@@ -240,11 +243,12 @@ async fn accept(
 
     note_obstacle(&reader, &agreement).await;
     let client = client_of(common, &reader, &args.signing).await?;
-    let plain = opened(&reader, &client, &args.signing, &agreement).await?;
-    let sealing = Sealing::new(&reader.targets, &client, &args.signing);
-    sealing
-        .prepare_acceptance(&agreement, &plain.transaction)
-        .await?;
+    let writer = Writer::new(&reader.targets, &client, &args.signing);
+    let plain = opened(&writer, &page, &agreement).await?;
+    let prepared = writer
+        .entries
+        .prepare_acceptance(&agreement, &plain.transaction);
+    prepared.await.map_err(|error| writer.failure(error))?;
 
     let output = Output::new(common);
     if !output.is_json() {
@@ -361,18 +365,15 @@ async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure
     Ok((page, agreement))
 }
 
-/// Returns `agreement` with its confidential keys and values decrypted. Fails if any value does not
-/// open for `client`.
-async fn opened(
-    reader: &Reader,
-    client: &Client,
-    signing: &Signing,
-    agreement: &Agreement,
-) -> Result<Agreement, Failure> {
-    let sealing = Sealing::new(&reader.targets, client, signing);
+/// Returns the `agreement` from `page` with its confidential keys and values decrypted. Fails if
+/// any value does not open for the key of `writer`.
+async fn opened(writer: &Writer, page: &Page, agreement: &Agreement) -> Result<Agreement, Failure> {
+    let entries = &writer.entries;
+    entries.include(page.height);
+
     let mut plain = agreement.clone();
-    let opened = sealing.open(&agreement.transaction, &agreement.proposer.client);
-    plain.transaction = opened.await?;
+    let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
+    plain.transaction = opened.await.map_err(|error| writer.failure(error))?;
     Ok(plain)
 }
 

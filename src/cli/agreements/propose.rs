@@ -8,7 +8,6 @@ use crate::api::{Submitted, Wait};
 use crate::application::kv;
 use crate::application::records::{Condition, Operation, Proposal, Query, Transaction, Who};
 use crate::cli::args::Common;
-use crate::cli::confidential::Sealing;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::{Output, say};
@@ -17,6 +16,7 @@ use crate::cli::signing::{NearMiss, Signing, note_unknown_signers};
 use crate::cli::submit::operation_in;
 use crate::cli::submit_line::operation_of_json;
 use crate::cli::target::Targets;
+use crate::cli::writer::Writer;
 use crate::client::{Client, Keystore};
 use crate::crypto::Digest;
 
@@ -34,9 +34,9 @@ pub(super) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         None => None,
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let sealing = Sealing::new(&targets, &client, &args.signing);
-
-    let submitted = sealing.submit(&[], named, operation.clone(), Wait::Durable);
+    let writer = Writer::new(&targets, &client, &args.signing);
+    let checked = writer.check(operation.clone()).await?;
+    let submitted = writer.submit(&checked, named, Wait::Durable);
     announce(common, &client, &args.with, &operation, &submitted.await?).await
 }
 

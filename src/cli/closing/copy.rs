@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
 use consortium_datadir::forgettable::Salted;
+use consortium_offline::{Book, StandIn, batch_bytes};
 use tokio::task::block_in_place;
 
-use super::book::{Book, StandIn, batch_bytes};
 use super::erase::Erased;
 use crate::application::records::Closing;
 use crate::application::records::closed::PageId;
@@ -64,8 +64,10 @@ impl<'a> Copier<'a> {
     /// Returns once the archive has a complete and verified copy.
     pub(super) async fn complete(&self, allows_missing_values: bool) -> Result<(), Failure> {
         let verify = || {
-            self.book
-                .verify_pages(progress(self.common, "bytes verified"))
+            block_in_place(|| {
+                self.book
+                    .verify_pages(progress(self.common, "bytes verified"))
+            })
         };
         match verify() {
             Err(error @ (BookError::Absent | BookError::Invalid { .. })) => {
@@ -137,11 +139,11 @@ impl<'a> Copier<'a> {
         let mut next = Some(Bytes::new());
         let mut missing = Missing::default();
         while let Some(from) = next {
-            let batch = book.batch(&from)?;
+            let batch = block_in_place(|| book.batch(&from))?;
             for stand_in in Book::stand_ins(&batch) {
                 let is_settled = erased.has(&stand_in.key)
                     || self.has_value(&stand_in)?
-                    || book.is_forgotten(&stand_in)?
+                    || block_in_place(|| book.is_forgotten(&stand_in))?
                     || self.copy_value(&stand_in).await?;
                 if !is_settled {
                     missing.count += 1;
@@ -183,8 +185,8 @@ impl<'a> Copier<'a> {
         let book = &self.book;
         let prefix = &self.book.closing.prefix;
         let name = Books::anchor_name(&book.genesis.chain(), prefix);
-        let stored = Book::stored(&book.books, &book.genesis, &name).ok();
-        match stored {
+        let stored = || block_in_place(|| Book::stored(&book.books, &book.genesis, &name));
+        match stored().ok() {
             // A vote has cancelled the earlier closing.
             Some(stored) if stored.content != book.content => {
                 block_in_place(|| book.books.discard(&stored.content, &name))?
@@ -195,7 +197,8 @@ impl<'a> Copier<'a> {
         }
 
         block_in_place(|| book.books.put_anchor(prefix, &book.anchor))?;
-        Book::stored(&book.books, &book.genesis, &name).map(drop)
+        stored()?;
+        Ok(())
     }
 }
 

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_datadir::books::Books;
+use consortium_offline::Book;
 use tokio::task::block_in_place;
 
-use super::book::{self, Book};
+use super::book;
 use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
@@ -125,7 +126,7 @@ pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Fa
     // Nothing would erase values from the book of a cancelled closing, and it could mislead.
     for name in block_in_place(|| books.anchors(Some(&chain)))? {
         if !closings.contains_key(&name) {
-            let book = Book::stored(&books, genesis, &name)?;
+            let book = block_in_place(|| Book::stored(&books, genesis, &name))?;
             if Some(book.anchor.header.height) < height {
                 block_in_place(|| books.discard(&book.content, &name))?;
             }

@@ -1,13 +1,13 @@
-//! Shows closings, and lets a listing continue after a closed prefix.
+//! Finds closings, and shows them as a table.
 
 use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
 use crate::cli::failure::Failure;
-use crate::cli::output::{say, table};
+use crate::cli::output::table;
 use crate::cli::reads::source::ReadSource;
 use crate::cli::records::{quota, show};
 use crate::cli::terminal;
-use crate::client::{AskError, Page, closing_query, dropped_at};
+use crate::client::AskError;
 
 /// Returns the closings that overlap `range`.
 pub(crate) async fn closings(source: &ReadSource, range: Range) -> Result<Vec<Closing>, Failure> {
@@ -75,24 +75,4 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
         &["closed prefix", "phase", "since", "size", "agreed", "copy"],
         &rows,
     )
-}
-
-/// Looks at the listing after `page`, which could not be read. If it is proved to begin in a closed
-/// prefix within the listed one, returns that closing, and a page from which to continue after it.
-pub(crate) async fn skip(source: &ReadSource, page: &Page) -> Option<(Closing, Page)> {
-    let next = page.query.after(&page.answer)?;
-    let (Query::List(range, _) | Query::Diff(range, ..)) = &next else {
-        return None;
-    };
-
-    let closings = source.first(closing_query(&next)?).await.ok()?;
-    let closing = dropped_at(&next, &closings)
-        .filter(|closing| !range.prefix.starts_with(&closing.prefix))?;
-
-    say(format!(
-        "warning: the keys under {} are left out, because they are closed. List them with \
-         --archive URL, which `consortium space show` names",
-        show::text(&closing.prefix)
-    ));
-    Some((closing.clone(), page.skipping(closing)?))
 }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use consortium_datadir::books::BookError;
+use consortium_offline::Book;
 use tokio::task::block_in_place;
 
-use super::book::{self, Book};
+use super::book;
 use crate::blocks::Genesis;
 use crate::cli::args::Common;
 use crate::cli::failure::{Exit, Failure};
@@ -24,15 +25,16 @@ pub(crate) fn verify_books(
 
     let mut faults = Vec::new();
     for name in &names {
-        let (file, what) =
-            match Book::stored(&books, genesis, name).map(|book| check(common, &book)) {
-                Ok(Ok(())) => continue,
-                Ok(Err(BookError::Objects(error))) => return Err(error.into()),
-                Ok(Err(BookError::Invalid { object, what })) => (object, what.to_owned()),
-                Ok(Err(error)) => (name.clone(), error.to_string()),
-                Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
-                Err(failure) => return Err(failure),
-            };
+        let checked =
+            block_in_place(|| Book::stored(&books, genesis, name).map(|book| check(common, &book)));
+        let (file, what) = match checked.map_err(Failure::from) {
+            Ok(Ok(())) => continue,
+            Ok(Err(BookError::Objects(error))) => return Err(error.into()),
+            Ok(Err(BookError::Invalid { object, what })) => (object, what.to_owned()),
+            Ok(Err(error)) => (name.clone(), error.to_string()),
+            Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
+            Err(failure) => return Err(failure),
+        };
         let height = None;
         faults.push(Found { file, height, what });
     }

@@ -1,4 +1,4 @@
-//! The commands for confidential spaces, and the encryption in `submit` and the reading commands.
+//! The commands for confidential spaces, and the options that name a reader.
 //!
 //! All encryption happens in this process, with the key that `--as` or `--key` names. See
 //! `docs/use/confidential.md`.
@@ -8,19 +8,16 @@ pub(super) mod handover;
 mod owed;
 pub(super) mod reading;
 pub(super) mod repair;
-mod sealing;
 pub(super) mod spaces;
 pub(super) mod survey;
 
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use clap::Subcommand;
 use consortium_admin::Cluster;
 
 pub(super) use self::advice::explain;
 use self::reading::ReadAs;
-pub(super) use self::sealing::{LineOrder, Sealing};
 use super::args::Common;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
@@ -30,7 +27,7 @@ use super::records::{key_of, show};
 use super::signing::{self, Signing};
 use super::target::Targets;
 use crate::application::records::Who;
-use crate::client::confidential::{Keyring, PRIVATE, is_possible, is_private};
+use crate::client::confidential::{Keyring, PRIVATE};
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
 
@@ -87,10 +84,10 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
         } => {
             let key = key_of(key, *hex)?;
             let source = ReadSource::of_keys(common, source, true, &key).await?;
-            let reader = reader.required()?.of(common, &source, &key)?;
+            let reader = reader.required()?.of(common, &source, &key).await?;
 
-            let mut file = reader.disclose(&key, *version).await?;
-            source.complete(file.proof_mut()).await?;
+            let file = reader.entries.disclose(&key, *version).await;
+            let file = file.map_err(|error| reader.failure(error))?;
             super::packaged::write_file(proof, file.to_json())?;
 
             say(format!(
@@ -147,20 +144,6 @@ async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
 /// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
 pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
     Ok(Keyring::new(client, Some(super::packaged::keystore()?)))
-}
-
-/// Returns the key under which the ledger stores `key`, which may be a hidden name.
-pub(crate) async fn key_to_forget(
-    targets: &Targets,
-    client: &Client,
-    key: Bytes,
-) -> Result<Bytes, Failure> {
-    let genesis = targets.genesis.as_ref();
-    if !is_private(&key) || genesis.is_none() || !is_possible(genesis) {
-        return Ok(key);
-    }
-
-    Ok(keyring(client)?.key_to_forget(&key).await?)
 }
 
 async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {

@@ -1,5 +1,4 @@
-//! Decrypts what `get`, `list`, `history`, `diff` and `tail` print, for the reader that the user
-//! names. It works the same for members and for archives.
+//! The options that name a reader, and the notes and errors for values that it cannot read.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,29 +7,32 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::explain;
-use crate::api::{self, DetailedEvent, Encoding, Event};
-use crate::application::Application;
-use crate::application::records::{Next, Operation, Query, Records, Version};
+use crate::api::{self, DetailedEvent, Encoding};
+use crate::application::records::{Moment, Query, Range};
 use crate::blocks::{Chance, Genesis};
+use crate::cli::advice;
 use crate::cli::args::Common;
+use crate::cli::closing::listing::closings;
 use crate::cli::failure::Failure;
-use crate::cli::output::{say, short};
+use crate::cli::next_step::{next, on_ledger};
+use crate::cli::output::{say, short, warn};
+use crate::cli::reads::proved::Progress;
 use crate::cli::reads::source::ReadSource;
 use crate::cli::reads::{GetArgs, Printed};
 use crate::cli::records::show;
 use crate::cli::signing::Signing;
-use crate::client::confidential::{
-    ConfidentialError, DisclosureFile, Fetched, Opener, PRIVATE, Pages, Unreadable, is_possible,
-    is_private, private_keys,
-};
-use crate::client::{AgreementEvent, AgreementStep, Page, Proved};
+use crate::client::confidential::{ConfidentialError, PRIVATE, is_private};
+use crate::client::entries::{Content, Entries, Entry, Error, Listing, QueryOptions, Unreadable};
+use crate::client::{Page, Proved};
+use crate::committee::Height;
 use crate::crypto::{PublicKey, SecretKey};
 
 /// How many different notes on unreadable values one command prints.
 const NOTES_MAX: usize = 20;
 /// How many unreadable versions the JSON of one command lists.
 const LISTED_MAX: usize = 10_000;
+
+const USE_BOOKS: &str = "use an archive that `consortium space close` has written for this ledger";
 
 /// The options that name the reader of confidential values.
 #[derive(Clone, Debug, Default, Args)]
@@ -95,26 +97,42 @@ impl ReadAs {
         }
     }
 
-    /// Returns the decrypter for the keys of `source` that begin with `prefix`.
-    pub(crate) fn of<'a>(
+    /// Returns the reader for the keys of `source` that begin with `prefix`. It sees what the
+    /// members have executed by now.
+    pub(crate) async fn of<'a>(
         &self,
         common: &Common,
         source: &'a ReadSource,
         prefix: &[u8],
-    ) -> Result<Decrypter<'a>, Failure> {
-        let secret = self.secret(common, source.genesis(), prefix)?;
-        let genesis = source
-            .genesis()
-            .filter(|genesis| is_possible(Some(genesis)));
+    ) -> Result<EntryReader<'a>, Failure> {
+        let reader = self.of_events(common, source, prefix)?;
+        if let Some(targets) = source.targets() {
+            let progress = Progress::ask(targets).await?;
+            reader.entries.include_executed(progress.executed);
+        }
+        Ok(reader)
+    }
 
-        Ok(Decrypter {
+    /// Like [`ReadAs::of`], but contacts no member, because `tail` can wait for one to start.
+    pub(crate) fn of_events<'a>(
+        &self,
+        common: &Common,
+        source: &'a ReadSource,
+        prefix: &[u8],
+    ) -> Result<EntryReader<'a>, Failure> {
+        let mut reader = EntryReader {
             source,
-            name: secret.as_ref().and(self.name()).map(str::to_owned),
-            opener: genesis.map(|genesis| Opener::new(source, genesis.chain(), secret)),
-            hidden: None,
+            entries: source.entries(),
+            name: None,
             notes: RefCell::default(),
             unreadable: RefCell::default(),
-        })
+        };
+
+        if let Some(secret) = self.secret(common, source.genesis(), prefix)? {
+            reader.entries = reader.entries.read_as(secret);
+            reader.name = self.name().map(str::to_owned);
+        }
+        Ok(reader)
     }
 
     /// Returns whether keys that begin with `prefix` may have to be decrypted or translated.
@@ -123,7 +141,7 @@ impl ReadAs {
     }
 }
 
-/// Reads the current value of `key` for `get`. Returns `None` if it is in no confidential space.
+/// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.
 pub(in crate::cli) async fn get(
     common: &Common,
     key: &Bytes,
@@ -134,14 +152,19 @@ pub(in crate::cli) async fn get(
     }
 
     let source = ReadSource::of_keys(common, &args.source, false, key).await?;
-    let decrypter = args.reader.of(common, &source, key)?;
-    if !decrypter.is_confidential(key).await? {
+    let reader = args.reader.of(common, &source, key).await?;
+    let is_confidential = reader.confidential_prefix(key).await?.is_some();
+    if !is_confidential && reader.public_prefix(key).await? == *key {
         return Ok(None);
     }
 
-    let page = decrypter.only(Query::Get(key.clone(), None)).await?;
+    let mut options = QueryOptions::default();
+    options.is_for_proof = args.proof.is_some();
+    let page = reader.only(key, None, options).await?;
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof).await?;
+    }
+    if is_confidential && args.proof.is_some() {
         say(
             "note: the proof shows only the encrypted value. The command 'disclose' proves its \
              content",
@@ -169,307 +192,138 @@ pub(in crate::cli) async fn get(
     Ok(Some((printed, source.chance().await)))
 }
 
-impl Pages for &ReadSource {
-    type Error = Failure;
-
-    async fn first(&self, query: Query) -> Result<Page, Failure> {
-        ReadSource::first(self, query).await
-    }
-
-    async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
-        ReadSource::next(self, page).await
-    }
-
-    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, Failure> {
-        match self {
-            ReadSource::Members(reader) => {
-                let fetched = Fetched::ask(reader.targets.asks(), key, stand_in).await;
-                fetched.map_err(|error| reader.targets.request_failed(&error))
-            }
-            ReadSource::Archive(archive) => {
-                let envelope = archive.forgettable(key, stand_in)?;
-                Ok(envelope.map_or(Fetched::Absent, Fetched::Envelope))
-            }
-            ReadSource::Book(book) => book.forgettable(key, stand_in),
-        }
-    }
-}
-
-/// Reads pages and events, and decrypts what the named reader may read. Without a reader, it only
-/// keeps hidden names from being sent to the members.
-pub(crate) struct Decrypter<'a> {
-    source: &'a ReadSource,
-    /// `None` if the ledger cannot have confidential spaces, or they cannot be verified.
-    opener: Option<Opener<&'a ReadSource>>,
+/// The entries of a source, as the reader that the user has named sees them.
+pub(crate) struct EntryReader<'a> {
+    pub(crate) source: &'a ReadSource,
+    pub(crate) entries: Entries,
     name: Option<String>,
-    /// The hidden prefix that events must match.
-    hidden: Option<Bytes>,
     notes: RefCell<BTreeSet<String>>,
     unreadable: RefCell<Vec<Value>>,
 }
 
-impl<'a> Decrypter<'a> {
-    /// Returns the first page of `query`. Hidden names have no order on the ledger, so a range of
-    /// them is read completely, and is returned as one page of at most `limit` items.
-    pub(crate) async fn first(&self, query: Query, limit: Option<u64>) -> Result<Page, Failure> {
-        let Some(opener) = &self.opener else {
-            return self.source.first(query).await;
-        };
-
-        if let Query::List(range, _) | Query::Diff(range, ..) = &query
-            && let Some(prefix) = self.hiding(&range.prefix).await?
-        {
-            if self.name.is_some() {
-                return self.whole(opener, query, limit).await;
-            }
-            if prefix != range.prefix {
-                return Err(self.failure(ConfidentialError::NotReader { prefix }));
-            }
-            return self.source.first(query).await;
-        }
-
-        let stored = opener.stored_query(query).await;
-        let page = self
-            .source
-            .first(stored.map_err(|error| self.failure(error))?);
-        self.open(page.await?).await
+impl EntryReader<'_> {
+    /// Reads the first page of `query`.
+    pub(crate) async fn query(
+        &self,
+        query: Query,
+        options: QueryOptions,
+    ) -> Result<Listing, Failure> {
+        let pages = self.entries.query(query, options).await;
+        let pages = pages.map_err(|error| self.failure(error))?;
+        self.source.note_state(pages.page());
+        Ok(pages)
     }
 
-    pub(crate) async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
-        match self.source.next(page).await? {
-            Some(next) => self.open(next).await.map(Some),
-            None => Ok(None),
-        }
-    }
-
-    /// Reads the one version that `query` asks for, and fails if it cannot be decrypted.
-    pub(crate) async fn only(&self, query: Query) -> Result<Page, Failure> {
-        let Some(opener) = &self.opener else {
-            return self.source.first(query).await;
-        };
-        let mut opened = opener
-            .query(query)
-            .await
-            .map_err(|error| self.failure(error))?;
-        if let Some(unreadable) = opened.unreadable.pop() {
-            return Err(self.failure_of(unreadable));
-        }
-
-        let is_erased = |version: &Version| version.is_forgotten && version.value.is_some();
-        let mut private = opened
-            .answer
-            .entries
-            .iter()
-            .filter(|entry| is_private(&entry.key));
-        if let Some(entry) = private.find(|entry| entry.version.as_ref().is_some_and(is_erased)) {
-            let key = entry.key.clone();
-            return Err(self.failure(ConfidentialError::Forgotten { key }));
-        }
-
-        opened.first.answer = opened.answer;
-        Ok(opened.first)
-    }
-
-    /// Returns whether `key` lies in a confidential space.
-    pub(crate) async fn is_confidential(&self, key: &[u8]) -> Result<bool, Failure> {
-        let Some(opener) = &self.opener else {
-            return Ok(false);
-        };
-
-        let space = opener
-            .space(key)
-            .await
-            .map_err(|error| self.failure(error))?;
-        Ok(space.is_some())
-    }
-
-    /// Returns the prefix of the space that contains `prefix`, if that space hides its names.
-    async fn hiding(&self, prefix: &[u8]) -> Result<Option<Bytes>, Failure> {
-        match &self.opener {
-            Some(opener) => opener
-                .hiding(prefix)
-                .await
-                .map_err(|error| self.failure(error)),
-            None => Ok(None),
-        }
-    }
-
-    /// Returns the versions that could not be decrypted, for JSON output.
-    pub(crate) fn unreadable(&self) -> Vec<Value> {
-        self.unreadable.take()
-    }
-
-    pub(crate) async fn disclose(
+    /// Reads the version that `key` has now or had `at` a moment. Fails if it has a value that the
+    /// page cannot show.
+    pub(crate) async fn only(
         &self,
         key: &Bytes,
-        version: Option<u64>,
-    ) -> Result<DisclosureFile, Failure> {
-        let disclosed = match &self.opener {
-            Some(opener) => opener.disclose(key, version).await,
-            None => Err(ConfidentialError::NoSpace { key: key.clone() }),
+        at: Option<Moment>,
+        options: QueryOptions,
+    ) -> Result<Page, Failure> {
+        let pages = self.query(Query::Get(key.clone(), at), options).await?;
+        let Some(entry) = pages.page_entries().first() else {
+            return Ok(pages.page().clone());
         };
-        disclosed.map_err(|error| self.failure(error))
-    }
 
-    /// Replaces the prefix of an event filter with that of its space, if it has a hidden part.
-    pub(crate) async fn hide(&mut self, prefix: &mut Bytes) -> Result<(), Failure> {
-        let Some(whole) = self.hiding(prefix).await?.filter(|whole| *whole != *prefix) else {
-            return Ok(());
+        let is_shown = match &entry.content {
+            Content::Value(_) | Content::Absent | Content::Withheld => true,
+            Content::Unreadable(Unreadable::NotRetained) => true,
+            Content::Unreadable(Unreadable::NoReader) => self.source.genesis().is_none(),
+            Content::Forgotten => options.keeps_digests && !is_private(key),
+            Content::Unreadable(_) | Content::Closed | _ => false,
         };
-        if self.name.is_none() {
-            return Err(self.failure(ConfidentialError::NotReader { prefix: whole }));
+        if !is_shown {
+            return Err(self.no_value(entry).await?);
         }
-
-        self.hidden = Some(std::mem::replace(prefix, whole));
-        Ok(())
+        Ok(pages.page().clone())
     }
 
-    /// Decrypts an event if there is a decrypter. Returns `None` if the event does not match the
-    /// prefix that [`Decrypter::hide`] has kept from the members.
-    pub(crate) async fn event(
-        decrypter: Option<&Self>,
-        detailed: DetailedEvent,
-    ) -> Result<Option<DetailedEvent>, Failure> {
-        match decrypter.filter(|decrypter| decrypter.name.is_some()) {
-            Some(decrypter) => decrypter.open_event(detailed).await,
-            None => Ok(Some(detailed)),
-        }
-    }
-
-    async fn open_event(
+    /// Returns the value that `stored` stands for, which `key` has in the state at `height`.
+    pub(crate) async fn open(
         &self,
-        mut detailed: DetailedEvent,
-    ) -> Result<Option<DetailedEvent>, Failure> {
-        let hidden = self.hidden.as_deref();
-        let records = Records::new();
-        let event = &mut detailed.event;
-        let bytes = match event.operation.as_str() {
-            Some(digits) => hex::decode(digits).ok(),
-            None => records.operation_from_json(&event.operation).ok(),
-        };
-        let bytes = bytes.filter(|bytes| !private_keys(bytes).is_empty());
-        let Some(bytes) = bytes else {
-            return Ok(Some(detailed));
-        };
-        let Some(opener) = self.reader() else {
-            return Ok(Some(detailed));
-        };
-        let Some(sealer) = self.sealer_of(&bytes, event).await? else {
-            return Ok(Some(detailed));
-        };
-
-        let opened = opener.open_partly(&bytes, &sealer).await;
-        let (opened, errors) = opened.map_err(|error| self.failure(error))?;
-        let mut keys = private_keys(&opened).into_iter();
-        if errors.is_empty()
-            && hidden.is_some_and(|prefix| !keys.any(|key| key.starts_with(prefix)))
-        {
-            return Ok(None);
+        key: &Bytes,
+        stored: Bytes,
+        height: Height,
+    ) -> Result<Bytes, Failure> {
+        let entry = self.entries.open(key, &stored, None, height).await;
+        let entry = entry.map_err(|error| self.failure(error))?;
+        if let Content::Value(value) = entry.content {
+            return Ok(value);
         }
+
+        // Nobody has asked to decrypt, and before format 3 a plain value can look like ciphertext.
+        if entry.content == Content::Unreadable(Unreadable::NoReader) {
+            return Ok(stored);
+        }
+        Err(self.no_value(&entry).await?)
+    }
+
+    async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let prefix = self.entries.confidential_prefix(key).await;
+        prefix.map_err(|error| self.failure(error))
+    }
+
+    /// Returns the part of `prefix` that the members may see.
+    pub(crate) async fn public_prefix(&self, prefix: &Bytes) -> Result<Bytes, Failure> {
+        let public = self.entries.public_prefix(prefix).await;
+        public.map_err(|error| self.failure(error))
+    }
+
+    /// Decrypts an event. Returns `None` if it has no key under `prefix`.
+    pub(crate) async fn event(
+        &self,
+        mut event: DetailedEvent,
+        prefix: &[u8],
+    ) -> Result<Option<DetailedEvent>, Failure> {
+        let opened = self.entries.open_event(&mut event, prefix).await;
+        let Some(errors) = opened.map_err(|error| self.failure(error))? else {
+            return Ok(None);
+        };
 
         for error in errors {
-            if let ConfidentialError::Unreadable { key, .. } = &error {
-                self.note(does_not_open(key, detailed.signer.as_deref(), &sealer));
+            if let ConfidentialError::Unreadable { key, signer } = &error {
+                self.note(does_not_open(key, event.signer.as_deref(), signer));
             } else {
-                self.note(self.failure(error).what);
+                self.note(self.failure(Error::Confidential(error)).what);
             }
         }
-
-        event.operation = records.operation_to_json(&opened);
-        let named = DetailedEvent::new(event.clone(), 0, None, &records.keys(&opened));
-        detailed.subject = named.subject;
-        Ok(Some(detailed))
+        Ok(Some(event))
     }
 
-    /// Returns the key that sealed `operation`, the operation of `event`. An acceptance repeats
-    /// what the proposer has sealed. Only the last one names the proposer, so the others can be
-    /// opened only while the ledger keeps the agreement.
-    async fn sealer_of(
-        &self,
-        operation: &[u8],
-        event: &Event,
-    ) -> Result<Option<PublicKey>, Failure> {
-        let Ok(Operation::Accept(id, _)) = Operation::from_bytes(operation) else {
-            return Ok(Some(event.client));
-        };
+    /// Says which values on the current page of `pages` were asked for and could not be read. This
+    /// fails no command, because one writer must not be able to block the export of a whole space.
+    pub(crate) fn report(&self, pages: &Listing) {
+        for entry in pages.page_entries() {
+            let Some(Failure { what, .. }) = self.why_unreadable(entry) else {
+                continue;
+            };
 
-        if let Some(AgreementStep::Executed { proposer, .. }) =
-            AgreementEvent::of(event).map(|event| event.step)
-        {
-            return Ok(Some(proposer));
-        }
-
-        let page = self.source.first(Query::Agreement(id)).await?;
-        Ok(page
-            .answer
-            .agreements
-            .first()
-            .map(|agreement| agreement.proposer.client))
-    }
-
-    fn reader(&self) -> Option<&Opener<&'a ReadSource>> {
-        match self.name {
-            Some(_) => self.opener.as_ref(),
-            None => None,
-        }
-    }
-
-    async fn open(&self, mut page: Page) -> Result<Page, Failure> {
-        if let Some(opener) = self.reader() {
-            let unreadable = opener.open_answer(&mut page.answer).await;
-            self.report(unreadable.map_err(|error| self.failure(error))?);
-        }
-        Ok(page)
-    }
-
-    async fn whole(
-        &self,
-        opener: &Opener<&ReadSource>,
-        query: Query,
-        limit: Option<u64>,
-    ) -> Result<Page, Failure> {
-        let opened = opener
-            .query(query)
-            .await
-            .map_err(|error| self.failure(error))?;
-        let mut page = opened.first;
-        let mut answer = opened.answer;
-
-        let limit = limit.map_or(usize::MAX, |limit| limit as usize);
-        let entry = answer.entries.get(limit).map(|entry| &entry.key);
-        let next = entry.or(answer
-            .differences
-            .get(limit)
-            .map(|difference| &difference.key));
-        answer.next = next.cloned().map(Next::Key);
-        answer.entries.truncate(limit);
-        answer.differences.truncate(limit);
-
-        page.answer = answer;
-        self.report(opened.unreadable);
-        Ok(page)
-    }
-
-    fn report(&self, all: Vec<Unreadable<Failure>>) {
-        for unreadable in all {
-            let (key, encoding) = Encoding::write(&unreadable.key);
-            let mut item = json!({
-                "key": key,
-                "encoding": encoding,
-                "version": unreadable.version,
-                "client": unreadable.client,
-                "signer": unreadable.signer,
-            });
-
-            let what = self.failure_of(unreadable).what;
-            item["error"] = what.clone().into();
-            self.note(what);
-
+            let (key, encoding) = Encoding::write(&entry.key);
             let mut listed = self.unreadable.borrow_mut();
             if listed.len() < LISTED_MAX {
-                listed.push(item);
+                listed.push(json!({
+                    "key": key,
+                    "encoding": encoding,
+                    "version": entry.version,
+                    "client": entry.client,
+                    "signer": signer_of(entry),
+                    "error": what,
+                }));
+            }
+
+            if is_private(&entry.key) {
+                self.note(what);
+            } else {
+                warn(&what);
             }
         }
+    }
+
+    /// Returns the versions that could not be read, for JSON output.
+    pub(crate) fn unreadable(&self) -> Vec<Value> {
+        self.unreadable.take()
     }
 
     /// Prints why a value stays encrypted, unless the same reason has been given.
@@ -481,26 +335,105 @@ impl<'a> Decrypter<'a> {
         }
     }
 
-    fn failure_of(&self, unreadable: Unreadable<Failure>) -> Failure {
-        let is_signers_fault = matches!(unreadable.error, ConfidentialError::Unreadable { .. });
-        let mut failure = self.failure(unreadable.error);
-        if is_signers_fault {
-            let signer = unreadable.signer.as_deref();
-            let key = &unreadable.client;
-            failure.what = does_not_open(&unreadable.key, signer, key);
+    /// Explains why a command that needs the value of `entry` cannot have it.
+    async fn no_value(&self, entry: &Entry) -> Result<Failure, Failure> {
+        if entry.content == Content::Unreadable(Unreadable::NoReader) {
+            let key = entry.key.clone();
+            let error = match self.confidential_prefix(&key).await? {
+                Some(prefix) => ConfidentialError::NotReader { prefix },
+                None => ConfidentialError::NoSpace { key },
+            };
+            return Ok(self.failure(Error::Confidential(error)));
         }
-        failure
+
+        if entry.content == Content::Closed {
+            let range = Range::of(entry.stored_key.clone());
+            if let Some(closing) = closings(self.source, range).await?.first() {
+                let what = format!(
+                    "the values under {} are closed",
+                    show::text(&closing.prefix)
+                );
+                return Ok(Failure::refused(what, USE_BOOKS));
+            }
+        }
+
+        let what = format!("the value of {} was forgotten", show::text(&entry.key));
+        let next = match self.source.targets() {
+            Some(_) => next![
+                on_ledger("history KEY"),
+                " still shows who wrote the key and when"
+            ],
+            None => "the command 'history' still shows who wrote the key and when".into(),
+        };
+        Ok(self
+            .why_unreadable(entry)
+            .unwrap_or(Failure::refused(what, next)))
     }
 
-    fn failure(&self, error: ConfidentialError<Failure>) -> Failure {
-        let is_unnamed =
-            self.name.is_none() && matches!(error, ConfidentialError::NotReader { .. });
-        let mut failure = explain(error, self.name.as_deref());
+    /// Returns the failure for an entry whose value was looked for in vain.
+    fn why_unreadable(&self, entry: &Entry) -> Option<Failure> {
+        match &entry.content {
+            Content::Unreadable(Unreadable::Encrypted(error)) => {
+                let mut failure = self.failure(Error::Confidential((**error).clone()));
+                if let ConfidentialError::Unreadable { signer, .. } = &**error {
+                    failure.what = does_not_open(&entry.key, signer_of(entry).as_deref(), signer);
+                }
+                Some(failure)
+            }
+            Content::Unreadable(Unreadable::Undelivered) => Some(self.undelivered(entry)),
+            Content::Closed => {
+                let what = format!("the value of {} is closed", show::text(&entry.key));
+                Some(Failure::refused(what, USE_BOOKS))
+            }
+            Content::Value(_)
+            | Content::Absent
+            | Content::Forgotten
+            | Content::Unreadable(_)
+            | Content::Withheld
+            | _ => None,
+        }
+    }
+
+    fn undelivered(&self, entry: &Entry) -> Failure {
+        if is_private(&entry.key) {
+            let key = entry.stored_key.clone();
+            return self.failure(Error::Confidential(ConfidentialError::Undelivered { key }));
+        }
+
+        let key = show::text(&entry.key);
+        let not_archived = format!("the archive does not have the forgettable value of {key}");
+        match self.source {
+            ReadSource::Members(_) => Failure::refused(
+                format!("none of the contacted members has the value of {key} yet"),
+                "try again, or list more members with --api. If the write was interrupted, its \
+                 author must repeat it",
+            ),
+            ReadSource::Archive(..) => Failure::refused(
+                not_archived,
+                "add the newest values with `consortium archive URL --dir MEMBER_DIR`",
+            ),
+            ReadSource::Book(_) => Failure::refused(not_archived, "try another member's archive"),
+        }
+    }
+
+    pub(crate) fn failure(&self, error: Error) -> Failure {
+        let is_unnamed = self.name.is_none()
+            && matches!(
+                error,
+                Error::Confidential(ConfidentialError::NotReader { .. })
+            );
+
+        let mut failure = advice::of_entries(error, self.source.targets(), self.name.as_deref());
         if is_unnamed {
             "this space is confidential, and no reader was named".clone_into(&mut failure.what);
         }
         failure
     }
+}
+
+/// Returns the names of all who signed `entry`, as the ledger writes them.
+fn signer_of(entry: &Entry) -> Option<String> {
+    (!entry.signers.is_empty()).then(|| entry.signers.join(","))
 }
 
 fn does_not_open(key: &[u8], signer: Option<&str>, client: &PublicKey) -> String {

@@ -7,18 +7,17 @@ use clap::Args;
 use consortium_documents::Document;
 
 use super::{acceptance, print, store};
-use crate::application::records::{Moment, Query, Version, digest_in};
+use crate::application::records::{Moment, Version};
 use crate::cli::agreements;
 use crate::cli::args::Common;
-use crate::cli::confidential::reading::{Decrypter, ReadAs};
+use crate::cli::confidential::reading::{EntryReader, ReadAs};
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
 use crate::cli::packaged;
 use crate::cli::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::records::show;
-use crate::cli::verify::attachment;
-use crate::client::Page;
+use crate::client::entries::QueryOptions;
 use crate::crypto::Digest;
 
 #[derive(Debug, Args)]
@@ -104,8 +103,8 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
 
     let key = Bytes::from(args.key.clone().unwrap_or_default());
     let source = ReadSource::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
-    let pages = args.reader.of(common, &source, &key)?;
-    let page = pages.only(Query::Get(key.clone(), args.at)).await?;
+    let reader = args.reader.of(common, &source, &key).await?;
+    let page = reader.only(&key, args.at, QueryOptions::default()).await?;
 
     let lacking = |what: &str| {
         let next = next!["see what the key has held with ", on_ledger("history KEY")];
@@ -116,21 +115,17 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
         .entries
         .first()
         .and_then(|entry| entry.version.as_ref());
-    let Some((version, held)) = version.and_then(|version| Some((version, version.value.clone()?)))
+    let Some((version, value)) =
+        version.and_then(|version| Some((version, version.value.clone()?)))
     else {
         return Err(lacking("has no value"));
     };
 
-    let value = if pages.is_confidential(&key).await? {
-        held
-    } else {
-        source.reveal(&key, page.height, held).await?
-    };
     let document = Document::from_json(&value).ok_or_else(|| lacking("is not a document"))?;
 
     args.download(common, &document)?;
     if let Some(path) = &args.proof {
-        write_proof(path, &source, &pages, &page, &key, version).await?;
+        write_proof(path, &reader, &key, args.at, version).await?;
     }
     print(common, &document, version.height)
 }
@@ -138,34 +133,24 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
 /// Writes a proof that shows the document's value, even if the ledger has it only in a hidden form.
 async fn write_proof(
     path: &Path,
-    source: &ReadSource,
-    pages: &Decrypter<'_>,
-    page: &Page,
+    reader: &EntryReader<'_>,
     key: &Bytes,
+    at: Option<Moment>,
     version: &Version,
 ) -> Result<(), Failure> {
-    let held = version.value.as_deref().unwrap_or_default();
-    let text = if pages.is_confidential(key).await? {
-        let mut file = pages.disclose(key, Some(version.number)).await?;
-        source.complete(file.proof_mut()).await?;
-        file.to_json()
-    } else if digest_in(held).is_some() {
-        let ReadSource::Members(reader) = source else {
-            let what = "the proof of a forgettable document needs a running member";
-            return Err(Failure::usage(what, "omit --archive or --proof"));
-        };
+    let entries = at.map_or_else(|| reader.entries.clone(), |at| reader.entries.at(at));
+    let proved = entries.prove(key).await;
+    let proved = proved.map_err(|error| reader.failure(error))?;
+    if proved.entry.version != Some(version.number) {
+        let what = "the document has just been replaced";
+        return Err(Failure::refused(what, "repeat the command"));
+    }
 
-        let salted = reader.targets.asks().forgettable_with_salt(key, held).await;
-        let salted = salted.map_err(|error| reader.targets.request_failed(&error))?;
-        let gone = || Failure::refused("the document has just been forgotten", "");
-        let (salt, value) = salted.ok_or_else(gone)?;
-        let text = attachment::proof_text(&page.proof, &reader.targets).await?;
-        attachment::attach(&text, &[&salt[..], &value].concat())
-    } else {
-        return source.write_proof(path, &page.proof).await;
-    };
+    packaged::write_file(path, proved.file)?;
+    if !proved.reveals_secret {
+        return Ok(());
+    }
 
-    packaged::write_file(path, text)?;
     say(format!(
         "note: anyone who has {} can read the document's name, and decrypt it from the store",
         path.display()

@@ -11,11 +11,11 @@ use crate::application::kv;
 use crate::application::records::{Transaction, Who};
 use crate::cli::agreements::{self, Proposer, lifetime, party};
 use crate::cli::args::Common;
-use crate::cli::confidential::Sealing;
 use crate::cli::failure::Failure;
 use crate::cli::rejection::judge;
 use crate::cli::signing::{NearMiss, Signing};
 use crate::cli::target::Targets;
+use crate::cli::writer::Writer;
 use crate::client::Options;
 
 #[derive(Debug, Args)]
@@ -79,8 +79,8 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
         };
         proposer.connect(common, &trial).await?
     };
-    let sealing = Sealing::new(&targets, &client, &args.signing);
-    sealing.sealed(trial).await?;
+    let writer = Writer::new(&targets, &client, &args.signing);
+    writer.seal_for_dry_run(trial).await?;
 
     let document = match &args.store {
         Some(url) => store::upload(common, &args.path, url)?,
@@ -88,8 +88,8 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
     };
 
     let operation = args.operation(&document.to_json())?;
-    let spaces = client.inspect(&operation).await?;
-    let submitted = sealing.submit(&spaces, None, operation.clone(), Wait::Durable);
+    let checked = writer.check(operation.clone()).await?;
+    let submitted = writer.submit(&checked, None, Wait::Durable);
     let submitted = submitted.await?;
 
     let is_rejected = submitted

@@ -19,7 +19,6 @@ use crate::cli::dev::Signals;
 use crate::cli::failure::Failure;
 use crate::cli::outcome::{Kind, describe};
 use crate::cli::rejection::rejection;
-use crate::client::confidential::private_keys;
 
 /// Half of the scattered changes that the bound on one operation's work allows.
 const BATCH_ROWS_MAX: usize = 128;
@@ -200,17 +199,15 @@ impl Import<'_> {
     ) -> Result<Option<Outcome>, Failure> {
         let client = self.client.without_lookups();
         let result = if mode == Mode::Try {
-            let sealed = self.sealing.sealed(operation.clone()).await?;
+            let sealed = self.writer.seal_for_dry_run(operation.clone()).await?;
             Some(client.dry_run(&sealed).await?.result)
         } else {
-            let spaces = self.client.inspect(operation).await?;
-            let operation = operation.clone();
-            if private_keys(&operation).is_empty() {
-                client.submit_repeatably(&spaces, operation).await?.result
-            } else {
-                let submitted = self.sealing.submit(&spaces, None, operation, Wait::Durable);
-                submitted.await?.result
-            }
+            let checked = self.writer.check(operation.clone()).await?;
+            let checked = checked.with_repeatable_salts();
+            self.writer
+                .submit(&checked, None, Wait::Durable)
+                .await?
+                .result
         };
 
         Ok(result.filter(|outcome| outcome.code != 0))

@@ -25,11 +25,12 @@ use consortium_sheets::{Encoding, Entry, Kind, Locale, Options, Reader, Sorter, 
 use self::batches::Mode;
 use self::report::Report;
 use super::args::Common;
-use super::confidential::{self, Sealing};
+use super::confidential;
 use super::failure::{Failure, SIZE_LIMIT};
 use super::output::say;
 use super::signing::{NearMiss, Signing};
 use super::target::Targets;
+use super::writer::Writer;
 use crate::application::kv::KEY_BYTES_MAX;
 use crate::application::{Service, offers};
 use crate::blocks::Parameters;
@@ -136,7 +137,7 @@ struct Import<'a> {
     args: &'a ImportArgs,
     targets: Targets,
     client: Client,
-    sealing: Sealing,
+    writer: Writer,
     /// A failure is reported only when a key needs the keyring.
     keyring: Result<Keyring, Failure>,
     operation_bytes_max: usize,
@@ -234,7 +235,7 @@ impl<'a> Import<'a> {
         Ok(Self {
             args,
             // Each batch is inspected before it is passed on.
-            sealing: Sealing::new(&targets, &client.without_lookups(), &args.signing),
+            writer: Writer::new(&targets, &client.without_lookups(), &args.signing),
             keyring: keyring.and_then(|_| confidential::keyring(&client)),
             operation_bytes_max: parameters.transaction_bytes_max as usize,
             client,

@@ -19,8 +19,8 @@ use super::super::args::{self, Common};
 use super::super::failure::Failure;
 use super::super::on_runtime;
 use super::super::output::say;
+use super::super::reads::source::genesis_for_archive;
 use super::super::target::Targets;
-use super::super::verify::trusted_genesis;
 use super::lookup::{self, Matches, ambiguous, is_like_id, starts_id};
 use crate::committee::MemberId;
 
@@ -70,7 +70,9 @@ fn reads_archive(arguments: &[OsString]) -> bool {
 
 /// Returns the founders, which are the only members that are known before an archive is read.
 fn founders(common: &Common) -> Result<Matches, Failure> {
-    let founders = read_genesis(trusted_genesis(common)?)?.founders.into_iter();
+    let founders = read_genesis(&genesis_for_archive(common)?)?
+        .founders
+        .into_iter();
     Ok(founders
         .map(|founder| (MemberId::of(&founder.identity), founder.name))
         .collect())

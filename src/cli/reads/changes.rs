@@ -3,15 +3,16 @@
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::proved;
 use crate::blocks::time;
+use crate::cli::advice;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, or_dash, say, short};
 use crate::cli::records::show::text;
 use crate::cli::spreadsheet::{Separator, Sheet};
 use crate::cli::target::Targets;
 use crate::client::AskError;
-use crate::client::feed::{Change, Feed};
+use crate::client::entries::Follower;
+use crate::client::feed::Change;
 
 const CSV_HEADINGS: [&str; 9] = [
     "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
@@ -20,7 +21,7 @@ const CSV_HEADINGS: [&str; 9] = [
 /// Prints the changes of the transactions below the sequence number `end`, or all future ones too.
 pub(super) async fn print(
     targets: &Targets,
-    mut feed: Feed,
+    mut feed: Follower,
     end: Option<u64>,
     output: Output,
     separator: Separator,
@@ -37,10 +38,11 @@ pub(super) async fn print(
             None => feed.step().await,
             Some(_) => match timeout(targets.limit, feed.step()).await {
                 Ok(step) => step,
-                Err(_) => Err(feed.trouble().cloned().unwrap_or(AskError::Silent)),
+                Err(_) => Err(feed.trouble().cloned().unwrap_or(AskError::Silent).into()),
             },
         };
-        let Some(change) = step.map_err(|error| proved::failure(targets, &error))? else {
+        let step = step.map_err(|error| advice::of_entries(error, Some(targets), None));
+        let Some(change) = step? else {
             continue;
         };
 

@@ -18,8 +18,10 @@ mod tail;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
+use tokio::task::block_in_place;
 
 pub(super) use self::agreed::agreed;
 use self::proved::Progress;
@@ -38,7 +40,8 @@ use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::records::{Moment, Query};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::client::{Api, AskError};
+use crate::client::entries::StoredForm;
+use crate::client::{Api, AskError, Shown, check_proof};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
@@ -150,7 +153,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
 /// Reads `key` from the members. Also returns the error probability of finality for JSON output.
 async fn of_members(
     common: &Common,
-    key: &[u8],
+    key: &Bytes,
     args: &GetArgs,
 ) -> Result<(Printed, Option<Chance>), Failure> {
     let targets = Targets::find(common)?;
@@ -161,7 +164,22 @@ async fn of_members(
     } else {
         plain(&targets, key, args).await?
     };
-    printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
+
+    // The members are asked about the spaces only if the value may stand for another one.
+    let value = &mut printed.value;
+    let stored = value
+        .value
+        .as_deref()
+        .and_then(|text| value.encoding.read(text));
+    if let Some(stored) = stored.filter(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
+        let source = ReadSource::find(common, &args.source, false).await?;
+        let reader = args.reader.of(common, &source, key).await?;
+        let opened = reader.open(key, stored.into(), value.height).await?;
+
+        let (text, encoding) = Encoding::write(&opened);
+        value.value = Some(text);
+        value.encoding = encoding;
+    }
 
     if Output::new(common).is_json() {
         return Ok((printed, error_probability::current(&targets).await));
@@ -172,24 +190,26 @@ async fn of_members(
 /// Like [`of_members`], for an archive.
 async fn of_archive(
     common: &Common,
-    key: &[u8],
+    key: &Bytes,
     args: &GetArgs,
 ) -> Result<(Printed, Option<Chance>), Failure> {
     let source = ReadSource::of_keys(common, &args.source, true, key).await?;
     let mut in_map = None;
-    if let ReadSource::Archive(archive) = &source {
-        in_map = archive.value(key)?;
+    if let ReadSource::Archive(archive, _) = &source {
+        in_map = block_in_place(|| archive.prove_value(key))?;
     }
-    let (proof, mut value) = match in_map {
-        Some(found) => found,
-        None => {
-            let mut page = source.first(Query::Get(key.to_vec().into(), None)).await?;
-            let value = page
-                .answer
-                .entries
-                .pop()
-                .and_then(|entry| entry.version?.value);
-            (page.proof, value)
+
+    let (proof, mut value) = match (in_map, source.genesis()) {
+        (Some(proof), Some(genesis)) => {
+            let Shown::State { value, .. } = check_proof(&proof, genesis)? else {
+                unreachable!("the proof of a value must show a state");
+            };
+            (proof, value)
+        }
+        (None, _) | (_, None) => {
+            let mut page = source.first(Query::Get(key.clone(), None)).await?;
+            let entry = page.answer.entries.pop();
+            (page.proof, entry.and_then(|entry| entry.version?.value))
         }
     };
 
@@ -198,8 +218,9 @@ async fn of_archive(
     if let Some(path) = &args.proof {
         source.write_proof(path, &proof).await?;
     }
-    if let Some(held) = value {
-        value = Some(source.reveal(key, height, held).await?);
+    if let Some(stored) = value.take_if(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
+        let reader = args.reader.of(common, &source, key).await?;
+        value = Some(reader.open(key, stored, height).await?);
     }
 
     let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(10);
 /// How far the members report that they have executed the chain.
 pub(crate) struct Progress {
     /// At least one correct member has executed this many transactions.
-    executed: u64,
+    pub(crate) executed: u64,
     /// At least one correct member has reached this height.
     pub(super) height: Height,
     /// True if a majority of the members responded and none of them has a block after genesis.

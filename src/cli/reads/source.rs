@@ -1,9 +1,13 @@
-//! Selects where a reading command gets its verified pages: from the members or from an archive.
+//! Turns the options of a reading command into its source, which is the members or an archive.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use clap::Args;
+use consortium_admin::Cluster;
+use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
+use consortium_offline::Book;
+use tokio::task::block_in_place;
 
 use super::archive::Archive;
 use super::proved;
@@ -11,18 +15,23 @@ use crate::application::records::Query;
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, time};
 use crate::cli::args::Common;
-use crate::cli::closing::book::Book;
+use crate::cli::error_probability;
 use crate::cli::failure::Failure;
 use crate::cli::output::say;
 use crate::cli::records::read::Reader;
-use crate::cli::{error_probability, forgettable};
+use crate::cli::records::show;
+use crate::cli::target::Targets;
 use crate::client::Page;
-use crate::committee::Height;
+use crate::client::entries::Entries;
+
+/// The advice for a key or a prefix that no query accepts.
+pub(crate) const KEY_LIMITS: &str =
+    "a key must have 1 to 1024 bytes, and a prefix at most 1024 bytes";
 
 /// The option with which a command reads an archive.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ArchiveOption {
-    /// Read this archive instead of asking the members. Needs --genesis.
+    /// Read this archive instead of asking the members. Needs --genesis or --dir.
     // `CONSORTIUM_ARCHIVE` is often set for `verify` and `restore`, and must not make reads stale.
     #[arg(long, value_name = "URL", env = "CONSORTIUM_READ_ARCHIVE")]
     pub(crate) archive: Option<String>,
@@ -31,9 +40,10 @@ pub(crate) struct ArchiveOption {
 /// The members or the archive that a command reads.
 pub(crate) enum ReadSource {
     Members(Box<Reader>),
-    Archive(Box<Archive>),
+    /// An archive whose blocks have been executed, with the error probability of its finality.
+    Archive(Arc<consortium_offline::Archive>, Option<Chance>),
     /// One closed prefix in an archive.
-    Book(Box<Book>),
+    Book(Arc<Book>),
 }
 
 impl ReadSource {
@@ -45,7 +55,7 @@ impl ReadSource {
         is_certified: bool,
     ) -> Result<Self, Failure> {
         Ok(match &from.archive {
-            Some(url) => Self::Archive(Box::new(Archive::at_end(common, url)?)),
+            Some(url) => Archive::at_end(common, url)?.into_source(),
             None => Self::Members(Box::new(Reader::find(common, is_certified).await?)),
         })
     }
@@ -58,11 +68,12 @@ impl ReadSource {
         is_certified: bool,
         prefix: &[u8],
     ) -> Result<Self, Failure> {
-        if let Some(url) = &from.archive
-            && !prefix.is_empty()
-            && let Some(book) = Book::covering(common, url, prefix)?
-        {
-            return Ok(Self::Book(Box::new(book)));
+        if let Some(url) = &from.archive {
+            let archive = open_archive(common, url)?;
+            if let Some(book) = block_in_place(|| archive.book_of(prefix))? {
+                note_book(&book);
+                return Ok(Self::Book(book));
+            }
         }
 
         Self::find(common, from, is_certified).await
@@ -72,46 +83,60 @@ impl ReadSource {
     pub(crate) fn genesis(&self) -> Option<&Genesis> {
         match self {
             Self::Members(reader) => reader.targets.genesis.as_ref(),
-            Self::Archive(archive) => Some(&archive.genesis),
+            Self::Archive(archive, _) => Some(archive.genesis()),
             Self::Book(book) => Some(&book.genesis),
         }
     }
 
-    /// Returns the first page of `query`, from the newest state.
+    /// Returns the members, unless this is an archive.
+    pub(crate) fn targets(&self) -> Option<&Targets> {
+        match self {
+            Self::Members(reader) => Some(&reader.targets),
+            Self::Archive(..) | Self::Book(_) => None,
+        }
+    }
+
+    /// Returns the entries of this source, without a reader's key.
+    pub(crate) fn entries(&self) -> Entries {
+        match self {
+            Self::Members(reader) => reader.targets.asks().entries(&reader.rules),
+            Self::Archive(archive, _) => Entries::of_source(archive.clone()),
+            Self::Book(book) => Entries::of_source(book.clone()),
+        }
+    }
+
+    /// Returns the first page of `query` as the ledger stores it, from the newest state.
     pub(crate) async fn first(&self, query: Query) -> Result<Page, Failure> {
+        encode(&query)?;
         match self {
             Self::Members(reader) => reader.first(query).await,
-            Self::Archive(archive) => archive.page(&query).inspect(note_future),
-            Self::Book(book) => book.page(&query),
+            Self::Archive(archive, _) => {
+                Ok(block_in_place(|| archive.query(&query)).inspect(note_future)?)
+            }
+            Self::Book(book) => Ok(block_in_place(|| book.query(&query))?),
         }
     }
 
     /// Returns the page after `page`, from the same state.
     pub(crate) async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
-        match self {
-            Self::Members(reader) => {
-                let next = reader.targets.asks().next_page(page, &reader.rules).await;
-                next.map_err(|error| proved::failure(&reader.targets, &error))
-            }
-            Self::Archive(archive) => after(page, |query| archive.page(query)),
-            Self::Book(book) => after(page, |query| book.page(query)),
+        if let Self::Members(reader) = self {
+            let next = reader.targets.asks().next_page(page, &reader.rules).await;
+            return next.map_err(|error| proved::failure(&reader.targets, &error));
+        }
+
+        match page.query.after(&page.answer) {
+            Some(query) => self.first(query).await.map(Some),
+            None => Ok(None),
         }
     }
 
-    /// Returns the actual value of `key` at `height`, given the bytes `held` that the ledger
-    /// stores. The two differ only in a forgettable space.
-    pub(crate) async fn reveal(
-        &self,
-        key: &[u8],
-        height: Height,
-        held: Bytes,
-    ) -> Result<Bytes, Failure> {
-        match self {
-            Self::Members(reader) => {
-                forgettable::bytes_of(&reader.targets, key, height, held).await
-            }
-            Self::Archive(archive) => archive.reveal(key, held),
-            Self::Book(book) => book.reveal(key, held),
+    /// Says so if the first `page` of an answer may be out of date, or is about the future.
+    pub(crate) fn note_state(&self, page: &Page) {
+        if let Some(targets) = self.targets() {
+            proved::note_stale(targets, page.height, page.stale_for);
+        }
+        if !matches!(self, Self::Book(_)) {
+            note_future(page);
         }
     }
 
@@ -119,43 +144,74 @@ impl ReadSource {
     pub(crate) async fn chance(&self) -> Option<Chance> {
         match self {
             Self::Members(reader) => error_probability::current(&reader.targets).await,
-            Self::Archive(archive) => archive.chance(),
-            Self::Book(book) => book.chance(),
+            Self::Archive(_, chance) => *chance,
+            Self::Book(book) => {
+                let members = Proof::State(book.anchor.clone()).members_count(&book.genesis);
+                error_probability::for_members(&book.genesis, members).ok()?
+            }
         }
     }
 
     /// Writes `proof` to `path`.
     pub(crate) async fn write_proof(&self, path: &Path, proof: &Proof) -> Result<(), Failure> {
         let mut proof = proof.clone();
-        self.complete(&mut proof).await?;
-        error_probability::write_proof_of(path, &proof, self.genesis())
-    }
-
-    /// Adds the committee changes since genesis to a proof that is about to be saved.
-    pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
-        match self {
-            Self::Members(reader) => reader.targets.complete(proof).await,
-            Self::Archive(_) | Self::Book(_) => Ok(()),
+        if let Some(targets) = self.targets() {
+            targets.complete(&mut proof).await?;
         }
+        error_probability::write_proof_of(path, &proof, self.genesis())
     }
 }
 
-/// Runs the query for the page after `page`, if there is one.
-fn after(
-    page: &Page,
-    read: impl FnOnce(&Query) -> Result<Page, Failure>,
-) -> Result<Option<Page>, Failure> {
-    page.query
-        .after(&page.answer)
-        .as_ref()
-        .map(read)
-        .transpose()
+/// Opens the archive at `url`, without reading any of it.
+pub(super) fn open_archive(
+    common: &Common,
+    url: &str,
+) -> Result<consortium_offline::Archive, Failure> {
+    let file = genesis_for_archive(common)?;
+    let genesis = read_genesis(&file)?;
+    Ok(block_in_place(|| {
+        consortium_offline::Archive::open(url, genesis, &file)
+    })?)
+}
+
+/// Returns the genesis file against which an archive is read. It is the one that the command would
+/// use with the members, because the archive's own copy cannot be trusted.
+pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
+    if let Some(file) = &common.genesis {
+        return Ok(file.clone());
+    }
+
+    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let beside = dir.join("genesis.json");
+    match Cluster::read(dir)? {
+        Some(cluster) if cluster.genesis.exists() => Ok(cluster.genesis),
+        // The path in `cluster.json` is stale if the directory was moved.
+        Some(_) => Ok(beside),
+        None if has_settings(dir) => Ok(genesis_file(dir)?),
+        None if common.dir.is_some() && beside.exists() => Ok(beside),
+        None => Err(Failure::usage(
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust, or --dir \
+             with the directory of one of its members",
+        )),
+    }
+}
+
+fn note_book(book: &Book) {
+    let header = &book.anchor.header;
+    let prefix = show::text(&book.closing.prefix);
+    let height = header.height;
+    let time = time::write(header.timestamp_us);
+    say(format!(
+        "note: these are the closed books of {prefix}, certified in block {height} ({time})"
+    ));
 }
 
 /// Encodes `query`, or fails if the user's key or prefix is too long.
 pub(crate) fn encode(query: &Query) -> Result<Vec<u8>, Failure> {
-    let next = "a key must have 1 to 1024 bytes, and a prefix at most 1024 bytes";
-    query.to_bytes().map_err(|why| Failure::usage(why, next))
+    query
+        .to_bytes()
+        .map_err(|why| Failure::usage(why, KEY_LIMITS))
 }
 
 /// Prints a note if the query of `page` asks about a time after the state that was read.

@@ -13,8 +13,9 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 
+use super::super::advice;
 use super::super::args::Common;
-use super::super::confidential::reading::{Decrypter, ReadAs};
+use super::super::confidential::reading::ReadAs;
 use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::member::lookup::is_like_id;
@@ -51,6 +52,10 @@ pub(crate) struct TailArgs {
     /// position of a change, and without --follow it defaults to the oldest retained one.
     #[arg(long, conflicts_with_all = ["signer", "party", "format", "proof", "archive"])]
     changes: bool,
+    /// With --changes, show forgettable values instead of their digests. 'forget' cannot erase the
+    /// output.
+    #[arg(long, requires = "changes")]
+    reveal: bool,
     /// Keep waiting for new transactions.
     #[arg(long, conflicts_with = "archive")]
     follow: bool,
@@ -145,18 +150,27 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     };
 
     let mut source = None;
-    let mut decrypter = None;
+    let mut reader = None;
     if args.reader.concerns(&prefix) {
         let source = source.insert(ReadSource::find(common, &args.source, false).await?);
-        decrypter = Some(args.reader.of(common, source, &prefix)?);
+        reader = Some(args.reader.of_events(common, source, &prefix)?);
     }
 
-    let mut filter = EventFilter::new(prefix, args.signer.clone());
+    // The members must not see a hidden name, so the rest of the prefix is compared here.
+    let mut filter = EventFilter::new(prefix.clone(), args.signer.clone());
     filter.party.clone_from(&args.party);
-    if let Some(decrypter) = &mut decrypter {
-        decrypter.hide(&mut filter.prefix).await?;
+    if let Some(reader) = &reader {
+        filter.prefix = reader.public_prefix(&prefix).await?;
     }
-    let decrypt = async |event| Decrypter::event(decrypter.as_ref(), event).await;
+    let unfiltered = if filter.prefix == prefix {
+        &[]
+    } else {
+        &prefix[..]
+    };
+    let decrypt = async |event| match &reader {
+        Some(reader) => reader.event(event, unfiltered).await,
+        None => Ok(Some(event)),
+    };
 
     if let Some(url) = &args.source.archive {
         // With a filter, the last matches can be anywhere in the archive.
@@ -269,12 +283,18 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
     };
 
     let secret = args.reader.secret(common, Some(genesis), &prefix)?;
-    let mut feed = targets.asks().changes(prefix, from, targets.trust()?)?;
+    let mut entries = targets.asks().entries(targets.trust()?);
     if let Some(secret) = secret {
-        feed = feed.read_as(secret);
+        entries = entries.read_as(secret);
     }
 
-    changes::print(&targets, feed, end, Output::new(common), args.separator).await
+    let follower = entries.follow(prefix, from);
+    let mut follower = follower.map_err(|error| advice::of_entries(error, Some(&targets), None))?;
+    if args.reveal {
+        follower = follower.reveal();
+    }
+
+    changes::print(&targets, follower, end, Output::new(common), args.separator).await
 }
 
 /// Prints the events of an archive while it executes the archive's blocks.

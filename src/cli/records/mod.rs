@@ -40,6 +40,9 @@ pub(crate) enum RecordsCommand {
         /// List the entries as of this block height or time (UTC unless it has an offset).
         #[arg(long, value_name = "HEIGHT|TIME")]
         at: Option<Moment>,
+        /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
+        #[arg(long)]
+        reveal: bool,
         #[command(flatten)]
         how: Reading,
         #[command(flatten)]
@@ -56,6 +59,9 @@ pub(crate) enum RecordsCommand {
         /// Show only the versions up to this block height or time.
         #[arg(long, value_name = "HEIGHT|TIME")]
         at: Option<Moment>,
+        /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
+        #[arg(long)]
+        reveal: bool,
         #[command(flatten)]
         how: Reading,
         #[command(flatten)]
@@ -170,19 +176,24 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
             prefix,
             from,
             at,
+            reveal,
             how,
             reader,
         } => {
             let query = Query::List(how.range(prefix, from.as_deref())?, *at);
-            read::print(common, query, how, reader).await
+            read::print(common, query, how, reader, *reveal).await
         }
         RecordsCommand::History {
             key,
             from,
             at,
+            reveal,
             how,
             reader,
-        } => read::history(common, key_of(key, how.hex)?, *from, *at, how, reader).await,
+        } => {
+            let key = key_of(key, how.hex)?;
+            read::history(common, key, *from, *at, how, reader, *reveal).await
+        }
         RecordsCommand::Diff {
             since,
             until,
@@ -192,7 +203,7 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
             reader,
         } => {
             let query = Query::Diff(how.range(prefix, from.as_deref())?, *since, *until);
-            read::print(common, query, how, reader).await
+            read::print(common, query, how, reader, false).await
         }
     }
 }

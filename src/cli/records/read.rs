@@ -8,26 +8,21 @@ use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
 use consortium_sheets::{Fields, Locale};
-use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 
 use super::super::args::{Common, GetArgs, Progress};
-use super::super::closing::listing::skip;
-use super::super::confidential::reading::{Decrypter, ReadAs};
-use super::super::failure::{Exit, Failure};
+use super::super::confidential::reading::{EntryReader, ReadAs};
+use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
-use super::super::output::{Output, say, warn};
+use super::super::output::{Output, say};
 use super::super::reads::listing::Listing;
 use super::super::reads::source::{self, ReadSource};
 use super::super::reads::{Lookup, proved};
 use super::super::target::Targets;
 use super::{Reading, key_of, show};
-use crate::application::records::{Answer, Entry, Moment, Next, Query, digest_in};
-use crate::client::confidential::is_private;
+use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
+use crate::client::entries::{self, QueryOptions};
 use crate::client::{Page, Rules};
-
-/// How many forgettable values an export fetches at once.
-const FETCHES_MAX: usize = 8;
 
 /// The members to query, and the rules that their proofs are verified against.
 pub(crate) struct Reader {
@@ -65,21 +60,28 @@ impl Reader {
 /// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
 async fn print_all(
     common: &Common,
-    source: &ReadSource,
-    pages: &Decrypter<'_>,
+    reader: &EntryReader<'_>,
     query: Query,
     how: &Reading,
+    reveals: bool,
 ) -> Result<usize, Failure> {
-    let first = pages.first(query, how.limit).await?;
+    let source = reader.source;
+    let has_columns = how.fields && Output::new(common).is_csv();
+    let mut options = QueryOptions::default();
+    options.keeps_digests = !reveals && !has_columns;
+    options.is_for_proof = how.proof.is_some();
+
+    let pages = reader.query(query, options).await?;
+    reader.report(&pages);
     if let Some(path) = &how.proof {
-        source.write_proof(path, &first.proof).await?;
+        source.write_proof(path, &pages.page().proof).await?;
     }
 
     let output = Output::new(common);
     let is_certified = source.genesis().is_some();
-    let mut listing = Listing::new(output, how.locale(), &first, is_certified);
+    let mut listing = Listing::new(output, how.locale(), pages.page(), is_certified);
 
-    if how.fields && output.is_csv() {
+    if has_columns {
         // The headings come first, so the same state is read twice instead of being kept in memory.
         let mut fields = Fields::default();
         let learn = |page: &Page| {
@@ -89,7 +91,7 @@ async fn print_all(
             }
             Ok(())
         };
-        walk(common, source, pages, first.clone(), how, learn).await?;
+        walk(common, reader, pages.clone(), how, learn).await?;
         listing.spread(fields);
     } else if how.fields {
         say("note: --fields has no effect without -o csv");
@@ -100,12 +102,12 @@ async fn print_all(
         items,
         skipped,
         next,
-    } = walk(common, source, pages, first, how, print).await?;
+    } = walk(common, reader, pages, how, print).await?;
 
     if !skipped.is_empty() {
         listing.add_field("closed", skipped.into());
     }
-    let unreadable = pages.unreadable();
+    let unreadable = reader.unreadable();
     if !unreadable.is_empty() {
         listing.add_field("unreadable", unreadable.into());
     }
@@ -133,15 +135,25 @@ struct Walked {
     next: Option<Next>,
 }
 
-/// Passes `page` and the pages after it to `visit`.
+/// Passes the current page of `pages` and those after it to `visit`.
 async fn walk(
     common: &Common,
-    source: &ReadSource,
-    pages: &Decrypter<'_>,
-    mut page: Page,
+    reader: &EntryReader<'_>,
+    mut pages: entries::Listing,
     how: &Reading,
     mut visit: impl FnMut(&Page) -> Result<(), Failure>,
 ) -> Result<Walked, Failure> {
+    let mut skipped = Vec::new();
+    if !pages.is_sorted() {
+        let page = sorted(reader, pages, how.limit, &mut skipped).await?;
+        visit(&page)?;
+        return Ok(Walked {
+            items: count(&page.answer),
+            skipped,
+            next: page.answer.next,
+        });
+    }
+
     let bar = if common.progress == Progress::Auto && !io::stdout().is_terminal() {
         ProgressBar::new_spinner()
     } else {
@@ -149,32 +161,18 @@ async fn walk(
     };
 
     let mut items = 0;
-    let mut skipped = Vec::new();
     loop {
-        if how.fields && Output::new(common).is_csv() {
-            reveal(source, &mut page).await?;
-        }
-        visit(&page)?;
-        items += count(&page.answer);
+        visit(pages.page())?;
+        items += count(&pages.page().answer);
 
-        if how.proof.is_some() || how.page_limit(items) == 0 {
+        let limit = how.page_limit(items);
+        if how.proof.is_some() || limit == 0 {
+            break;
+        }
+        if !advance(reader, &mut pages, limit, &mut skipped).await? {
             break;
         }
 
-        page.query = page.query.limited(how.page_limit(items));
-        let mut next = pages.next(&page).await;
-        if next.is_err()
-            && let Some((closing, before)) = skip(source, &page).await
-        {
-            skipped.push(closing.to_json());
-            page = before;
-            next = pages.next(&page).await;
-        }
-        let Some(next) = next? else {
-            break;
-        };
-
-        page = next;
         bar.set_message(format!("{items} read"));
         bar.tick();
     }
@@ -183,31 +181,62 @@ async fn walk(
     Ok(Walked {
         items,
         skipped,
-        next: page.answer.next,
+        next: pages.page().answer.next.clone(),
     })
 }
 
-/// Replaces the salted digests in `page` with their forgettable values. A digest stays if its value
-/// is missing, because one writer must not be able to block the export of a whole space.
-async fn reveal(source: &ReadSource, page: &mut Page) -> Result<(), Failure> {
-    let height = page.height;
-    let reveal = async |Entry { key, version, .. }: &mut Entry| {
-        let version = version
-            .as_mut()
-            .filter(|version| !version.is_forgotten && !is_private(key));
-        let held = version.and_then(|version| version.value.as_mut());
-        if let Some(held) = held.filter(|held| digest_in(held).is_some()) {
-            match source.reveal(key, height, held.clone()).await {
-                Ok(value) => *held = value,
-                Err(failure) if failure.exit == Exit::Refused => warn(&failure.what),
-                Err(failure) => return Err(failure),
-            }
-        }
-        Ok(())
+/// Moves to the next page, says what it lacks, and returns whether there was one.
+async fn advance(
+    reader: &EntryReader<'_>,
+    pages: &mut entries::Listing,
+    limit: u16,
+    skipped: &mut Vec<serde_json::Value>,
+) -> Result<bool, Failure> {
+    let has_next = pages.next_page(limit).await;
+    if !has_next.map_err(|error| reader.failure(error))? {
+        return Ok(false);
+    }
+
+    let Some(closing) = pages.skipped() else {
+        reader.report(pages);
+        return Ok(true);
     };
 
-    let revealed = stream::iter(&mut page.answer.entries).map(reveal);
-    revealed.buffer_unordered(FETCHES_MAX).try_collect().await
+    say(format!(
+        "warning: the keys under {} are left out, because they are closed. List them with \
+         --archive URL, which `consortium space show` names",
+        show::text(&closing.prefix)
+    ));
+    skipped.push(closing.to_json());
+    Ok(true)
+}
+
+/// Reads all of `pages`, whose hidden names have no order, and returns the first `limit` items in
+/// the order of those names as one page.
+async fn sorted(
+    reader: &EntryReader<'_>,
+    mut pages: entries::Listing,
+    limit: Option<u64>,
+    skipped: &mut Vec<serde_json::Value>,
+) -> Result<Page, Failure> {
+    let mut page = pages.page().clone();
+    let all = &mut page.answer;
+    while advance(reader, &mut pages, LIMIT_MAX, skipped).await? {
+        let answer = &pages.page().answer;
+        all.entries.extend_from_slice(&answer.entries);
+        all.differences.extend_from_slice(&answer.differences);
+    }
+
+    all.entries.sort_by(|one, next| one.key.cmp(&next.key));
+    all.differences.sort_by(|one, next| one.key.cmp(&next.key));
+
+    let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+    let entry = all.entries.get(limit).map(|entry| &entry.key);
+    let difference = all.differences.get(limit).map(|difference| &difference.key);
+    all.next = entry.or(difference).cloned().map(Next::Key);
+    all.entries.truncate(limit);
+    all.differences.truncate(limit);
+    Ok(page)
 }
 
 fn count(answer: &Answer) -> usize {
@@ -224,7 +253,7 @@ fn from(key: &[u8], is_hex: bool) -> String {
     }
 }
 
-/// Runs `query` and prints all of its pages.
+/// Runs `query` and prints all of its pages, with the forgettable values if `reveals` is set.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "only some queries have a prefix"
@@ -234,6 +263,7 @@ pub(super) async fn print(
     query: Query,
     how: &Reading,
     reader: &ReadAs,
+    reveals: bool,
 ) -> Result<(), Failure> {
     let prefix = match &query {
         Query::List(range, _) | Query::Diff(range, ..) => &range.prefix[..],
@@ -241,8 +271,8 @@ pub(super) async fn print(
     };
 
     let source = how.source(common, prefix).await?;
-    let pages = reader.of(common, &source, prefix)?;
-    print_all(common, &source, &pages, query, how).await?;
+    let reader = reader.of(common, &source, prefix).await?;
+    print_all(common, &reader, query, how, reveals).await?;
     Ok(())
 }
 
@@ -255,25 +285,24 @@ pub(super) async fn history(
     at: Option<Moment>,
     how: &Reading,
     reader: &ReadAs,
+    reveals: bool,
 ) -> Result<(), Failure> {
     let source = how.source(common, &key).await?;
-    let pages = reader.of(common, &source, &key)?;
+    let reader = reader.of(common, &source, &key).await?;
 
     if at.is_some() {
-        let then = pages.first(Query::Get(key.clone(), at), None).await?;
-        pages.unreadable();
-        let version = then
-            .answer
-            .entries
-            .first()
-            .and_then(|entry| entry.version.as_ref());
-        from = Some(version.map_or(0, |version| version.number));
+        let mut options = QueryOptions::default();
+        options.keeps_digests = true;
+
+        let then = reader.query(Query::Get(key.clone(), at), options).await?;
+        let entry = then.page_entries().first();
+        from = Some(entry.and_then(|entry| entry.version).unwrap_or(0));
     }
 
     let shown = show::text(&key);
     let limit = how.page_limit(0);
     let query = Query::History { key, from, limit };
-    match print_all(common, &source, &pages, query, how).await? {
+    match print_all(common, &reader, query, how, reveals).await? {
         0 => Err(Failure::refused(
             format!("{shown} has no retained version in that range"),
             next![
@@ -292,13 +321,18 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let key = key_of(&args.key, args.hex)?;
     let is_certified = args.certified || args.proof.is_some();
     let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
-    let pages = args.reader.of(common, &source, &key)?;
-    let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
+    let reader = args.reader.of(common, &source, &key).await?;
+
+    let output = Output::new(common);
+    let mut options = QueryOptions::default();
+    options.keeps_digests = output.is_json();
+    options.is_for_proof = args.proof.is_some();
+
+    let page = reader.only(&key, Some(at), options).await?;
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof).await?;
     }
 
-    let output = Output::new(common);
     let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
     if output.is_json() {
@@ -307,12 +341,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         listing.page(&page)?;
         listing.finish(source.chance().await)?;
     } else if let Some(value) = value {
-        // A decrypted value may look like a stand-in, and its key may be a hidden name.
-        if pages.is_confidential(&key).await? {
-            output.value(value)?;
-        } else {
-            output.value(&source.reveal(&key, page.height, value.clone()).await?)?;
-        }
+        output.value(value)?;
     }
 
     let key = show::text(&key);

@@ -7,7 +7,7 @@ pub(crate) use super::super::terminal::{bytes as text, is_plain};
 use super::space_rules;
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
-use crate::client::confidential::{Header, is_private};
+use crate::client::entries::StoredForm;
 
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
@@ -149,7 +149,7 @@ pub(crate) fn is_encrypted(entry: &Entry) -> bool {
         .version
         .as_ref()
         .and_then(|version| version.value.as_ref());
-    is_private(&entry.key) && value.is_some_and(|value| Header::read(value).is_ok())
+    value.is_some_and(|value| StoredForm::of(&entry.key, value) == StoredForm::Envelope)
 }
 
 fn value(entry: Option<&Entry>) -> String {

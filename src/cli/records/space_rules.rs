@@ -35,7 +35,7 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     let page = source.first(Query::Spaces(range.clone())).await?;
     let spaces = &page.answer.spaces;
     if page.answer.next.is_some() || spaces.len() > SHOWN_MAX {
-        read::print(common, page.query, how, &ReadAs::default()).await?;
+        read::print(common, page.query, how, &ReadAs::default(), false).await?;
         say("note: to see the rules and the closed prefixes of a space, name its prefix");
         return Ok(());
     }
