@@ -22,6 +22,7 @@ mod deliver;
 mod docs;
 mod documents;
 mod engines;
+mod entries;
 mod forgetting;
 mod frozen;
 mod generated;

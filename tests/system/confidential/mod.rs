@@ -24,6 +24,7 @@ mod front;
 mod hostile;
 mod names;
 mod replacing;
+mod unlisted;
 mod upgrading;
 
 const DEALS: &str = "_private/alice/deals/";

@@ -1,0 +1,555 @@
+//! Runs one short program over every kind of space and every source of entries.
+//! `docs/use/entries.md` describes the calls.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use consortium::application::records::{Code, Condition, Moment, Transaction, stand_in};
+use consortium::blocks::Genesis;
+use consortium::client::confidential::ConfidentialError;
+use consortium::client::entries::{Change, Content, Entries, Error, Follower, Listing, Unreadable};
+use consortium::client::{
+    Api, Bytes, Client, ClientError, HttpTransport, Keystore, Members, Options, TrustRoot,
+};
+use consortium::crypto::SecretKey;
+use consortium::node::archive_entries;
+use consortium_datadir::keys;
+use serde_json::{Value, json};
+
+use crate::forgetting::holding;
+use crate::support::{Dev, Place, code, err};
+
+/// A space, with the word that marks its values.
+struct Space {
+    prefix: &'static str,
+    options: &'static str,
+    word: &'static str,
+}
+
+const SPACES: [Space; 5] = [
+    Space {
+        prefix: "plain/",
+        options: "",
+        word: "public",
+    },
+    Space {
+        prefix: "people/",
+        options: "--forgettable",
+        word: "erasable",
+    },
+    Space {
+        prefix: "_private/member-0/deals/",
+        options: "--readers member-0",
+        word: "hush",
+    },
+    Space {
+        prefix: "_private/member-0/claims/",
+        options: "--readers member-0 --forgettable",
+        word: "hush",
+    },
+    Space {
+        prefix: "_private/member-0/files/",
+        options: "--readers member-0 --forgettable --hide-keys",
+        word: "hush",
+    },
+];
+
+impl Space {
+    fn is_forgettable(&self) -> bool {
+        self.options.contains("--forgettable")
+    }
+
+    fn hides_names(&self) -> bool {
+        self.options.contains("--hide-keys")
+    }
+
+    fn key(&self, number: u8) -> String {
+        let name = if self.hides_names() { "hush-name-" } else { "" };
+        format!("{}{name}{number}", self.prefix)
+    }
+
+    /// Returns a value, which is also a JSON string.
+    fn value(&self, number: u8) -> String {
+        format!("\"{}-value-{number}\"", self.word)
+    }
+
+    fn content(&self, number: u8) -> Content {
+        Content::Value(self.value(number).into())
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+fn run(place: &Place, line: &str) -> String {
+    place.done(&words(&format!("{line} --dir ledger")))
+}
+
+fn settle(place: &Place) {
+    place.agree(&["--dir", "ledger"], consortium_testing::members());
+}
+
+fn owner(place: &Place) -> SecretKey {
+    keys::identity(&place.path("ledger/member-0")).expect("a key")
+}
+
+fn genesis(place: &Place) -> Genesis {
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("a ledger");
+    Genesis::from_json(&text).expect("a genesis file")
+}
+
+fn apis(place: &Place, count: usize) -> Vec<Api> {
+    let address = |number| place.api_address(&format!("ledger/member-{number}"));
+    let api = |number| Api::new(&format!("http://{}", address(number))).expect("a URL");
+    (0..count).map(api).collect()
+}
+
+/// Returns the entries of a client with the first member's key.
+fn connect(place: &Place, members: usize) -> Entries {
+    let genesis = genesis(place);
+    let client = Client::new(
+        Arc::new(HttpTransport(apis(place, members))),
+        TrustRoot::of(&genesis).expect("a valid genesis file"),
+        &genesis.parameters,
+        owner(place),
+        Options::default(),
+    );
+    client
+        .entries()
+        .with_keystore(Keystore::at(place.path("ids")))
+}
+
+async fn read(entries: &Entries, key: impl AsRef<[u8]>) -> Content {
+    entries.read(key).await.expect("an answer").content
+}
+
+async fn all(listing: Result<Listing, Error>) -> Vec<(Bytes, Content)> {
+    let mut listing = listing.expect("a first page");
+    let mut all = Vec::new();
+    while let Some(entry) = listing.next().await.expect("a page") {
+        all.push((entry.key, entry.content));
+    }
+    all
+}
+
+async fn contents(listing: Result<Listing, Error>) -> Vec<Content> {
+    let all = all(listing).await.into_iter();
+    all.map(|(_, content)| content).collect()
+}
+
+async fn next(follower: &mut Follower) -> (Bytes, Content) {
+    let change = follower.next().await.expect("a change");
+    let Change::Entry(entry) = change else {
+        panic!("{change:?} is not an entry");
+    };
+    (entry.key, entry.content)
+}
+
+/// Proves `key`, and returns what `consortium verify` says about the file.
+async fn verified(place: &Place, entries: &Entries, key: &str) -> String {
+    let proof = entries.prove(key).await.expect("a proof");
+    fs::write(place.path("entry.proof"), proof.file).expect("a file");
+    place.done(&words(
+        "verify --genesis ledger/genesis.json --proof entry.proof",
+    ))
+}
+
+/// The program. It leaves the value 2 under the key 1, deletes the key 2, and forgets the key 3 if
+/// the space allows that.
+async fn write_and_follow(entries: &Entries, space: &Space) {
+    let [one, two, three] = [1, 2, 3].map(|number| space.key(number));
+    let position = entries.list(space.prefix).await.expect("a page").position();
+
+    let text = format!("{}-value-1", space.word);
+    let first = entries.write_json(&one, &text).with_id(space.prefix).await;
+    let again = entries.write_json(&one, &text).with_id(space.prefix).await;
+    let height = first.expect("it is written").height;
+    assert_eq!(again.expect("it is repeated").height, height);
+
+    let entry = entries.read(&one).await.expect("an answer");
+    assert_eq!(entry.json().expect("a string"), Some(text));
+    assert_eq!((entry.version, entry.height), (Some(1), height));
+    assert_eq!(entry.signers, ["member-0"]);
+
+    let change = |expected: u8| {
+        let condition = Condition::Value(space.value(expected).into());
+        let guarded = Transaction::default().only_if(one.clone(), condition);
+        let changes = guarded.put(one.clone(), space.value(2));
+        entries.transact(changes.put(two.clone(), space.value(3)))
+    };
+    let unmet = change(9).await;
+    let is_unmet = matches!(unmet, Err(Error::Rejected { code, .. }) if code == Code::Unmet as u16);
+    assert!(is_unmet, "{unmet:?}");
+    change(1).await.expect("the condition holds");
+    entries.delete(&two).await.expect("it is deleted");
+
+    let past = entries.at(Moment::Height(height.expect("a height").0));
+    assert_eq!(read(&past, &one).await, space.content(1));
+    assert_eq!(contents(past.history(&one).await).await, [space.content(1)]);
+    assert_eq!(
+        contents(past.list(space.prefix).await).await,
+        [space.content(1)]
+    );
+
+    let follow = || entries.follow(space.prefix, position).expect("a follower");
+    let (mut careful, mut revealing) = (follow(), follow().reveal());
+    for (key, content) in [
+        (&one, space.content(1)),
+        (&one, space.content(2)),
+        (&two, space.content(3)),
+        (&two, Content::Absent),
+    ] {
+        let is_withheld = space.is_forgettable() && content != Content::Absent;
+        let expected = if is_withheld {
+            &Content::Withheld
+        } else {
+            &content
+        };
+        assert_eq!(next(&mut careful).await.1, *expected, "{key}");
+        assert_eq!(next(&mut revealing).await, (key.clone().into(), content));
+    }
+    if !space.is_forgettable() {
+        return;
+    }
+
+    entries
+        .write(&three, space.value(4))
+        .await
+        .expect("it is written");
+    assert_eq!(next(&mut revealing).await.1, space.content(4));
+    assert_eq!(
+        read(&entries.withholding(), &three).await,
+        Content::Withheld
+    );
+    let forgotten = entries.forget(&three).await.expect("it is forgotten");
+    assert!(!forgotten.is_key_unchecked);
+
+    // A hidden name is erased with its value, so the follower must list the space again.
+    let mut resumed = entries
+        .follow(space.prefix, revealing.position())
+        .expect("a follower");
+    if space.hides_names() {
+        let change = resumed.next().await.expect("a change");
+        assert!(matches!(change, Change::Reload { prefix, .. } if prefix == space.prefix));
+    } else {
+        assert_eq!(next(&mut resumed).await, (three.into(), Content::Forgotten));
+    }
+}
+
+/// Checks what the program has left, in any source.
+async fn read_and_prove(place: &Place, entries: &Entries, space: &Space) {
+    let [one, two, three, never] = [1, 2, 3, 4].map(|number| space.key(number));
+    assert_eq!(read(entries, &one).await, space.content(2));
+    assert_eq!(read(entries, &two).await, Content::Absent);
+    assert_eq!(read(entries, &never).await, Content::Absent);
+    assert_eq!(
+        contents(entries.history(&two).await).await,
+        [Content::Absent, space.content(3)]
+    );
+    assert_eq!(
+        all(entries.list(&one).await).await,
+        [(one.clone().into(), space.content(2))]
+    );
+
+    let mut listed = contents(entries.list(space.prefix).await).await;
+    if space.is_forgettable() {
+        assert_eq!(read(entries, &three).await, Content::Forgotten);
+        let forgotten = listed
+            .iter()
+            .position(|content| *content == Content::Forgotten);
+        listed.remove(forgotten.expect("the forgotten key is listed"));
+    }
+    assert_eq!(listed, [space.content(2)]);
+
+    let shown = verified(place, entries, &one).await;
+    assert!(
+        shown.contains(&format!("{}-value-2", space.word)),
+        "{shown}"
+    );
+    let shown = verified(place, entries, &never).await;
+    assert!(!shown.contains("-value-"), "{shown}");
+}
+
+/// One transaction writes all kinds of space, or none of them.
+async fn mix_spaces(entries: &Entries) {
+    let mut puts = Transaction::default();
+    let mut deletions = Transaction::default();
+    for space in &SPACES {
+        puts = puts.put(space.key(7), space.value(7));
+        let condition = Condition::Value(space.value(7).into());
+        deletions = deletions
+            .only_if(space.key(7), condition)
+            .delete(space.key(7));
+    }
+
+    entries
+        .transact(puts)
+        .with_id("mixed")
+        .await
+        .expect("it is written");
+    for space in &SPACES {
+        assert_eq!(read(entries, space.key(7)).await, space.content(7));
+    }
+    entries
+        .transact(deletions)
+        .await
+        .expect("the conditions hold");
+}
+
+async fn slips_publish_nothing(entries: &Entries) {
+    let refused = entries.write("People/1", "hush-slip").await;
+    let is_near_miss = matches!(&refused,
+        Err(Error::Client(ClientError::Refused { problem })) if problem.code == "near_miss");
+    assert!(is_near_miss, "{refused:?}");
+
+    let refused = entries
+        .write("_private/member-0/file/hush-name", "hush-slip")
+        .await;
+    let has_no_space = matches!(
+        refused,
+        Err(Error::Confidential(ConfidentialError::NoSpace { .. }))
+    );
+    assert!(has_no_space, "{refused:?}");
+
+    let refused = entries
+        .write("people/1", stand_in(b"", &[0; 32], b""))
+        .await;
+    assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+}
+
+async fn others_cannot_decrypt(place: &Place) {
+    let members = Members::new(
+        apis(place, consortium_testing::members()),
+        Options::default().limit,
+    );
+    let anyone = members.entries(&TrustRoot::of(&genesis(place)).expect("a valid genesis file"));
+    let stranger = anyone.read_as(SecretKey::from_seed([9; 32]));
+
+    for space in &SPACES[2..] {
+        let no_reader = Content::Unreadable(Unreadable::NoReader);
+        assert_eq!(read(&anyone, space.key(1)).await, no_reader);
+
+        let prefix = space.prefix.into();
+        let error = Box::new(ConfidentialError::NotReader { prefix });
+        let not_reader = Content::Unreadable(Unreadable::Encrypted(error));
+        assert_eq!(read(&stranger, space.key(1)).await, not_reader);
+        assert!(
+            contents(stranger.list(space.prefix).await)
+                .await
+                .contains(&not_reader)
+        );
+    }
+}
+
+fn commands_reveal_only_on_request(place: &Place) {
+    for line in [
+        "list people/",
+        "history people/1",
+        "tail --changes --prefix people/",
+    ] {
+        let shown = run(place, line);
+        assert!(
+            shown.contains("forgettable:") && !shown.contains("-value-"),
+            "{shown}"
+        );
+        let shown = run(place, &format!("{line} --reveal"));
+        assert!(
+            shown.contains("erasable-value-2") && !shown.contains("forgettable:"),
+            "{shown}"
+        );
+    }
+}
+
+fn no_file_has_a_secret(place: &Place) {
+    assert!(!holding(&place.path("ledger"), b"public-value").is_empty());
+    for below in ["ledger", "home", "ids", "archive"] {
+        assert_eq!(holding(&place.path(below), b"hush-"), [] as [PathBuf; 0]);
+
+        let files = holding(&place.path(below), b"erasable-value");
+        let is_value = |file: &PathBuf| file.to_string_lossy().contains("/forgettable/");
+        assert!(files.iter().all(is_value), "{files:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_calls_work_in_every_kind_of_space_and_source() {
+    let place = &Place::new();
+    let _dev = Dev::start(place, &[]);
+    for Space {
+        prefix, options, ..
+    } in &SPACES
+    {
+        run(
+            place,
+            &format!("space create {prefix} {options} --writers member-0 --as member-0"),
+        );
+    }
+    settle(place);
+
+    let entries = &connect(place, consortium_testing::members());
+    for space in &SPACES {
+        write_and_follow(entries, space).await;
+        read_and_prove(place, entries, space).await;
+    }
+    mix_spaces(entries).await;
+    slips_publish_nothing(entries).await;
+    settle(place);
+    others_cannot_decrypt(place).await;
+    commands_reveal_only_on_request(place);
+
+    let open = async |name: &str| {
+        let url = place.path(name).display().to_string();
+        let archived = archive_entries(&url, place.path("ledger/genesis.json")).await;
+        archived.expect("an archive").read_as(owner(place))
+    };
+
+    // A member may fetch a forgettable value from the others only after the write has returned.
+    for key in [SPACES[1].key(2), SPACES[3].key(2), SPACES[4].key(2)] {
+        let history = format!("history {key} --reveal --as member-0 --dir ledger/member-0");
+        place.until("the values at the first member", || {
+            place
+                .done(&words(&history))
+                .contains("-value-3")
+                .then_some(())
+        });
+    }
+    place.done(&words("archive archive --dir ledger/member-0"));
+    let archived = &open("archive").await;
+    for space in &SPACES {
+        read_and_prove(place, archived, space).await;
+    }
+    no_file_has_a_secret(place);
+
+    // The archive `books` has no blocks, so only its books can answer.
+    let closed = [&SPACES[1], &SPACES[4]];
+    for space in closed {
+        run(
+            place,
+            &format!("space close {} --archive books", space.prefix),
+        );
+    }
+    settle(place);
+    let books = &open("books").await;
+    for space in closed {
+        read_and_prove(place, books, space).await;
+        assert_eq!(read(entries, space.key(1)).await, Content::Closed);
+        assert_eq!(
+            contents(entries.history(space.key(1)).await).await,
+            [Content::Closed]
+        );
+    }
+    let around = [
+        ("people/".into(), Content::Closed),
+        ("plain/1".into(), SPACES[0].content(2)),
+    ];
+    assert_eq!(all(entries.list("p").await).await, around);
+
+    // Either directory supplies the genesis file.
+    for dir in ["ledger", "ledger/member-0"] {
+        for line in [
+            "get people/1 --archive books",
+            "list plain/ --archive archive",
+        ] {
+            let shown = place.done(&words(&format!("{line} --dir {dir}")));
+            assert!(shown.contains("-value-2"), "{shown}");
+        }
+    }
+
+    // No member has the book, so a mistyped key cannot be told from a real one.
+    let forgotten = entries.forget("people/1").await.expect("it is recorded");
+    assert!(forgotten.is_key_unchecked);
+    let output = place.run(&words("forget people/typo --as member-0 --dir ledger"));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(code(&output), 0, "{}", err(&output));
+    assert!(
+        printed.contains("not checked") && !printed.contains("done"),
+        "{printed}"
+    );
+    assert!(err(&output).contains("people/typo is closed"));
+}
+
+#[test]
+fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
+    let place = &Place::new();
+    place.done(&words("init --members 1 --dir ledger"));
+    let settings = place.path("ledger/member-0/member.toml");
+    let text = fs::read_to_string(&settings).expect("the settings");
+    fs::write(settings, format!("closed_books = \"../../books\"\n{text}")).expect("written");
+    let _member = place.start("ledger/member-0");
+
+    let at_member = |line: &str| format!("{line} --dir ledger/member-0");
+    let done = |line: &str| place.done(&words(&at_member(line)));
+    done("space create people/ --forgettable --writers everybody");
+    done("submit put people/1 Ada");
+    done("space close people/ --archive books");
+
+    let sequence = || place.json(&words(&at_member("space show")))["sequence"].clone();
+    let before: Value = sequence();
+    let output = place.run(&words(&at_member("forget people/typo --as member-0")));
+    assert_eq!(code(&output), 1);
+    assert!(
+        err(&output).contains("has never had a value"),
+        "{}",
+        err(&output)
+    );
+    assert_eq!(sequence(), before);
+
+    assert!(done("forget people/1 --as member-0").contains("done"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
+    let place = &Place::new();
+    let _dev = Dev::with_members(place, 1, &["--format", "2"]);
+    run(
+        place,
+        "space create people/ --forgettable --writers everybody --as member-0",
+    );
+    let entries = &connect(place, 1);
+
+    let mut follower = entries.follow("", 0).expect("a follower").reveal();
+    for (key, value) in [
+        ("lookalike", stand_in(b"", &[0; 32], b"")),
+        ("_private/notes/1", "plain".into()),
+        ("people/1", "Ada".into()),
+    ] {
+        entries.write(key, &value).await.expect("it is written");
+
+        let expected = (Bytes::from(key), Content::Value(value));
+        assert_eq!(read(entries, key).await, expected.1);
+        assert_eq!(next(&mut follower).await, expected);
+        assert_eq!(all(entries.list(key).await).await, [expected]);
+    }
+    assert_eq!(read(entries, "_private/notes/never").await, Content::Absent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ledger_of_kv_has_entries_without_lists() {
+    let place = &Place::new();
+    let _dev = Dev::with_members(place, 1, &["--application", "kv"]);
+    let entries = &connect(place, 1);
+
+    let value = json!({"paid": true});
+    entries
+        .write_json("order", &value)
+        .await
+        .expect("it is written");
+    let entry = entries.read("order").await.expect("an answer");
+    assert_eq!(entry.json().expect("JSON"), Some(value));
+    assert!(verified(place, entries, "order").await.contains("paid"));
+
+    entries.delete("order").await.expect("it is deleted");
+    assert_eq!(read(entries, "order").await, Content::Absent);
+    let again = entries.delete("order").await;
+    assert!(matches!(again, Err(Error::Rejected { .. })), "{again:?}");
+
+    let mut follower = entries.follow("", 0).expect("a follower");
+    assert_eq!(next(&mut follower).await.1, entry.content);
+    assert_eq!(next(&mut follower).await.1, Content::Absent);
+    assert!(matches!(
+        entries.list("").await,
+        Err(Error::Unsupported { .. })
+    ));
+}
