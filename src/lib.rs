@@ -91,6 +91,7 @@ pub mod plant {
 
 /// Runs the Rust examples in these manual pages as documentation tests.
 #[cfg(doctest)]
+#[doc = include_str!("../docs/use/entries.md")]
 #[doc = include_str!("../docs/use/write-a-client.md")]
 #[doc = include_str!("../docs/use/write-an-application.md")]
 mod pages {}

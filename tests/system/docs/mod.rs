@@ -115,6 +115,7 @@ pages! {
     use_closing: "docs/use/closing.md",
     use_clients: "docs/use/clients.md",
     use_client: "docs/use/write-a-client.md",
+    use_entries: "docs/use/entries.md",
     use_python: "docs/use/python.md",
     use_javascript: "docs/use/javascript.md",
     use_changes: "docs/use/changes.md",
