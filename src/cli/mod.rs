@@ -82,6 +82,7 @@ mod upgrade;
 mod variables;
 mod verify;
 mod views;
+mod writer;
 
 #[cfg(test)]
 mod tests;
