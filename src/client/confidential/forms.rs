@@ -97,7 +97,7 @@ pub fn private_keys(operation: &[u8]) -> Vec<Bytes> {
 }
 
 /// Returns whether `operation` is a write, other than an agreement, with only confidential keys.
-pub(super) fn is_private_write(operation: &[u8]) -> bool {
+pub(crate) fn is_private_write(operation: &[u8]) -> bool {
     split(operation).is_some_and(|(form, all)| {
         matches!(form, Form::Write | Form::Transact)
             && all.conditions.iter().all(|(key, _)| is_private(key))

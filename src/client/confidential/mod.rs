@@ -52,8 +52,12 @@ pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 
 pub use self::disclosure::{Disclosed, DisclosureFile};
 pub use self::error::ConfidentialError;
+#[cfg(feature = "confidential")]
+pub(crate) use self::forms::is_private_write;
 pub(crate) use self::opening::Name;
 pub(crate) use self::place::Place;
+#[cfg(feature = "confidential")]
+pub(crate) use self::prepared::Storage;
 pub(crate) use self::reservation::LastProbe;
 #[cfg(feature = "confidential")]
 pub use self::{

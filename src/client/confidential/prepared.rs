@@ -4,6 +4,8 @@
 //! The outbox of `apply` needs this, because it chooses sequence numbers and expiries itself, and
 //! learns results from events. Each write has a secret random *seed*, from which its salts and
 //! nonces are derived. Erase the seed after the upload, because it can confirm a guess of a value.
+//!
+//! This module only carries out a [`Storage`]. `entries` chooses it, as it does for other writes.
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
@@ -15,9 +17,18 @@ use tokio::time::Instant;
 
 use super::erasable::Deliveries;
 use super::sealing::Earlier;
-use super::{ConfidentialError, Keyring, forms};
-use crate::ClientError;
+use super::{ConfidentialError, Keyring};
 use crate::write::salting::Salted;
+use crate::{ClientError, ForgettableSpace};
+
+/// An operation with plain keys and values, and what must happen to them before it is signed.
+pub(crate) struct Storage {
+    pub(crate) operation: Bytes,
+    /// The spaces whose values are salted.
+    pub(crate) forgettable: Vec<ForgettableSpace>,
+    /// Whether it has keys whose values are encrypted.
+    pub(crate) is_confidential: bool,
+}
 
 /// An operation that is safe to sign, with the values that must stay out of its block.
 struct Prepared {
@@ -28,9 +39,13 @@ struct Prepared {
 
 #[doc(hidden)]
 impl Keyring {
-    /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
-    pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
-        let prepared = self.prepare_like(operation, seed, None).await?;
+    /// Returns the bytes to sign for `storage`.
+    pub(crate) async fn prepare_as(
+        &self,
+        storage: Storage,
+        seed: &[u8],
+    ) -> Result<Bytes, ConfidentialError> {
+        let prepared = self.prepare_like(storage, seed, None).await?;
         self.client().shared.check_length(&prepared.operation)?;
         Ok(prepared.operation)
     }
@@ -47,17 +62,16 @@ impl Keyring {
         shared.send(&submission, sequences).await
     }
 
-    /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
-    /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
-    pub async fn upload_prepared(
+    /// Uploads the forgettable values of `storage`, whose prepared form has `executed` at `height`.
+    pub(crate) async fn upload_as(
         &self,
-        operation: Bytes,
+        storage: Storage,
         seed: &[u8],
         executed: &[u8],
         height: Height,
     ) -> Result<(), ConfidentialError> {
-        let is_proposal = Operation::has_agreement_tag(&operation);
-        let prepared = self.prepare_like(operation, seed, Some(executed)).await?;
+        let is_proposal = Operation::has_agreement_tag(&storage.operation);
+        let prepared = self.prepare_like(storage, seed, Some(executed)).await?;
 
         for salted in &prepared.salted {
             if memchr::memmem::find(executed, &salted.stand_in).is_none() {
@@ -77,20 +91,17 @@ impl Keyring {
 
     async fn prepare_like(
         &self,
-        mut operation: Bytes,
+        storage: Storage,
         seed: &[u8],
         executed: Option<&[u8]>,
     ) -> Result<Prepared, ConfidentialError> {
+        let Storage {
+            mut operation,
+            forgettable,
+            is_confidential,
+        } = storage;
         let client = self.client();
         let mut deliveries = Deliveries::default();
-        let is_confidential = !forms::private_keys(&operation).is_empty();
-
-        // Sealing finds and checks the spaces of confidential keys.
-        let forgettable = if is_confidential && forms::is_private_write(&operation) {
-            Vec::new()
-        } else {
-            client.inspect(&operation).await?
-        };
 
         if is_confidential {
             // The other envelopes stay, so their nonce must not reveal that of an erasable one.

@@ -14,14 +14,16 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 #[cfg(feature = "confidential")]
 use consortium_application::records::{Agreement, Transaction};
+#[cfg(feature = "confidential")]
+use consortium_committee::Height;
 use tokio::sync::Mutex;
 
 use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
-use crate::confidential::Keyring;
+use crate::confidential::{ConfidentialError, Keyring, Storage, is_private_write};
 use crate::confidential::{is_possible, private_keys};
-use crate::{Client, ForgettableSpace, Keystore};
+use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because
 /// the spaces can change.
@@ -35,6 +37,18 @@ pub struct Checked {
 }
 
 impl Checked {
+    /// Runs the guard, and finds the values of `operation` that must be salted or encrypted.
+    async fn of(client: &Client, operation: Bytes) -> Result<Self, ClientError> {
+        let spaces = client.inspect(&operation).await?;
+        Ok(Self {
+            private_keys: private_keys(&operation),
+            operation,
+            spaces,
+            #[cfg(feature = "confidential")]
+            has_repeatable_salts: false,
+        })
+    }
+
     /// Returns the operation.
     pub fn operation(&self) -> &Bytes {
         &self.operation
@@ -215,19 +229,57 @@ impl Writer {
     }
 }
 
+/// The steps of a write whose caller signs, sends and uploads at different times.
+#[cfg(feature = "confidential")]
+#[doc(hidden)]
+impl Keyring {
+    /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
+    pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
+        let storage = storage_of(self.client(), operation).await?;
+        self.prepare_as(storage, seed).await
+    }
+
+    /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
+    /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
+    pub async fn upload_prepared(
+        &self,
+        operation: Bytes,
+        seed: &[u8],
+        executed: &[u8],
+        height: Height,
+    ) -> Result<(), ConfidentialError> {
+        let storage = storage_of(self.client(), operation).await?;
+        self.upload_as(storage, seed, executed, height).await
+    }
+}
+
+/// Chooses the storage of a write that is signed later. No probe would still hold by then, so a key
+/// under `_private/` is always encrypted.
+#[cfg(feature = "confidential")]
+async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
+    // If all keys are encrypted, the guard has nothing to find, and sealing checks their spaces.
+    if !private_keys(&operation).is_empty() && is_private_write(&operation) {
+        return Ok(Storage {
+            operation,
+            forgettable: Vec::new(),
+            is_confidential: true,
+        });
+    }
+
+    let checked = Checked::of(client, operation).await?;
+    Ok(Storage {
+        is_confidential: !checked.private_keys.is_empty(),
+        operation: checked.operation,
+        forgettable: checked.spaces,
+    })
+}
+
 #[doc(hidden)]
 impl Entries {
     /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
     /// the last call of [`Client::expire_spaces`].
     pub async fn check(&self, operation: Bytes) -> Result<Checked, Error> {
-        let spaces = self.writer()?.client.inspect(&operation).await?;
-        Ok(Checked {
-            private_keys: private_keys(&operation),
-            operation,
-            spaces,
-            #[cfg(feature = "confidential")]
-            has_repeatable_salts: false,
-        })
+        Ok(Checked::of(&self.writer()?.client, operation).await?)
     }
 
     /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
