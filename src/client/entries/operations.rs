@@ -6,7 +6,8 @@ use consortium_application::Application;
 use consortium_application::records::{Operation, Query, Records, Transaction};
 use consortium_crypto::PublicKey;
 
-use super::{Entries, Error};
+use super::reader::Fetching;
+use super::{Content, Entries, Error, StoredForm, Unreadable};
 use crate::confidential::{ConfidentialError, is_private, private_keys};
 use crate::feed::before_tag;
 use crate::{AgreementEvent, AgreementStep};
@@ -58,7 +59,8 @@ impl Entries {
     }
 
     /// Decrypts the transaction that `signer` has proposed. Fails if any of its values or hidden
-    /// names does not open, because a party must know what it agrees to.
+    /// names does not open, because a party must know what it agrees to. A withheld value and a
+    /// missing reader give [`Error::NoValue`], without a request.
     pub async fn open_transaction(
         &self,
         sealed: &Transaction,
@@ -70,9 +72,35 @@ impl Entries {
         if self.reader.trust().genesis().is_none() {
             return Err(Error::NeedsGenesis);
         }
+        self.require_openable(sealed)?;
 
         let opened = Box::pin(self.reader.opener.open_transaction(sealed, signer)).await;
         opened.map_err(Error::of_confidential)
+    }
+
+    /// Fails if `sealed` has an encrypted value that must be withheld, or if it has a confidential
+    /// key and there is no reader.
+    fn require_openable(&self, sealed: &Transaction) -> Result<(), Error> {
+        let no_value = |key: &Bytes, content| Error::NoValue {
+            key: key.clone(),
+            content,
+        };
+
+        for (key, value) in sealed.changes.iter().filter(|(key, _)| is_private(key)) {
+            if self.fetching == Fetching::Nothing
+                && let Some(value) = value
+                && StoredForm::of(key, value) == StoredForm::Digest
+            {
+                return Err(no_value(key, Content::Withheld));
+            }
+        }
+
+        if self.reader.secret.is_none()
+            && let Some(key) = first_private_key(sealed)
+        {
+            return Err(no_value(key, Content::Unreadable(Unreadable::NoReader)));
+        }
+        Ok(())
     }
 
     /// Returns the key that sealed `operation`, or `None` if the reader cannot open any of it.
@@ -104,9 +132,13 @@ impl Entries {
 }
 
 pub(super) fn has_private_key(transaction: &Transaction) -> bool {
-    let mut conditions = transaction.conditions.iter();
-    let mut changes = transaction.changes.iter();
-    conditions.any(|(key, _)| is_private(key)) || changes.any(|(key, _)| is_private(key))
+    first_private_key(transaction).is_some()
+}
+
+fn first_private_key(transaction: &Transaction) -> Option<&Bytes> {
+    let conditions = transaction.conditions.iter().map(|(key, _)| key);
+    let changes = transaction.changes.iter().map(|(key, _)| key);
+    conditions.chain(changes).find(|key| is_private(key))
 }
 
 /// Returns whether `stored_key` is under `prefix`, may hide a name that is, or is the prefix of a

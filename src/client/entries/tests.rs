@@ -128,6 +128,33 @@ async fn only_plain_values_are_values() {
     }
 }
 
+#[tokio::test]
+async fn a_proposal_is_not_opened_without_a_reader_or_with_a_withheld_value() {
+    const PRIVATE_KEY: &str = "_private/alice/deals/17";
+    let (entries, fake) = archive("records", GENESIS_VERSION);
+    let entries = entries.withholding();
+    let signer = testing::client().public();
+    let empty = Transaction::default;
+    let no_reader = || Content::Unreadable(Unreadable::NoReader);
+
+    for (sealed, expected) in [
+        (empty().put(PRIVATE_KEY, envelope()), no_reader()),
+        (empty().delete(PRIVATE_KEY), no_reader()),
+        (empty().put(PRIVATE_KEY, digest()), Content::Withheld),
+    ] {
+        let opened = entries.open_transaction(&sealed, &signer).await;
+        let Err(Error::NoValue { content, .. }) = opened else {
+            panic!("{sealed:?} gives {opened:?}");
+        };
+        assert_eq!(content, expected);
+    }
+
+    let public = empty().put("kept", digest());
+    let opened = entries.open_transaction(&public, &signer).await;
+    assert_eq!(opened.expect("it has nothing to decrypt"), public);
+    assert_eq!(fake.fetches.load(Ordering::Relaxed), 0);
+}
+
 #[cfg(feature = "confidential")]
 #[tokio::test]
 async fn ciphertext_without_a_space_is_unreadable_for_a_reader() {
