@@ -209,7 +209,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
 
     let client = client(&targets, secret).await?;
     if audience.is_some() {
-        ledger.keyring = Some(confidential::keyring(&client)?);
+        ledger.set_keyring(confidential::keyring(&client)?);
         if !args.check {
             args.audience.prepare(common, &targets).await?;
         }
@@ -292,7 +292,7 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
     if let Some(secret) = reader_key(args, dir.as_deref())? {
         let client = client(&targets, secret).await?;
         // Only a writer has to remember the spaces that it has seen.
-        ledger.keyring = Some(if args.outbox {
+        ledger.set_keyring(if args.outbox {
             confidential::keyring(&client)?
         } else {
             Keyring::new(&client, None)
@@ -437,11 +437,7 @@ fn ledger(common: &Common) -> Result<(Targets, LedgerReader), Failure> {
         ));
     }
 
-    let ledger = LedgerReader {
-        members: targets.asks().clone(),
-        rules,
-        keyring: None,
-    };
+    let ledger = LedgerReader::new(targets.asks().clone(), rules);
     Ok((targets, ledger))
 }
 

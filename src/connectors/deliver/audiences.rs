@@ -1,224 +1,114 @@
 //! Decrypts the rows that members share for an audience. See `docs/reference/tables.md`.
-//!
-//! Invariants:
-//! - Nothing that an audience's owner writes causes an error. Only a failed request does. Enforced
-//!   by `content`.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::ops::ControlFlow;
 
-use bytes::Bytes;
-use consortium_api::DetailedEvent;
-use consortium_application::records::{Query, Transaction, Version, digest_in, without_epoch};
-use consortium_client::confidential::{self, ConfidentialError, Opener, Pages, is_private};
-use consortium_client::{AskError, Members, Page, Rules};
+use consortium_api::Event;
+use consortium_application::records::{Query, Transaction, Version};
+use consortium_client::AskError;
+use consortium_client::confidential::ConfidentialError;
+use consortium_client::entries::Entries;
 use consortium_committee::Height;
-use consortium_crypto::PublicKey;
-use consortium_tables::{DELETED, Part, audience_of, page_since, space_of};
+use consortium_tables::{
+    DELETED, OpenedPart, SealedPart, Unopened, audience_of, decrypt, page_since, space_of,
+    stored_key_of,
+};
 
 use crate::Plan;
 
-/// Reads states that include the current event. An older one could lack its space or its epoch.
-#[derive(Clone)]
-struct RecentPages {
-    members: Members,
-    rules: Rules,
-    floor: Rc<Cell<Height>>,
+pub(crate) struct Audiences<'a> {
+    plan: &'a Plan<'a>,
+    entries: Entries,
 }
 
-impl Pages for RecentPages {
-    type Error = AskError;
-
-    async fn first(&self, query: Query) -> Result<Page, AskError> {
-        page_since(self.floor.get(), query, &self.members, &self.rules).await
-    }
-
-    async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
-        self.members.next_page(page, &self.rules).await
-    }
-}
-
-/// The changes of one transaction to one audience.
-pub(crate) struct Opened {
-    pub(crate) part: Part,
-    /// Whether all of them could be decrypted.
-    pub(crate) is_whole: bool,
-}
-
-/// One change of a transaction, with the word that describes its effect.
-type Sealed<'a> = (&'a Bytes, Option<&'a Bytes>, &'a str);
-
-pub(crate) struct Audiences {
-    pages: RecentPages,
-    opener: Opener<RecentPages>,
-    has_reader: bool,
-}
-
-impl Audiences {
-    pub(crate) fn new(plan: &Plan<'_>) -> Self {
-        let pages = RecentPages {
-            members: plan.members.clone(),
-            rules: plan.rules.clone(),
-            floor: Rc::new(Cell::new(Height(0))),
-        };
-        Self {
-            opener: Opener::new(pages.clone(), *plan.rules.chain(), plan.reader.clone()),
-            has_reader: plan.reader.is_some(),
-            pages,
+impl<'a> Audiences<'a> {
+    pub(crate) fn new(plan: &'a Plan<'a>) -> Self {
+        // `forget` could not reach the receiver's copy of a forgettable value.
+        let mut entries = plan.members.entries(plan.rules).withholding();
+        if let Some(secret) = &plan.reader {
+            entries = entries.read_as(secret.clone());
         }
-    }
-
-    /// Makes all further reads include the block at `height`.
-    pub(crate) fn include(&self, height: Height) {
-        self.pages.floor.set(height);
+        Self { plan, entries }
     }
 
     /// Forgets who reads which space.
     pub(crate) fn expire(&self) {
-        self.opener.expire();
+        self.entries.expire_spaces();
     }
 
     /// Decrypts the changes of `transaction` to the wanted audiences that our key reads.
     pub(crate) async fn open(
         &self,
-        event: &DetailedEvent,
+        event: &Event,
         transaction: &Transaction,
         is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<BTreeMap<String, Opened>, AskError> {
-        let mut sealed = BTreeMap::<String, Vec<Sealed<'_>>>::new();
-        let effects = event.event.result.value.split(' ');
-        for ((key, value), effect) in transaction.changes.iter().zip(effects) {
-            if let Some(owner) = audience_of(key)
-                && self.has_reader
-                && is_wanted(&owner)
-            {
-                let changes = sealed.entry(owner).or_default();
-                changes.push((key, value.as_ref(), effect));
-            }
+    ) -> Result<BTreeMap<String, OpenedPart>, AskError> {
+        let mut all = BTreeMap::new();
+        if self.plan.reader.is_none() {
+            return Ok(all);
         }
 
-        let mut all = BTreeMap::new();
-        for (owner, changes) in sealed {
+        // A former reader gets nothing. For a present one, the rest of the part is still useful.
+        let on_unopened = |why: &Unopened| {
+            if let Unopened::Encrypted(ConfidentialError::NotReader { .. }) = why {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        };
+
+        // An older state could lack the event's space.
+        self.entries.include(event.height);
+        for sealed in SealedPart::all_of(event, transaction) {
+            if !is_wanted(&sealed.owner) {
+                continue;
+            }
+
             // Only a present or former reader can compute a hidden name.
-            let probe = space_of(&owner) + DELETED;
-            let stored = content(self.opener.stored_key(probe.as_bytes()).await)?;
+            let probe = space_of(&sealed.owner) + DELETED;
+            let stored = stored_key_of(&self.entries, probe.as_bytes()).await?;
             if stored.is_none_or(|stored| stored == probe) {
                 continue;
             }
 
-            let opened = self
-                .open_part(&owner, &event.event.client, &changes)
-                .await?;
-            if let Some(opened) = opened {
-                all.insert(owner, opened);
+            if let Some(opened) = sealed.open(&self.entries, on_unopened).await? {
+                all.insert(sealed.owner, opened);
             }
         }
 
         Ok(all)
     }
 
-    /// Returns `None` if our key is no longer a reader.
-    async fn open_part(
+    /// Returns the first version that `query` finds in a state that includes the block at `height`,
+    /// decrypted if it belongs to an audience.
+    pub(crate) async fn version(
         &self,
-        owner: &str,
-        signer: &PublicKey,
-        changes: &[Sealed<'_>],
-    ) -> Result<Option<Opened>, AskError> {
-        let prefix = space_of(owner);
-        let mut part = Part::default();
-        let mut is_whole = true;
-        let mut deleted = BTreeMap::new();
-        let mut names = Vec::new();
-
-        for &(stored_key, envelope, effect) in changes {
-            let Some(envelope) = envelope else {
-                if effect != "-" {
-                    deleted.insert(stored_key, effect);
-                }
-                continue;
-            };
-
-            let opened = match self.decrypt(stored_key, signer, envelope).await {
-                Err(ConfidentialError::NotReader { .. }) => return Ok(None),
-                opened => content(opened)?,
-            };
-            let named =
-                opened.and_then(|opened| Some((String::from_utf8(opened.key).ok()?, opened.value)));
-            let (key, value) = named.unwrap_or_default();
-            match key.strip_prefix(&prefix) {
-                Some(DELETED) => names = value,
-                Some(name) => part.add_change(owner, name, Some(value.into()), effect),
-                None => is_whole = false,
-            }
-        }
-
-        let names = str::from_utf8(&names).unwrap_or_default();
-        for name in names.split_terminator('\0').take(changes.len()) {
-            let key = [&prefix, name].concat();
-            let stored_key = content(self.opener.stored_key(key.as_bytes()).await)?;
-            if let Some(stored_key) = stored_key
-                && let Some(effect) = deleted.remove(&stored_key)
-            {
-                part.add_change(owner, name, None, effect);
-            }
-        }
-
-        is_whole &= deleted.is_empty();
-        Ok(Some(Opened { part, is_whole }))
-    }
-
-    /// Decrypts an envelope, unless it is forgettable, because `forget` could not reach our copy.
-    async fn decrypt(
-        &self,
-        stored_key: &Bytes,
-        signer: &PublicKey,
-        envelope: &[u8],
-    ) -> Result<confidential::Opened, ConfidentialError<AskError>> {
-        if digest_in(without_epoch(envelope)).is_some() {
-            let key = stored_key.clone();
-            let signer = *signer;
-            return Err(ConfidentialError::Unreadable { key, signer });
-        }
-        self.opener.open(stored_key, signer, envelope).await
-    }
-
-    /// Returns the first version that `query` finds, decrypted if it belongs to an audience.
-    pub(crate) async fn version(&self, mut query: Query) -> Result<Option<Version>, AskError> {
-        if let Query::Get(key, _) | Query::History { key, .. } = &mut query
-            && is_private(key)
-        {
-            let Some(stored_key) = content(self.opener.stored_key(key).await)? else {
+        mut query: Query,
+        height: Height,
+    ) -> Result<Option<Version>, AskError> {
+        if let Query::Get(key, _) | Query::History { key, .. } = &mut query {
+            let Some(stored_key) = stored_key_of(&self.entries, key).await? else {
                 return Ok(None);
             };
             *key = stored_key;
         }
 
-        let entries = self.pages.first(query).await?.answer.entries;
-        let Some(entry) = entries.into_iter().next() else {
+        let page = page_since(height, query, self.plan.members, self.plan.rules).await?;
+        let Some(entry) = page.answer.entries.into_iter().next() else {
             return Ok(None);
         };
         let Some(mut version) = entry.version else {
             return Ok(None);
         };
 
-        if is_private(&entry.key)
-            && let Some(envelope) = version.value.take()
+        if audience_of(&entry.key).is_some()
+            && let Some(stored) = version.value.take()
         {
-            let decrypted = self.decrypt(&entry.key, &version.client, &envelope).await;
-            let Some(opened) = content(decrypted)? else {
+            let opened = decrypt(&self.entries, &entry.key, &stored, version.client, height);
+            let Ok((_, value)) = opened.await? else {
                 return Ok(None);
             };
-            version.value = Some(opened.value.into());
+            version.value = Some(value);
         }
         Ok(Some(version))
-    }
-}
-
-/// Separates a failed request, which is worth repeating, from content that cannot be read.
-fn content<T>(result: Result<T, ConfidentialError<AskError>>) -> Result<Option<T>, AskError> {
-    match result {
-        Err(ConfidentialError::Client(error)) => Err(error),
-        other => Ok(other.ok()),
     }
 }

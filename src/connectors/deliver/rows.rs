@@ -11,17 +11,17 @@ use consortium_application::records::{Operation, Query, TABLES, Transaction};
 use consortium_blocks::time;
 use consortium_client::AskError;
 use consortium_committee::Height;
-use consortium_tables::{Part, RowEvents, space_of};
+use consortium_tables::{OpenedPart, Part, RowEvents, space_of};
 use serde_json::json;
 
 use crate::Plan;
-use crate::audiences::{Audiences, Opened};
+use crate::audiences::Audiences;
 use crate::event::Event;
 use crate::source::{Outlet, Step};
 
 struct Rows<'a> {
     plan: &'a Plan<'a>,
-    audiences: Audiences,
+    audiences: Audiences<'a>,
     outlet: Outlet<'a>,
 }
 
@@ -58,7 +58,6 @@ fn is_pruned(error: &AskError) -> bool {
 
 impl Rows<'_> {
     async fn send_transaction(&mut self, event: &DetailedEvent) {
-        self.audiences.include(event.event.height);
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => self.send_parts(event, &transaction).await,
             // The operation may have changed the readers of a space.
@@ -79,7 +78,11 @@ impl Rows<'_> {
 
         let plain = Part::of_transaction(transaction, &event.event.result.value, is_wanted);
         let opened = loop {
-            match self.audiences.open(event, transaction, is_wanted).await {
+            match self
+                .audiences
+                .open(&event.event, transaction, is_wanted)
+                .await
+            {
                 Ok(opened) => break opened,
                 Err(error) => self.outlet.pause(&error).await,
             }
@@ -88,7 +91,7 @@ impl Rows<'_> {
         for (owner, part) in &plain {
             self.send_part(event, owner, part).await;
         }
-        for (owner, Opened { part, is_whole }) in &opened {
+        for (owner, OpenedPart { part, is_whole }) in &opened {
             self.send_part(event, owner, part).await;
             if !is_whole {
                 let sequence = event.event.sequence;
@@ -103,7 +106,7 @@ impl Rows<'_> {
     async fn send_part(&mut self, event: &DetailedEvent, owner: &str, part: &Part) {
         let plan = self.plan;
         let audiences = &self.audiences;
-        let read = |query| audiences.version(query);
+        let read = |query| audiences.version(query, event.event.height);
         let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules.chain());
         let position = event.event.sequence.into();
 

@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{LIMIT_MAX, Moment, Query, Range, Version};
+use consortium_client::committee::Height;
 use consortium_client::confidential::Keyring;
+use consortium_client::entries::Entries;
 use consortium_client::{Members, Page, Rules};
 use consortium_crypto::PublicKey;
-use consortium_tables::{LargeRow, audience_of, space_of, split_owner};
+use consortium_tables::{
+    LargeRow, Unopened, audience_of, decrypt, space_of, split_owner, with_text_key,
+};
 use tokio::time::{Instant, sleep};
 
 use super::halt::{Halt, plain};
@@ -28,8 +32,11 @@ pub struct LedgerReader {
     pub members: Members,
     /// The rules that responses are verified against.
     pub rules: Rules,
-    /// The keys for the tables of audiences, if there is a signing key to derive them from.
-    pub keyring: Option<Keyring>,
+    /// Signs and encrypts, if there is a key.
+    pub(super) keyring: Option<Keyring>,
+    /// Decrypts with the same key. It withholds forgettable values, because `forget` could not
+    /// reach a copy. Only `apply --forgettable` fetches them, and tracks each one for erasure.
+    pub(super) entries: Entries,
 }
 
 /// Selects the state of the ledger to read.
@@ -72,6 +79,38 @@ impl State {
 }
 
 impl LedgerReader {
+    /// Creates a reader without a key. `rules` must come from a genesis file.
+    pub fn new(members: Members, rules: Rules) -> Self {
+        Self {
+            entries: members.entries(&rules).withholding(),
+            members,
+            rules,
+            keyring: None,
+        }
+    }
+
+    /// Encrypts and decrypts with the key of `keyring` from now on.
+    pub fn set_keyring(&mut self, keyring: Keyring) {
+        self.entries = keyring.client().entries().withholding();
+        self.keyring = Some(keyring);
+    }
+
+    /// Makes later lookups of confidential spaces include the verified `height`.
+    pub(super) fn include(&self, height: Height) {
+        self.entries.include(height);
+        if let Some(keyring) = &self.keyring {
+            keyring.include(height);
+        }
+    }
+
+    /// Makes the next use of each confidential space look up its readers and grants again.
+    pub(super) fn expire_spaces(&self) {
+        self.entries.expire_spaces();
+        if let Some(keyring) = &self.keyring {
+            keyring.expire();
+        }
+    }
+
     /// Runs `query`, retrying until the response is from a state that is recent enough.
     pub(super) async fn page(&self, query: &Query, state: State) -> Result<Page, Halt> {
         let (State::Since(height) | State::At(height)) = state;
@@ -80,6 +119,8 @@ impl LedgerReader {
         while start.elapsed() < CERTIFIED_WITHIN {
             let page = self.members.query(query.clone(), &self.rules).await?;
             if page.height.0 >= height {
+                // An older state could lack the grants that open this page.
+                self.entries.include(page.height);
                 return Ok(page);
             }
             sleep(AGAIN).await;
@@ -100,34 +141,14 @@ impl LedgerReader {
     }
 
     /// Decrypts the `version` of `stored_key`. Only an error of the network makes this fail.
-    pub(super) async fn open(&self, stored_key: &[u8], version: &Version) -> Result<Opened, Halt> {
-        let envelope = version.value.as_deref().unwrap_or_default();
-        let client = &version.client;
-        let signer = version.signer.as_deref();
-        self.open_envelope(stored_key, envelope, client, signer)
-            .await
-    }
+    pub(super) async fn open(&self, stored_key: &Bytes, version: &Version) -> Result<Opened, Halt> {
+        self.keyring()?;
 
-    /// Like [`Self::open`], for an envelope from the key `client`, whose name is `signer`.
-    pub(super) async fn open_envelope(
-        &self,
-        stored_key: &[u8],
-        envelope: &[u8],
-        client: &PublicKey,
-        signer: Option<&str>,
-    ) -> Result<Opened, Halt> {
-        let why = match self.keyring()?.open(stored_key, client, envelope).await {
-            Ok(opened) => match String::from_utf8(opened.key) {
-                Ok(key) => return Ok(Ok((key, opened.value.into()))),
-                Err(_) => "its name is not text".into(),
-            },
-            Err(error) if error.is_about_content() => error.to_string(),
-            Err(error) => return Err(error.into()),
-        };
-
-        let signer = signer.map_or_else(|| client.to_string(), str::to_owned);
-        let what = format!("an entry that {signer} signed cannot be read ({why})");
-        Ok(Err(plain(&what)))
+        let value = version.value.clone().unwrap_or_default();
+        let height = Height(version.height);
+        let opened = decrypt(&self.entries, stored_key, &value, version.client, height).await?;
+        let describe = |why| describe_unopened(&why, &version.client, version.signer.as_deref());
+        Ok(opened.and_then(with_text_key).map_err(describe))
     }
 
     /// Runs the query that `query` makes from the stored form of `key`. Returns the page, and the
@@ -139,16 +160,22 @@ impl LedgerReader {
         query: impl FnOnce(Bytes) -> Query,
         state: State,
     ) -> Result<(Page, Option<Version>), Halt> {
-        let is_sealed = audience_of(&key).is_some();
-        let mut stored_key = key;
-        if is_sealed {
-            stored_key = self.keyring()?.stored_key(&stored_key).await?;
-        }
+        let Some(owner) = audience_of(&key) else {
+            let mut page = self.page(&query(key), state).await?;
+            let version = page.answer.entries.pop().and_then(|entry| entry.version);
+            return Ok((page, version));
+        };
+
+        self.keyring()?;
+        let Some(stored_key) = self.entries.stored_key(&key).await? else {
+            // The audience has no space. The key would be a hidden name there, so it is not sent.
+            let page = self.page(&query(space_of(&owner).into()), state).await?;
+            return Ok((page, None));
+        };
 
         let mut page = self.page(&query(stored_key.clone()), state).await?;
         let mut version = page.answer.entries.pop().and_then(|entry| entry.version);
-        if is_sealed
-            && let Some(version) = &mut version
+        if let Some(version) = &mut version
             && version.value.is_some()
         {
             let opened = self.open(&stored_key, version).await?;
@@ -217,6 +244,18 @@ impl LedgerReader {
             entries: VecDeque::new(),
         }
     }
+}
+
+/// Says why an entry cannot be read that the key `client`, whose name is `signer`, has written.
+pub(super) fn describe_unopened(
+    why: &Unopened,
+    client: &PublicKey,
+    signer: Option<&str>,
+) -> String {
+    let signer = signer.map_or_else(|| client.to_string(), str::to_owned);
+    plain(&format!(
+        "an entry that {signer} signed cannot be read ({why})"
+    ))
 }
 
 impl StoredEntries {

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE};
+use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE, entries};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -206,6 +206,17 @@ impl From<ConfidentialError> for Halt {
                  one of their keys with --dir or --key. If the key was replaced, start this \
                  command again with the new one",
             ),
+        }
+    }
+}
+
+impl From<entries::Error> for Halt {
+    fn from(error: entries::Error) -> Self {
+        match error {
+            entries::Error::Read(error) => error.into(),
+            entries::Error::Confidential(error) => error.into(),
+            entries::Error::Client(error) => error.into(),
+            entries::Error::NeedsGenesis | _ => Self::passing(format!("the ledger: {error}")),
         }
     }
 }

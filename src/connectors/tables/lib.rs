@@ -23,6 +23,7 @@ mod place;
 mod position;
 mod row;
 mod schema;
+mod sealed;
 mod types;
 
 #[cfg(test)]
@@ -40,6 +41,8 @@ pub use self::place::{
 pub use self::position::{Position, Totals, Unfinished};
 pub use self::row::Row;
 pub use self::schema::{Column, REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
+#[doc(hidden)]
+pub use self::sealed::{OpenedPart, SealedPart, Unopened, decrypt, stored_key_of, with_text_key};
 #[doc(hidden)]
 pub use self::types::split_modifiers;
 pub use self::types::{is_portable, keeps_text};

@@ -15,19 +15,22 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::records::{LIMIT_MAX, Query, Range, Transaction};
-use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_client::confidential::Keyring;
 use consortium_confidential::PRIVATE;
-use consortium_tables::{DELETED, Part, Position, Stamp, audience_of, space_of, split_owner};
+use consortium_tables::{
+    Part, Position, SealedPart, Stamp, Unopened, audience_of, space_of, split_owner,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::super::Halt;
-use super::super::compare::State;
+use super::super::compare::{State, describe_unopened};
 use super::super::halt::plain;
 use super::fault::Fault;
 use super::retry::Retry;
@@ -70,9 +73,6 @@ pub(super) struct Search {
     /// whole history.
     found: Option<(Vec<String>, u64)>,
 }
-
-/// One change of a transaction, with the word that describes its effect.
-type SealedChange<'a> = (&'a Bytes, Option<&'a Bytes>, &'a str);
 
 impl Subscription {
     fn expire(&mut self) {
@@ -216,9 +216,7 @@ impl Writer<'_> {
         }
 
         self.search.height = event.event.height.0;
-        if let Some(keyring) = &self.plan.ledger.keyring {
-            keyring.expire();
-        }
+        self.plan.ledger.expire_spaces();
     }
 
     /// Makes all audiences due for a reload, because the position in the event stream has jumped.
@@ -238,27 +236,11 @@ impl Writer<'_> {
         event: &DetailedEvent,
         transaction: &Transaction,
     ) -> Result<BTreeMap<String, Part>, Halt> {
-        let mut sealed = BTreeMap::<String, Vec<SealedChange<'_>>>::new();
-        let mut effects = event.event.result.value.split(' ');
-        let all = transaction.changes.iter();
-        let mut all = all
-            .map(|(key, value)| (key, value.as_ref(), effects.next().unwrap_or_default()))
-            .peekable();
-        while let Some(first) = all.next() {
-            if let Some(owner) = audience_of(first.0) {
-                let prefix = space_of(&owner);
-                let changes = sealed.entry(owner).or_default();
-                changes.push(first);
-                while let Some(next) = all.next_if(|(key, ..)| key.starts_with(prefix.as_bytes())) {
-                    changes.push(next);
-                }
-            }
-        }
-
         let plan = self.plan;
         let mut parts = BTreeMap::new();
-        for (owner, changes) in sealed {
-            let subscription = self.subscription(&owner);
+        for sealed in SealedPart::all_of(&event.event, transaction) {
+            let owner = &sealed.owner;
+            let subscription = self.subscription(owner);
             let is_new = |subscription: &&mut Subscription| {
                 event.event.sequence >= subscription.loaded_below
             };
@@ -266,10 +248,20 @@ impl Writer<'_> {
                 continue;
             };
 
+            // The reload that follows will read the rest anyway.
+            let on_unopened = |why: &Unopened| {
+                let why = describe_unopened(why, &event.event.client, event.signer.as_deref());
+                plan.report
+                    .note(&plain(&format!("in the tables of {owner}, {why}")));
+                ControlFlow::Break(())
+            };
+
             if !subscription.is_stale
-                && let Some(part) = open_part(plan, &owner, event, &changes).await?
+                && plan.ledger.keyring.is_some()
+                && let Some(opened) = sealed.open(&plan.ledger.entries, on_unopened).await?
+                && opened.is_whole
             {
-                parts.insert(owner, part);
+                parts.insert(sealed.owner, opened.part);
             } else {
                 subscription.expire();
             }
@@ -374,7 +366,7 @@ impl Writer<'_> {
             )));
         }
 
-        ledger.keyring()?.expire();
+        ledger.expire_spaces();
         let sequence = page.sequence;
         let at = Stamp {
             height: page.height.0,
@@ -432,67 +424,4 @@ impl Writer<'_> {
 
         Ok(Ok(sequence))
     }
-}
-
-/// Decrypts the changes of one audience. Returns `None` if an envelope does not open, or if the
-/// name of a deleted key is unknown.
-async fn open_part(
-    plan: &Plan<'_>,
-    owner: &str,
-    event: &DetailedEvent,
-    changes: &[SealedChange<'_>],
-) -> Result<Option<Part>, Halt> {
-    let Some(keyring) = &plan.ledger.keyring else {
-        return Ok(None);
-    };
-
-    let client = &event.event.client;
-    let signer = event.signer.as_deref();
-    let prefix = space_of(owner);
-    let mut part = Part::default();
-    let mut deleted = BTreeMap::new();
-    let mut names = Bytes::new();
-
-    for (stored_key, envelope, effect) in changes {
-        let Some(envelope) = envelope else {
-            if *effect != "-" {
-                deleted.insert(*stored_key, *effect);
-            }
-            continue;
-        };
-
-        let opened = plan
-            .ledger
-            .open_envelope(stored_key, envelope, client, signer);
-        let (key, value) = match opened.await? {
-            Ok(opened) => opened,
-            Err(why) => {
-                plan.report
-                    .note(&plain(&format!("in the tables of {owner}, {why}")));
-                return Ok(None);
-            }
-        };
-
-        match key.strip_prefix(&prefix) {
-            Some(DELETED) => names = value,
-            Some(name) => part.add_change(owner, name, Some(value), effect),
-            None => return Ok(None),
-        }
-    }
-
-    let names = str::from_utf8(&names).unwrap_or_default();
-    for name in names.split_terminator('\0').take(changes.len()) {
-        let key = [&prefix, name].concat();
-        let stored_key = match keyring.stored_key(key.as_bytes()).await {
-            Ok(stored_key) => stored_key,
-            Err(ConfidentialError::Client(error)) => return Err(error.into()),
-            Err(_) => return Ok(None),
-        };
-
-        if let Some(effect) = deleted.remove(&stored_key) {
-            part.add_change(owner, name, None, effect);
-        }
-    }
-
-    Ok(deleted.is_empty().then_some(part))
 }

@@ -310,8 +310,8 @@ impl Address {
         }
 
         let path = self.file("passfile", ".pgpass")?;
-        let is_private = path.metadata().ok()?.permissions().mode() & 0o077 == 0;
-        if !is_private {
+        let is_owner_only = path.metadata().ok()?.permissions().mode() & 0o077 == 0;
+        if !is_owner_only {
             return None;
         }
         let text = std::fs::read_to_string(path).ok()?;

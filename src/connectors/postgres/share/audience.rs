@@ -54,7 +54,7 @@ impl Inventory {
     pub(super) async fn read(plan: &Plan<'_>) -> Result<Self, Halt> {
         let keyring = plan.ledger.keyring()?;
         let prefix = space_of(&plan.owner);
-        keyring.expire();
+        plan.ledger.expire_spaces();
 
         let mut inventory = Self {
             space: checked_space(plan, keyring).await?,
@@ -177,7 +177,7 @@ impl Inventory {
             judge(plan, &told)?;
         }
 
-        keyring.expire();
+        plan.ledger.expire_spaces();
         self.space = checked_space(plan, keyring).await?;
         if self.space.is_none() {
             judge(plan, &told)?;

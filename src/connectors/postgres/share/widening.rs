@@ -164,10 +164,8 @@ pub(super) async fn of_new_tables(
         }
     }
 
-    let ledger = LedgerReader {
-        keyring: Some(Keyring::new(&plan.client, None)),
-        ..plan.ledger.clone()
-    };
+    let mut ledger = plan.ledger.clone();
+    ledger.set_keyring(Keyring::new(&plan.client, None));
     let mut additions = BTreeMap::new();
     for audience in audiences.iter().filter(|audience| **audience != plan.owner) {
         if tables.is_empty() {

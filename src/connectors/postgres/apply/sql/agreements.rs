@@ -5,20 +5,20 @@
 
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
-use consortium_application::records::{
-    Agreement, Condition, LIMIT_MAX, Query, Transaction, Who, digest_in, without_epoch,
-};
-use consortium_client::confidential::{Keyring, is_private};
+use consortium_application::records::{Agreement, Condition, LIMIT_MAX, Query, Transaction, Who};
+use consortium_client::entries::Entries;
 use consortium_client::feed::Change;
 use consortium_client::{AgreementEvent, AgreementStep};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_tables::Unopened;
 use serde_json::Value;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::row::{NO_READER, as_text, hex};
-use super::{json, problem_of};
+use super::{json, problem_of_read};
 use crate::compare::State;
+use crate::halt::plain;
 use crate::{Halt, LedgerReader};
 
 const FORGETTABLE: &str =
@@ -50,7 +50,7 @@ pub(super) struct Proposed {
 impl Step {
     /// Returns the step that `event` takes, unless it is a proposal that does not concern `member`.
     pub(super) async fn of(
-        keyring: Option<&Keyring>,
+        entries: &Entries,
         member: Option<&str>,
         event: &DetailedEvent,
         change: &Change,
@@ -81,7 +81,7 @@ impl Step {
                     parties: waiting_for.clone(),
                     waiting_for,
                     deadline_us: change.time_us.saturating_add(lifetime_us),
-                    terms: open(keyring, proposal.transaction, &event.event.client).await?,
+                    terms: open(entries, proposal.transaction, &event.event.client).await?,
                     height: change.height.0,
                     time_us: change.time_us,
                 }))));
@@ -130,7 +130,7 @@ impl Step {
 }
 
 impl Proposed {
-    async fn of(keyring: Option<&Keyring>, agreement: Agreement) -> Result<Self, Halt> {
+    async fn of(entries: &Entries, agreement: Agreement) -> Result<Self, Halt> {
         let waiting_for = agreement.missing().map(Who::to_string).collect();
         let proposer = agreement.proposer;
         let parties = agreement.parties.iter();
@@ -140,7 +140,7 @@ impl Proposed {
             parties: parties.map(|party| party.who.to_string()).collect(),
             waiting_for,
             deadline_us: agreement.deadline_us,
-            terms: open(keyring, agreement.transaction, &proposer.client).await?,
+            terms: open(entries, agreement.transaction, &proposer.client).await?,
             height: proposer.height,
             time_us: proposer.time_us,
         })
@@ -189,29 +189,21 @@ impl Proposed {
 
 /// Decrypts what `proposer` has sealed, or says why that is impossible.
 async fn open(
-    keyring: Option<&Keyring>,
+    entries: &Entries,
     sealed: Transaction,
     proposer: &PublicKey,
 ) -> Result<Result<Transaction, String>, Halt> {
-    let mut private = sealed.changes.iter().filter(|(key, _)| is_private(key));
-    let is_stand_in = |value: &Bytes| digest_in(without_epoch(value)).is_some();
-    let reads_private = sealed.conditions.iter().any(|(key, _)| is_private(key));
-
-    if !reads_private && private.clone().next().is_none() {
-        return Ok(Ok(sealed));
-    }
-
-    if private.any(|(_, value)| value.as_ref().is_some_and(is_stand_in)) {
-        return Ok(Err(FORGETTABLE.into()));
-    }
-
-    let Some(keyring) = keyring else {
-        return Ok(Err(NO_READER.into()));
+    let error = match entries.open_transaction(&sealed, proposer).await {
+        Ok(opened) => return Ok(Ok(opened)),
+        Err(error) => error,
     };
-    match keyring.open_transaction(&sealed, proposer).await {
-        Ok(opened) => Ok(Ok(opened)),
-        Err(error) => problem_of(error).map(Err),
-    }
+
+    Ok(Err(match Unopened::of(error) {
+        Ok(Unopened::Withheld) => FORGETTABLE.into(),
+        Ok(Unopened::NoReader) => NO_READER.into(),
+        Ok(why) => plain(&why.to_string()),
+        Err(error) => problem_of_read(error)?,
+    }))
 }
 
 /// Returns `all` in the form that `ledger.transact` takes. A value that is an acceptable JSON
@@ -296,7 +288,7 @@ pub(super) async fn reload(
         next = query.after(&answer);
         for agreement in answer.agreements {
             listed.push(agreement.id.to_string());
-            let proposed = Proposed::of(ledger.keyring.as_ref(), agreement).await?;
+            let proposed = Proposed::of(&ledger.entries, agreement).await?;
             proposed.write(client).await?;
         }
     }

@@ -97,7 +97,7 @@ impl Comparison<'_> {
         let space = self.table.space;
         let height = self.checked.height;
         let maker = RowMaker {
-            keyring: ledger.keyring.as_ref(),
+            entries: &ledger.entries,
             space,
             has_forgettable: self.saved.has_forgettable,
         };

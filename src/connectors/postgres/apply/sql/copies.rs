@@ -212,7 +212,8 @@ impl<'a> Copies<'a> {
             return Ok(false);
         }
 
-        let keyring = self.plan.ledger.keyring.as_ref();
+        let ledger = &self.plan.ledger;
+        let keyring = ledger.keyring.as_ref();
         let changes = Change::all_of(event, keyring.map(|keyring| keyring.client().public()))?;
 
         let mut has_changed = false;
@@ -225,7 +226,7 @@ impl<'a> Copies<'a> {
                 Kind::Reload => self.on_reload(change),
                 Kind::Proposed | Kind::Accepted | Kind::Executed | Kind::Rejected => {
                     let member = self.saved.member.as_deref();
-                    let step = Box::pin(Step::of(keyring, member, event, change)).await?;
+                    let step = Box::pin(Step::of(&ledger.entries, member, event, change)).await?;
                     self.queued_bytes += step.as_ref().map_or(0, Step::bytes);
                     let has_step = step.is_some();
                     self.steps.extend(step);
@@ -270,7 +271,7 @@ impl<'a> Copies<'a> {
                     stored.value = None;
                 }
                 let maker = RowMaker {
-                    keyring: plan.ledger.keyring.as_ref(),
+                    entries: &plan.ledger.entries,
                     space,
                     has_forgettable: plan.sql.has_forgettable,
                 };
@@ -408,10 +409,8 @@ impl<'a> Copies<'a> {
         }
 
         let floor = floor.max(height);
-        if let Some(keyring) = &ledger.keyring {
-            keyring.include(floor);
-            keyring.expire();
-        }
+        ledger.include(floor);
+        ledger.expire_spaces();
 
         let saved = &mut self.saved;
         let reload = Reload {

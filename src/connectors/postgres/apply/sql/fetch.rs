@@ -11,6 +11,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consortium_api::CLOSED_CODE;
 use consortium_client::AskError;
 use consortium_client::confidential::Fetched;
@@ -107,11 +108,12 @@ async fn fetch(
     let why = match Fetched::ask(&plan.ledger.members, stored_key, stand_in.as_bytes()).await {
         Ok(Fetched::Envelope(value)) => {
             let maker = RowMaker {
-                keyring: plan.ledger.keyring.as_ref(),
+                entries: &plan.ledger.entries,
                 space: table.space,
                 has_forgettable: true,
             };
-            let content = maker.content(stored_key, &signer, value).await?;
+            let key = Bytes::copy_from_slice(stored_key);
+            let content = maker.content(&key, signer, value).await?;
             store(table, stored_key, reference, &content).await?;
             None
         }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use consortium_api::{DetailedEvent, SignerEntry};
 use consortium_application::records::{Query, Range, TABLES};
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::{ClientError, Page};
+use consortium_client::{AskError, ClientError, Page};
 use tokio::sync::Notify;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -125,9 +125,7 @@ impl<'a> Sql<'a> {
             .outbox
             .as_mut()
             .is_some_and(|outbox| outbox.take(event));
-        if let Some(keyring) = &self.plan.ledger.keyring {
-            keyring.include(event.event.height);
-        }
+        self.plan.ledger.include(event.event.height);
         Ok(self.copies.take(event).await? || settles)
     }
 
@@ -224,6 +222,15 @@ async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
         .iter()
         .max_by_key(votes)
         .map(|entry| (*entry).clone())
+}
+
+/// Like [`problem_of`], for a failed read. A writer can make the members refuse a read for ever,
+/// for example by closing the key, and that must not stop the copies.
+fn problem_of_read(error: AskError) -> Result<String, Halt> {
+    if let AskError::Problem(problem) = error {
+        return problem_of(ClientError::Refused { problem }.into());
+    }
+    Err(error.into())
 }
 
 /// Returns why one value or request cannot be handled, or fails if `error` is not about it.

@@ -167,7 +167,7 @@ impl Merge<'_> {
         let plan = self.reload.plan;
         let table = self.table;
         let maker = RowMaker {
-            keyring: plan.ledger.keyring.as_ref(),
+            entries: &plan.ledger.entries,
             space: table.space,
             has_forgettable: plan.sql.has_forgettable,
         };

@@ -4,14 +4,17 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use consortium_application::records::{Entry, digest_in, without_epoch};
-use consortium_client::confidential::Keyring;
+use consortium_application::records::{Entry, without_epoch};
+use consortium_client::committee::Height;
+use consortium_client::entries::{Entries, StoredForm};
 use consortium_client::feed::Change;
 use consortium_crypto::PublicKey;
+use consortium_tables::{Unopened, decrypt};
 
 use super::state::Space;
-use super::{json, problem_of};
+use super::{json, problem_of_read};
 use crate::Halt;
+use crate::halt::plain;
 
 pub(super) const FORGOTTEN: &str = "the value was forgotten";
 pub(super) const LEFT_OUT: &str = "the value is forgettable, and apply runs without --forgettable";
@@ -81,7 +84,7 @@ impl Stored {
 /// Makes the rows of one space.
 #[derive(Clone, Copy)]
 pub(super) struct RowMaker<'a> {
-    pub(super) keyring: Option<&'a Keyring>,
+    pub(super) entries: &'a Entries,
     pub(super) space: &'a Space,
     pub(super) has_forgettable: bool,
 }
@@ -111,16 +114,20 @@ impl RowMaker<'_> {
             return Ok(row);
         };
 
+        // An older state could lack the value's epoch, also if the value is fetched only later.
+        self.entries.include(Height(stored.height));
+
         let stand_in = without_epoch(&value);
+        let is_digest = || StoredForm::of(&row.stored_key, stand_in) == StoredForm::Digest;
         if stored.is_forgotten {
             row.problem = Some(FORGOTTEN.into());
         } else if space.is_forgettable && !self.has_forgettable {
             row.problem = Some(LEFT_OUT.into());
-        } else if space.is_forgettable && digest_in(stand_in).is_some() {
+        } else if space.is_forgettable && is_digest() {
             row.problem = Some(AWAITED.into());
             row.reference = Some(format!("{} {}", stand_in.escape_ascii(), stored.client));
         } else {
-            let content = self.content(&row.stored_key, &stored.client, value).await?;
+            let content = self.content(&row.stored_key, stored.client, value).await?;
             row.key = content.key.unwrap_or(row.key);
             row.raw = content.raw;
             row.problem = content.problem;
@@ -131,23 +138,22 @@ impl RowMaker<'_> {
     /// Decrypts `value` if necessary, and checks whether it is JSON.
     pub(super) async fn content(
         self,
-        stored_key: &[u8],
-        client: &PublicKey,
+        stored_key: &Bytes,
+        client: PublicKey,
         mut value: Bytes,
     ) -> Result<Content, Halt> {
         let mut content = Content::default();
         if self.space.is_confidential {
-            let opened = match self.keyring {
-                // This rare step has a large future.
-                Some(keyring) => Box::pin(keyring.open(stored_key, client, &value)).await,
-                None => return Ok(Content::unreadable(NO_READER.into())),
+            // This rare step has a large future. `row` has already included the write's height.
+            let opened = Box::pin(decrypt(self.entries, stored_key, &value, client, Height(0)));
+            let (key, decrypted) = match opened.await {
+                Ok(Ok(opened)) => opened,
+                Ok(Err(Unopened::NoReader)) => return Ok(Content::unreadable(NO_READER.into())),
+                Ok(Err(why)) => return Ok(Content::unreadable(plain(&why.to_string()).into())),
+                Err(error) => return Ok(Content::unreadable(problem_of_read(error)?.into())),
             };
-            let opened = match opened {
-                Ok(opened) => opened,
-                Err(error) => return Ok(Content::unreadable(problem_of(error)?.into())),
-            };
-            content.key = Some(key_text(&opened.key));
-            value = opened.value.into();
+            content.key = Some(key_text(&key));
+            value = decrypted;
         }
 
         content.problem = json::check(&value).err().map(Cow::from);

@@ -30,11 +30,12 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use consortium_api::{DetailedEvent, Encoding, Event, Wait};
-use consortium_application::records::{Code, Operation, Records, digest_in, without_epoch};
+use consortium_application::records::{Code, Operation, Records};
 use consortium_application::{Application, kv};
 use consortium_client::Page;
 use consortium_client::blocks::Genesis;
 use consortium_client::confidential::Keyring;
+use consortium_client::entries::StoredForm;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -337,8 +338,10 @@ impl Outcome {
             outcome.message = Some("apply has refused to send the request".into());
         } else if code == 0 {
             let changes = transaction_of(&operation).changes;
-            let mut values = changes.iter().filter_map(|(_, value)| value.as_ref());
-            let has_upload = values.any(|value| digest_in(without_epoch(value)).is_some());
+            let has_upload = changes.iter().any(|(key, value)| {
+                let form = value.as_ref().map(|value| StoredForm::of(key, value));
+                form == Some(StoredForm::Digest)
+            });
             outcome.executed = (has_upload && !is_acceptance).then_some(operation);
             outcome.state = if outcome.executed.is_some() {
                 "pending"
