@@ -1,12 +1,8 @@
-//! Opens the closed books in an archive, and gives the advice for their errors.
+//! Advice for the errors of the closed books in an archive.
 
-use std::sync::Arc;
-
-use consortium_datadir::books::{BookError, Books};
-use tokio::task::block_in_place;
+use consortium_datadir::books::BookError;
 
 use crate::cli::failure::Failure;
-use crate::storage::{Access, Objects};
 
 /// The advice for a book with a missing or damaged object.
 pub(crate) const REPAIR: &str = "copy the directory `books` from another member's archive, or \
@@ -29,10 +25,4 @@ impl From<BookError> for Failure {
             ),
         }
     }
-}
-
-/// Opens the books in the archive at `url`.
-pub(crate) fn open(url: &str, access: Access) -> Result<Arc<Books>, Failure> {
-    let objects = block_in_place(|| Objects::open(url, access))?;
-    Ok(Arc::new(Books::new(objects)))
 }

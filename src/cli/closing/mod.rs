@@ -1,46 +1,39 @@
 //! The command `space close`, and the use of closed books by other commands. See
 //! `docs/use/closing.md`.
 //!
-//! The owner and each member run the same command. It reads the closing from the ledger and takes
-//! whichever steps are left for its signer, so it can be interrupted and repeated at any point.
+//! The work is done by `consortium_procedures::closing`.
 
+mod advice;
 pub(super) mod book;
-mod copy;
-mod erase;
 pub(super) mod listing;
 mod verify;
 
 use std::io::{self, IsTerminal};
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
-use consortium_datadir::books::Books;
-use tokio::task::block_in_place;
+use consortium_procedures::closing::{
+    self, Close, Event, Member, Options, Outcome, Signers, Step, Task,
+};
+use consortium_procedures::{Observer, RunError};
 
-use self::copy::Copier;
-pub(super) use self::erase::erase_forgotten;
 pub(super) use self::verify::verify_books;
 use super::args::Common;
 use super::failure::Failure;
-use super::member::move_application;
-use super::next_step::{next, on_ledger};
-use super::output::{Output, say};
-use super::records::read::Reader;
+use super::member::{folders, print_vote};
+use super::output::{Meter, Output, say};
+use super::reads::proved;
 use super::records::{key_of, show};
-use super::rejection::judge;
 use super::signing::{self, Signing};
-use super::terminal;
-use crate::api::Wait;
-use crate::application::kv;
-use crate::application::records::{
-    CLOSING_WAIT_SECONDS, Closing, LOCATION_BYTES_MAX, Operation, Phase, Query, Range,
-};
-use crate::blocks::{NAME_BYTES_MAX, time};
-use crate::client::{Client, Options};
-use crate::crypto::{Digest, SecretKey};
-use crate::storage::{Access, without_secrets};
+use super::target::Targets;
+use super::{procedure, terminal};
+use crate::application::records::{CLOSING_WAIT_SECONDS, Closing};
+use crate::blocks::time;
+use crate::crypto::SecretKey;
+use crate::storage::Access;
 
 pub(super) const HELP: &str = "\
 The owner of the space runs this first, and then each member runs it with its own archive. With the
@@ -76,314 +69,192 @@ pub(crate) struct CloseArgs {
     signing: Signing,
 }
 
-/// One run of the command.
-struct Run<'a> {
-    common: &'a Common,
-    args: &'a CloseArgs,
-    prefix: Bytes,
-    reader: Reader,
-    /// The names and directories of the members that this run acts for.
-    members: Vec<(String, PathBuf)>,
-    is_dev: bool,
-}
-
 pub(super) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failure> {
-    let run = Run {
+    let prefix = key_of(&args.prefix, args.hex)?;
+    let targets = Targets::find(common)?;
+    targets.trust()?;
+
+    let members = signing::members(common)?.into_iter();
+    let options = Options {
+        prefix: prefix.clone(),
+        archive: if args.no_copy {
+            None
+        } else {
+            args.archive.clone()
+        },
+        allows_missing_values: args.allow_missing_values,
+        is_by_vote: args.vote,
+        members: members.map(|(name, dir)| Member { name, dir }).collect(),
+        is_test_ledger: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
+    };
+    let signers = ChosenSigners {
         common,
-        args,
-        prefix: key_of(&args.prefix, args.hex)?,
-        reader: Reader::find(common, true).await?,
-        members: signing::members(common)?,
-        is_dev: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
+        signing: &args.signing,
+    };
+    let close = Close::new(&targets, options, signers);
+    let close = close.map_err(|error| advice::of_access(&targets, error))?;
+
+    let mut printer = Printer {
+        common,
+        targets: &targets,
+        prefix,
+        meter: None,
+        vote: None,
+    };
+    let result = consortium_procedures::run(close, &mut printer).await;
+    printer.meter = None;
+
+    // The result of a vote takes the place of the closing, because the output is one document.
+    let has_printed = printer.vote.transpose()?.is_some();
+    let outcome = match result {
+        Err(RunError::Stopped) => return Err(Failure::refused("nothing was closed", "")),
+        result => result.map_err(|error| {
+            procedure::failure(error, |error| advice::of_closing(&targets, error))
+        })?,
     };
 
-    // Find a wrong address or missing credentials before anything is frozen.
-    let url = if args.no_copy {
-        None
-    } else {
-        args.archive.as_deref()
+    let print = |closing: &Closing| {
+        if has_printed {
+            return Ok(());
+        }
+        let table = |_: &_| listing::closings_table(std::slice::from_ref(closing));
+        Output::new(common).document(&closing.to_json(), table)
     };
-    let books = url.map(|url| book::open(url, Access::Write)).transpose()?;
-    if let Some(books) = &books {
-        block_in_place(|| books.anchors(Some(&Digest::ZERO)))?;
+    match outcome {
+        Outcome::WaitingForApproval { owners } => note_missing_approval(&owners),
+        Outcome::WaitingForMembers(closing) => {
+            print(&closing)?;
+            note_missing_members(&closing);
+        }
+        Outcome::Done(closing) => print(&closing)?,
     }
-
-    let mut closing = run.closing().await?;
-    if closing
-        .as_ref()
-        .is_none_or(|closing| closing.phase < Phase::Dropping)
-    {
-        say(format!("warning: {OLD_CLIENTS}"));
-    }
-
-    let has_voted = closing.is_none() && args.vote;
-    if closing.is_none() {
-        run.freeze().await?;
-        closing = run.closing().await?;
-    }
-    let Some(closing) = closing else {
-        say("next: once the others have approved, repeat this command to make the copy");
-        return Ok(());
-    };
-
-    let closing = run.advance(closing, Phase::Sealing).await?;
-    if let Some(books) = &books {
-        let copier = Copier::start(common, &run.reader, books, &closing).await?;
-        run.claim(books, &closing)?;
-        copier.complete(args.allow_missing_values).await?;
-    }
-
-    let closing = run.confirm(closing, url.map(location_of)).await?;
-    let closing = run.advance(closing, Phase::Dropping).await?;
-
-    if !has_voted {
-        let table = |_: &_| listing::closings_table(std::slice::from_ref(&closing));
-        Output::new(common).document(&closing.to_json(), table)?;
-    }
-    note_next_step(&closing);
     Ok(())
 }
 
-impl Run<'_> {
-    /// Returns the closing of exactly this prefix.
-    async fn closing(&self) -> Result<Option<Closing>, Failure> {
-        let query = Query::Closings(Range::of(self.prefix.clone())).limited(1);
-        match self.reader.first(query).await?.answer.closings.pop() {
-            Some(other) if other.prefix != self.prefix => {
-                let own = show::text(&self.prefix);
-                let other = show::text(&other.prefix);
-                Err(Failure::refused(
-                    format!("cannot close {own}: it overlaps the closed prefix {other}"),
-                    next![
-                        "choose a prefix that overlaps none of those in ",
-                        on_ledger("space show")
-                    ],
-                ))
-            }
-            found => Ok(found),
-        }
+/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
+/// is contacted.
+pub(super) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
+    let books = closing::open_books(url, Access::Write)?;
+    if !closing::may_need_erasing(&books)? {
+        return Ok(());
     }
 
-    async fn existing(&self) -> Result<Closing, Failure> {
-        let next = "try again. If a vote has cancelled the closing, nothing is left to do";
-        let gone = || Failure::refused("the members no longer report this closing", next);
-        self.closing().await?.ok_or_else(gone)
+    let targets = Targets::find(common)?;
+    let mut report = |event| {
+        if let Event::Stale { height, age } = event {
+            proved::note_stale(&targets, height, Some(age));
+        }
+    };
+    let erased = closing::erase_forgotten(&targets, &books, &mut report).await;
+    erased.map_err(|error| advice::of_access(&targets, error))
+}
+
+/// The keys that the options select.
+struct ChosenSigners<'a> {
+    common: &'a Common,
+    signing: &'a Signing,
+}
+
+impl Signers for ChosenSigners<'_> {
+    type Error = Failure;
+
+    fn owner(&self, account: &str) -> Result<SecretKey, Failure> {
+        self.signing.or_member(self.common, Some(account))
     }
 
-    /// Submits the operation that stops all writes under the prefix.
-    async fn freeze(&self) -> Result<(), Failure> {
-        let operation = encode(&Operation::Close(self.prefix.clone()))?;
-        let spaces = self
-            .reader
-            .first(Query::Spaces(Range::of(self.prefix.clone())));
-        let mut spaces = spaces.await?.answer.spaces.into_iter();
-        let Some(space) = spaces.find(|space| self.prefix.starts_with(&space.prefix)) else {
-            return Err(Failure::refused(
-                format!(
-                    "cannot close {}: it is in no space",
-                    show::text(&self.prefix)
-                ),
-                next!["list the spaces with ", on_ledger("space show")],
-            ));
-        };
-
-        ask_to_continue(&self.prefix)?;
-        if self.args.vote {
-            return move_application(&self.args.signing.of_member(self.common)?, operation).await;
-        }
-
-        let first = self
-            .args
-            .signing
-            .or_member(self.common, space.owner.accounts().next())?;
-        let first_key = first.public();
-        let mut waiting = self.submit(first, &operation).await?;
-        if self.is_dev {
-            for (name, folder) in &self.members {
-                if !waiting.is_empty() && space.owner.accounts().any(|account| account == name) {
-                    let secret = signing::identity(folder)?;
-                    if secret.public() != first_key {
-                        waiting = self.submit(secret, &operation).await?;
-                    }
-                }
-            }
-        }
-
-        if !waiting.is_empty() {
-            say(format!(
-                "note: the space is owned jointly, and nothing is closed yet. It is {} to run the \
-                 same command",
-                terminal::line(&waiting)
-            ));
-        }
-        Ok(())
+    fn voters(&self) -> Result<Vec<PathBuf>, Failure> {
+        folders(&self.signing.of_member(self.common)?)
     }
 
-    /// Fails if the copy in `books` is another member's. Members that shared one copy would all
-    /// lose it if its keeper deleted it.
-    fn claim(&self, books: &Books, closing: &Closing) -> Result<(), Failure> {
-        if self.is_dev {
-            return Ok(());
-        }
-        let [(member, _)] = &self.members[..] else {
-            return Ok(());
-        };
-        let Some(content) = closing.content else {
-            return Ok(());
-        };
-
-        let keeper = block_in_place(|| books.claim(&content, member))?;
-        if keeper == *member {
-            return Ok(());
-        }
-
-        Err(Failure::refused(
-            format!(
-                "this archive has the copy of {}, who could delete it, so it does not count as \
-                 yours",
-                show::text(keeper.as_bytes())
-            ),
-            format!(
-                "give an archive that you control, or agree without a copy with --no-copy. If you \
-                 have copied their objects to your own archive, delete {} there",
-                Books::keeper_name(&content)
-            ),
-        ))
-    }
-
-    /// Tells the ledger that each of our members agrees, and where its copy is.
-    async fn confirm(
-        &self,
-        closing: Closing,
-        location: Option<String>,
-    ) -> Result<Closing, Failure> {
-        let Some(content) = closing.content else {
-            return Ok(closing);
-        };
-
-        for (name, folder) in &self.members {
-            // The ledger counts distinct locations, but one person runs all members of `dev`.
-            let location = match &location {
-                Some(location) if self.is_dev => Some(format!("{location} ({name})")),
-                Some(_) | None => location.clone(),
-            };
-
-            let mut confirmations = closing.confirmations.iter();
-            let is_new = |known: &Option<String>| location.is_some() && *known != location;
-            if confirmations
-                .any(|confirmation| confirmation.member == *name && !is_new(&confirmation.location))
-            {
-                continue;
-            }
-
-            let operation = Operation::ConfirmClosing {
-                prefix: self.prefix.clone(),
-                content,
-                location,
-            };
-            self.submit(signing::identity(folder)?, &encode(&operation)?)
-                .await?;
-        }
-
-        self.existing().await
-    }
-
-    /// Makes the ledger produce blocks while `closing` is in `phase`, because only blocks advance
-    /// it. Dropping also begins only with a block, once the time for further copies is over.
-    async fn advance(&self, mut closing: Closing, phase: Phase) -> Result<Closing, Failure> {
-        let may_begin = phase == Phase::Dropping && closing.phase == Phase::Copying;
-        if closing.phase != phase && !(may_begin && closing.ready_us.is_some()) {
-            return Ok(closing);
-        }
-
-        let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-        let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
-        let secret = match self.members.first() {
-            Some((_, folder)) => signing::identity(folder)?,
-            None => self.args.signing.secret(self.common)?,
-        };
-        let client = self.client(secret).await?;
-
-        loop {
-            client.submit(nothing.clone(), Wait::Durable).await?;
-            closing = self.existing().await?;
-            if closing.phase != phase {
-                return Ok(closing);
-            }
-        }
-    }
-
-    /// Submits `operation`, and returns its result as text. Fails if it is rejected.
-    async fn submit(&self, secret: SecretKey, operation: &Bytes) -> Result<String, Failure> {
-        let client = self.client(secret).await?;
-        let submitted = client.submit(operation.clone(), Wait::Durable).await?;
-        judge(&client, operation, &submitted).await?;
-        Ok(submitted
-            .result
-            .map(|result| result.value)
-            .unwrap_or_default())
-    }
-
-    async fn client(&self, secret: SecretKey) -> Result<Client, Failure> {
-        let options = Options {
-            limit: self.reader.targets.limit,
-            ..Options::default()
-        };
-        self.reader.targets.client_of(secret, options).await
+    fn submitter(&self) -> Result<SecretKey, Failure> {
+        self.signing.secret(self.common)
     }
 }
 
-fn encode(operation: &Operation) -> Result<Bytes, Failure> {
-    let wrong = |why| Failure::usage(why, "a prefix must have 1 to 1024 bytes");
-    operation.to_bytes().map(Bytes::from).map_err(wrong)
+/// Prints the events of a run, and asks before it freezes the prefix.
+struct Printer<'a> {
+    common: &'a Common,
+    targets: &'a Targets,
+    prefix: Bytes,
+    meter: Option<(Task, Meter)>,
+    /// The result of printing a vote, if there was one.
+    vote: Option<Result<(), Failure>>,
+}
+
+impl Printer<'_> {
+    fn show_progress(&mut self, task: Task, bytes: u64, total_bytes: u64) {
+        self.meter.take_if(|(shown, _)| *shown != task);
+        let what = match task {
+            Task::Copying => "bytes copied",
+            Task::Verifying => "bytes verified",
+        };
+
+        let start = || (task, Meter::new(self.common, what, total_bytes));
+        self.meter.get_or_insert_with(start).1.set(bytes);
+    }
+}
+
+impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
+    fn before_step(&mut self, step: &Step) -> ControlFlow<()> {
+        self.meter = None;
+
+        let is_irreversible = matches!(step, Step::Freeze { .. } | Step::Vote);
+        if matches!(self.vote, Some(Err(_))) || is_irreversible && !may_freeze(&self.prefix) {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::OldClientsAtRisk => say(format!("warning: {OLD_CLIENTS}")),
+            Event::Stale { height, age } => proved::note_stale(self.targets, height, Some(age)),
+            Event::Voted { name, decision } => {
+                self.vote = Some(print_vote(self.common, name, decision));
+            }
+            Event::Progress {
+                task,
+                bytes,
+                total_bytes,
+            } => self.show_progress(task, bytes, total_bytes),
+            Event::Repairing(error) => {
+                self.meter = None;
+                say(format!("warning: {error}, so the copy is being repaired"));
+            }
+            Event::Incomplete(missing) => say(format!("warning: {}", advice::describe(&missing))),
+        }
+    }
 }
 
 /// Lets a person at a terminal stop before the step that cannot be undone.
-fn ask_to_continue(prefix: &[u8]) -> Result<(), Failure> {
+fn may_freeze(prefix: &[u8]) -> bool {
     let prefix = show::text(prefix);
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         say(format!(
             "note: no key under {prefix} can ever be written again"
         ));
-        return Ok(());
+        return true;
     }
 
     say(format!(
         "No key under {prefix} can ever be written again. Close it? [y/N]"
     ));
     let mut answer = String::new();
-    if io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(Failure::refused("nothing was closed", ""))
+    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "yes")
 }
 
-/// Describes the archive at `url` for the other members. A directory gets this machine's name, so
-/// that equal paths on two machines count as two copies.
-fn location_of(url: &str) -> String {
-    let path = url.strip_prefix("file://").unwrap_or(url);
-    let location = match std::fs::canonicalize(path) {
-        Ok(path) => {
-            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-            format!("{}:{}", host.trim(), path.display())
-        }
-        Err(_) => without_secrets(url).trim_end_matches('/').to_owned(),
-    };
-
-    let mut location = location.replace(char::is_control, "?");
-    // Leave room for a member's name in brackets.
-    let most = LOCATION_BYTES_MAX - NAME_BYTES_MAX - " ()".len();
-    while location.len() > most {
-        location.pop();
+fn note_missing_approval(owners: &[String]) {
+    if !owners.is_empty() {
+        say(format!(
+            "note: the space is owned jointly, and nothing is closed yet. It is waiting for {} to \
+             run the same command",
+            terminal::line(&owners.join(","))
+        ));
     }
-    location
+    say("next: once the others have approved, repeat this command to make the copy");
 }
 
-fn note_next_step(closing: &Closing) {
-    if closing.phase != Phase::Copying {
-        return;
-    }
-
+fn note_missing_members(closing: &Closing) {
     say(
         "next: each member that is not listed runs `consortium space close PREFIX --archive URL \
          --dir MEMBER_DIR` with its own archive. The entries stay on the members until then",

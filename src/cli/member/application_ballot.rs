@@ -38,7 +38,11 @@ pub(super) async fn approve(common: &Common, targets: &Targets, id: Digest) -> R
 }
 
 /// Prints the result of the vote called `name`.
-fn print_vote(common: &Common, name: &'static str, decision: Decision) -> Result<(), Failure> {
+pub(crate) fn print_vote(
+    common: &Common,
+    name: &'static str,
+    decision: Decision,
+) -> Result<(), Failure> {
     let result = OperationResult::of(name, decision);
     Output::new(common).document(&result, OperationResult::table)?;
 

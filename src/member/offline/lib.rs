@@ -21,6 +21,7 @@ pub use self::verify::{
     ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_gaps,
     archive_group, newest_legacy, process_on, verify_group,
 };
+pub use self::verify::{BookVerdict, verify_book};
 pub use self::verify::{
     FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,
     VerifyArchive, VerifyDir, VerifyError, archive_legacy, verify_archive, verify_dir,

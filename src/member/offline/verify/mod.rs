@@ -16,6 +16,7 @@ mod archive;
 mod archive_walk;
 mod archived_checkpoints;
 mod batches;
+mod books;
 mod checkpoints;
 mod compare;
 mod context;
@@ -57,6 +58,7 @@ use serde::Serialize;
 pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
 #[doc(hidden)]
 pub use self::archive::{archive_gaps, archive_group, newest_legacy};
+pub use self::books::{BookVerdict, verify_book};
 use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};
 #[doc(hidden)]

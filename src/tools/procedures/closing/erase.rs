@@ -3,21 +3,19 @@
 //! A value is erased only because of a proof, so that a faulty member cannot destroy it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_datadir::books::Books;
+use consortium_application::records::{Closing, Query, Range};
+use consortium_crypto::Digest;
+use consortium_datadir::books::{BookError, Books};
 use consortium_offline::Book;
 use tokio::task::block_in_place;
 
-use super::book;
-use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
-use crate::cli::args::Common;
-use crate::cli::failure::Failure;
-use crate::cli::reads::proved;
-use crate::cli::records::read::Reader;
-use crate::client::Page;
-use crate::crypto::Digest;
-use crate::storage::Access;
+use super::reader::{each_page, first_page};
+use super::{AccessError, Event};
+use crate::ledger::Ledger;
+use crate::procedure::Reporter;
 
 /// The keys of one closing whose values have been forgotten since it began.
 pub(super) struct Erased {
@@ -28,12 +26,16 @@ pub(super) struct Erased {
 }
 
 impl Erased {
-    pub(super) async fn read(reader: &Reader, closing: &Closing) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        ledger: &Ledger,
+        closing: &Closing,
+        report: Reporter<'_, Event>,
+    ) -> Result<Self, AccessError> {
         let range = Range::of(closing.prefix.clone());
         let content = closing.content;
-        let chain = *reader.rules.chain();
+        let chain = ledger.need_genesis()?.chain();
 
-        let spaces = reader.first(Query::Spaces(range.clone())).await?;
+        let spaces = first_page(ledger, Query::Spaces(range.clone()), report).await?;
         // A vote that removes a forgettable space erases all of its values. An old state would
         // show no space either.
         if spaces.answer.spaces.is_empty() && spaces.time_us >= closing.closed_by.time_us {
@@ -45,7 +47,7 @@ impl Erased {
         }
 
         let mut keys = BTreeSet::new();
-        each_page(reader, Query::Erasures(range), |page| {
+        each_page(ledger, Query::Erasures(range), report, |page| {
             keys.extend(
                 page.answer
                     .erasures
@@ -68,7 +70,7 @@ impl Erased {
     }
 
     /// Erases the values from `books`. See [`Books::erase`] for `is_thorough`.
-    pub(super) fn apply(&self, books: &Books, is_thorough: bool) -> Result<(), Failure> {
+    pub(super) fn apply(&self, books: &Books, is_thorough: bool) -> Result<(), AccessError> {
         let Some(content) = &self.content else {
             return Ok(());
         };
@@ -81,37 +83,22 @@ impl Erased {
     }
 }
 
-async fn each_page(
-    reader: &Reader,
-    query: Query,
-    mut visit: impl FnMut(&Page),
-) -> Result<(), Failure> {
-    let mut next = Some(reader.first(query.limited(LIMIT_MAX)).await?);
-    while let Some(page) = next {
-        visit(&page);
-        let asked = reader.targets.asks().next_page(&page, &reader.rules).await;
-        next = asked.map_err(|error| proved::failure(&reader.targets, &error))?;
-    }
-
-    Ok(())
+/// Returns whether [`erase_forgotten`] can have anything to do, without contacting a member.
+pub fn may_need_erasing(books: &Books) -> Result<bool, BookError> {
+    block_in_place(|| Ok(!books.anchors(None)?.is_empty() || books.may_have_values()?))
 }
 
-/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
-/// is contacted.
-pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
-    let books = book::open(url, Access::Write)?;
-    if block_in_place(|| books.anchors(None))?.is_empty()
-        && !block_in_place(|| books.may_have_values())?
-    {
-        return Ok(());
-    }
-
-    let reader = Reader::find(common, true).await?;
-    let genesis = reader.targets.need_genesis()?;
+/// Erases what has been forgotten from all `books`, and discards those of cancelled closings.
+pub async fn erase_forgotten(
+    ledger: &Ledger,
+    books: &Arc<Books>,
+    report: Reporter<'_, Event>,
+) -> Result<(), AccessError> {
+    let genesis = ledger.need_genesis()?;
     let chain = genesis.chain();
     let mut closings = BTreeMap::<String, Closing>::new();
     let mut height = None;
-    each_page(&reader, Query::Closings(Range::of("")), |page| {
+    each_page(ledger, Query::Closings(Range::of("")), report, |page| {
         height = Some(height.map_or(page.height, |lowest| page.height.min(lowest)));
         let named =
             |closing: &Closing| (Books::anchor_name(&chain, &closing.prefix), closing.clone());
@@ -120,13 +107,15 @@ pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Fa
     .await?;
 
     for closing in closings.values().filter(|closing| closing.is_forgettable) {
-        Erased::read(&reader, closing).await?.apply(&books, false)?;
+        Erased::read(ledger, closing, report)
+            .await?
+            .apply(books, false)?;
     }
 
     // Nothing would erase values from the book of a cancelled closing, and it could mislead.
     for name in block_in_place(|| books.anchors(Some(&chain)))? {
         if !closings.contains_key(&name) {
-            let book = block_in_place(|| Book::stored(&books, genesis, &name))?;
+            let book = block_in_place(|| Book::stored(books, genesis, &name))?;
             if Some(book.anchor.header.height) < height {
                 block_in_place(|| books.discard(&book.content, &name))?;
             }

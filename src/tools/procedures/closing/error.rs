@@ -1,0 +1,55 @@
+//! The errors of closing a prefix, and of maintaining its book.
+
+use bytes::Bytes;
+use consortium_application::records::FormError;
+use consortium_client::AskError;
+use consortium_datadir::books::BookError;
+use consortium_offline::ArchiveQueryError;
+
+use super::MissingValues;
+use crate::ledger::RequestError;
+use crate::rejection::Rejection;
+use crate::votes::VoteError;
+
+/// The reason why a closing cannot continue. `E` is the error of [`Signers`](super::Signers).
+#[derive(Debug, thiserror::Error)]
+pub enum Error<E> {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Vote(#[from] VoteError),
+    #[error(transparent)]
+    Rejected(Box<Rejection>),
+    #[error("{0}")]
+    Signer(E),
+    #[error(transparent)]
+    Prefix(FormError),
+    #[error("the prefix is in no space")]
+    NoSpace { prefix: Bytes },
+    #[error("the prefix overlaps a closed prefix")]
+    Overlaps { prefix: Bytes, other: Bytes },
+    #[error("the members no longer report this closing")]
+    Cancelled,
+    /// Members that shared one copy would all lose it if its keeper deleted it. The archive's
+    /// `object` names the keeper.
+    #[error("this archive has another member's copy")]
+    ForeignCopy { keeper: String, object: String },
+    #[error("the copy lacks forgettable values that none of the contacted members has")]
+    Incomplete(MissingValues),
+}
+
+/// The reason why the members or the archive cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Query(FormError),
+    /// No member has given a response with a valid proof.
+    #[error(transparent)]
+    Unproved(#[from] AskError),
+    #[error(transparent)]
+    Book(#[from] BookError),
+    #[error(transparent)]
+    Anchor(#[from] ArchiveQueryError),
+}
