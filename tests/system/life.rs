@@ -22,7 +22,7 @@ fn live(options: &str, variables: &Settings) {
 #[test]
 fn a_business_survives_the_procedures_of_the_manual() {
     // The seed 3 founds a ledger of format 3.
-    let steps = tiered("switch", "switch replace-identity lose-disk");
+    let steps = tiered("switch", "switch replace-identity replace-key lose-disk");
     live(&format!("--seed 3 --only {steps}"), &[]);
 }
 

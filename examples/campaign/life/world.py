@@ -61,6 +61,9 @@ class Feature:
     def release(self, company: Company) -> None:
         """Ends whatever depends on a company that is about to go."""
 
+    def before_retirement(self, key: Key) -> None:
+        """Uses a key for the last time, before it is replaced or loses its name."""
+
     def on_successor(self) -> None:
         """Continues on a ledger that was restored from the archive."""
 
@@ -154,6 +157,8 @@ class Life:
 
     def retire(self, key: Key) -> None:
         """Keeps a copy of a key that is about to lose its rights."""
+        for feature in self.features:
+            feature.before_retirement(key)
         machine = self.new_machine(self.unique("retired"))
         if key.client:
             shutil.copy(key.machine.home / f"{key.client}.key", machine.home)

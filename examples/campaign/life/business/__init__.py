@@ -9,6 +9,7 @@ from .claims import Claims
 from .confidential import Confidential
 from .deliveries import Deliveries
 from .documents import Documents
+from .entries import Entries
 from .health import Health
 from .imports import Imports
 from .invoices import Invoices
@@ -39,6 +40,7 @@ FEATURES: list[type[Feature]] = [
     Queues,
     Proofs,
     Rights,
+    Entries,
     Follower,
     Tables,
     Outbox,

@@ -14,6 +14,7 @@ from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
+from ..companies import Company
 from ..expect import eventually, require
 from ..model import Space
 from ..world import Feature, Life
@@ -43,7 +44,17 @@ class Claims(Feature):
         super().__init__(life)
         self._space: Space | None = None
         self._kept: Claim | None = None
+        #: The first claim that is kept in the current space.
+        self._first: Claim | None = None
         self._erased: list[Claim] = []
+
+    @property
+    def owner(self) -> Company | None:
+        return self._space.owner.company if self._space and self._space.owner else None
+
+    def oldest(self) -> dict[str, str]:
+        """Returns the oldest entry that the owner can read, unless the format allows none."""
+        return {self._first.key.decode(): self._first.value.decode()} if self._first else {}
 
     def work(self) -> None:
         life = self.life
@@ -56,8 +67,10 @@ class Claims(Feature):
             owner.run("space", "create", prefix, *terms).succeeded()
             self._space = Space(prefix, owner, [owner])
             life.model.spaces.append(self._space)
+            self._first = None
         assert self._space.owner
         self._kept, erased = self._write(self._space), self._write(self._space)
+        self._first = self._first or self._kept
         self._space.owner.run("forget", erased.key.decode()).succeeded()
         self._space.owner.run("get", erased.key.decode()).failed_with("forgotten")
         self._erased.append(erased)

@@ -31,6 +31,11 @@ class People(Feature):
                 life.model.secrets[value] = lambda _: False
                 self._erased.append(key)
 
+    def oldest(self) -> dict[str, str]:
+        """Returns the oldest entry that is not erased."""
+        _, key, value = self._kept[0]
+        return {key: value}
+
     def check(self) -> None:
         life = self.life
         for _, key, value in self._kept:
