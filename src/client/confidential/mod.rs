@@ -63,6 +63,7 @@ pub use self::{
 pub use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
+    signatures::first_announcement,
 };
 
 /// Returns whether `key` lies under [`PRIVATE`].

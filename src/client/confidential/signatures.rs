@@ -22,7 +22,7 @@ use consortium_application::records::{
 };
 use consortium_blocks::Feature;
 use consortium_confidential::{ReadingKey, ReadingSecret};
-use consortium_crypto::{Digest, PublicKey, SignBytes, Signature, Verifier, sha256};
+use consortium_crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Verifier, sha256};
 
 use super::opener::Seen;
 use super::pins::KnownKey;
@@ -100,6 +100,13 @@ impl List {
 /// parties can check that they see the same.
 pub fn fingerprint(space: &ConfidentialSpace) -> Digest {
     List::of(space).digest()
+}
+
+/// Returns the first reading key of `holder` with its signature, without contacting a member.
+#[doc(hidden)]
+pub fn first_announcement(holder: &SecretKey) -> (ReadingKey, Signature) {
+    let key = ReadingSecret::derive(holder.seed(), 0).public();
+    (key, holder.sign(&key_statement(&holder.public(), &key)))
 }
 
 fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {

@@ -30,6 +30,7 @@
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
 pub mod address;
+pub mod consent;
 pub mod handover;
 pub mod identity;
 pub mod join;

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use self::wire::{Authority, Caller, trusting};
 use crate::support::{Place, Running, code, err};
 
+mod clients;
 mod files;
 pub(crate) mod keys;
 mod renewal;

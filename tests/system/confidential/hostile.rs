@@ -251,14 +251,14 @@ fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Ledger) {
     assert_eq!(shell.done(&format!("get {DEALS}20 --as carol")), "x\n");
 }
 
-/// Gives bob's client key `key` the name bob/shop.
+/// Gives bob's client key `key` the name bob/shop, but no reading key.
 fn name_shop(shell: &Shell<'_>, key: &str) {
-    let consent = shell.done(&format!("client consent bob/shop {key}"));
+    let printed = shell.json(&format!("client consent bob/shop {key}"));
     shell.place.done(&[
         "client",
         "add",
         "shop",
-        consent.trim(),
+        printed["consent"].as_str().expect("a consent"),
         "--dir",
         "ledger/bob",
     ]);

@@ -6,20 +6,21 @@
 
 pub(super) mod restore;
 
+mod consent;
 mod limits;
 mod replace;
 
 use clap::Subcommand;
 use consortium_datadir::member_dir::read_genesis;
-use consortium_datadir::shell_quoting::word;
 use serde::Serialize;
 
+use self::consent::{ConsentArgs, ask_for_consent, read_consent};
 use self::limits::LimitArgs;
 use super::super::args::Common;
 use super::super::failure::Failure;
-use super::super::next_step::{NextStep, next, on_ledger, on_member};
+use super::super::next_step::{next, on_ledger, on_member};
 use super::super::output::{Output, or_dash, pairs, say};
-use super::super::signing::{Signing, client_key};
+use super::super::signing::Signing;
 use super::super::target::Targets;
 use super::scopes::{self, May};
 use super::submit_operation::{check_format, submit_bytes, unreadable};
@@ -27,11 +28,11 @@ use crate::api::Signers;
 use crate::blocks::WriteLimit;
 use crate::cli::agreements::prospects::withdraw_orphans;
 use crate::cli::confidential::repair::blocked_by;
-use crate::client::{Api, Keystore};
+use crate::client::Api;
 use crate::committee::Height;
-use crate::crypto::{Digest, PublicKey, SecretKey, Signature};
+use crate::crypto::{PublicKey, SecretKey};
 use crate::membership::register::{
-    Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Consent, Refusal, is_signer_name,
+    Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
 };
 
 /// It differs from the variable of `token add --may`, whose scopes apply at one member only.
@@ -103,13 +104,7 @@ pub(crate) enum ClientCommand {
     #[command(
         after_help = "Example:  consortium client consent alice/billing --genesis genesis.json"
     )]
-    Consent {
-        /// The member, and the name that it will give the key.
-        #[arg(value_name = "MEMBER/NAME")]
-        signer: String,
-        /// A key in $CONSORTIUM_HOME, which is created on first use [default: NAME].
-        key: Option<String>,
-    },
+    Consent(ConsentArgs),
 }
 
 /// The output of `client add`, `client replace` and `client revoke`.
@@ -126,20 +121,12 @@ pub(crate) struct Changed {
     remains: Vec<String>,
 }
 
-/// The output of `client consent`.
-#[derive(Serialize)]
-struct Consented {
-    name: String,
-    key: PublicKey,
-    consent: String,
-}
-
 pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), Failure> {
     // A key without a name has no access yet, so its consent must not need a member.
-    if let ClientCommand::Consent { signer, key } = command
+    if let ClientCommand::Consent(args) = command
         && let Some(path) = &common.genesis
     {
-        return consent(common, &read_genesis(path)?.chain(), signer, key.as_deref());
+        return args.run_offline(common, &read_genesis(path)?);
     }
 
     let targets = Targets::find(common)?;
@@ -149,14 +136,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             let found = signers(&targets).await?;
             scopes::print_list(common, &targets, &found).await?;
         }
-        ClientCommand::Consent { signer, key } => {
-            consent(
-                common,
-                targets.rules().await?.chain(),
-                signer,
-                key.as_deref(),
-            )?;
-        }
+        ClientCommand::Consent(args) => args.run(common, &targets).await?,
         ClientCommand::Allow {
             name,
             may,
@@ -179,18 +159,31 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             let member = Member::find(common, &targets, member.clone()).await?;
 
             let given = key.as_deref().unwrap_or(name);
-            let (consent, is_here) = match read_consent(given, &member.name, name)? {
-                Some(consent) => (consent, false),
-                None => (consent_of(&targets, given, &member.name, name).await?, true),
+            let (line, is_here) = match consent::parse(given, &member.name, name)? {
+                Some(line) => (line, false),
+                None => (
+                    consent::of_local(&targets, given, &member, name).await?,
+                    true,
+                ),
             };
+            let consent = line.consent;
             let may = may.clone().or_else(|| limit.default_scopes());
+
+            let is_repeatable = may.is_some() || limit.is_given();
+            let full_name = format!("{}/{name}", member.name);
+            let announce =
+                async || consent::announce(&targets, &line, &full_name, is_repeatable).await;
 
             match member.key_of(name) {
                 // An earlier attempt may have been interrupted before it set the scopes.
-                Some(key) if key == consent.key && (may.is_some() || limit.is_given()) => {
-                    return member
+                Some(key) if key == consent.key && is_repeatable => {
+                    member
                         .allow(common, &targets, name, may.as_ref(), limit)
-                        .await;
+                        .await?;
+                    if let Some(step) = announce().await {
+                        say(format!("next: {step}"));
+                    }
+                    return Ok(());
                 }
                 // The ledger will reject this name, so the limit of its key must stay as it is.
                 Some(_) => {}
@@ -200,7 +193,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             let identity = member.identity.clone();
             let act = Act::ListClient(name.clone(), consent);
             let changed = member.submit(&targets, &act, name).await?;
-            let changed = Changed {
+            let mut changed = Changed {
                 key: Some(consent.key),
                 writes: limit.in_effect(&targets, &consent.key).await,
                 ..changed
@@ -211,7 +204,8 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 None => scopes::note_lack(&targets, name).await,
             }
 
-            Output::new(common).document(&changed, Changed::table)?;
+            changed.remains.extend(announce().await);
+            changed.print(common)?;
             if is_here {
                 let name = &changed.name;
                 say(format!(
@@ -447,15 +441,6 @@ fn refused(name: &str, code: u16) -> Failure {
     Failure::refused(format!("{name}: {refusal}"), next)
 }
 
-fn ask_for_consent(signer: &str) -> NextStep {
-    format!(
-        "on the machine that has the key, run `consortium client consent {} --genesis FILE`, then \
-         repeat this command and give the line that it prints as the KEY argument",
-        word(signer.as_ref())
-    )
-    .into()
-}
-
 fn check_name(name: &str) -> Result<(), Failure> {
     if is_signer_name(name) {
         Ok(())
@@ -466,73 +451,6 @@ fn check_name(name: &str) -> Result<(), Failure> {
              public key",
         ))
     }
-}
-
-/// Parses `text` as `KEY:SIGNATURE`. Returns `None` if it is the name of a local key instead.
-fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>, Failure> {
-    let (key, signature) = text.split_once(':').unwrap_or((text, ""));
-    let Ok(key) = key.parse::<PublicKey>() else {
-        return Ok(None);
-    };
-
-    let signature = hex::decode(signature).ok();
-    match signature.and_then(|bytes| bytes.try_into().ok().map(Signature)) {
-        Some(signature) => Ok(Some(Consent { key, signature })),
-        None => Err(Failure::usage(
-            "a key can be added only with its holder's consent. Expected the key and the \
-             holder's signature in the form KEY:SIGNATURE",
-            ask_for_consent(&format!("{member}/{name}")),
-        )),
-    }
-}
-
-/// Signs a client's consent to its name, using the local key whose name is `file`.
-async fn consent_of(
-    targets: &Targets,
-    file: &str,
-    member: &str,
-    name: &str,
-) -> Result<Consent, Failure> {
-    sign_consent(targets.rules().await?.chain(), file, member, name)
-}
-
-fn sign_consent(chain: &Digest, file: &str, member: &str, name: &str) -> Result<Consent, Failure> {
-    // If the key does not exist, it is created. That is expected if it has the client's name. A
-    // missing key with any other name may be a typo, so `client_key` prints a note.
-    let secret = if file == name {
-        Keystore::from_environment()?.key(file)?
-    } else {
-        client_key(file)?
-    };
-    Ok(Consent::make(chain, member, name, &secret))
-}
-
-fn consent(
-    common: &Common,
-    chain: &Digest,
-    signer: &str,
-    file: Option<&str>,
-) -> Result<(), Failure> {
-    let Some((member, name)) = signer.split_once('/') else {
-        let what = format!("{signer:?} is not of the form MEMBER/NAME");
-        return Err(Failure::usage(what, "write for example alice/billing"));
-    };
-    check_name(name)?;
-
-    let Consent { key, signature } = sign_consent(chain, file.unwrap_or(name), member, name)?;
-    let consented = Consented {
-        name: signer.to_owned(),
-        key,
-        consent: format!("{key}:{}", hex::encode(signature.0)),
-    };
-
-    Output::new(common).document(&consented, |consented| consented.consent.clone())?;
-    say(format!(
-        "next: send the line above to that member's operator, who runs `consortium client add {} \
-         LINE --may SCOPES --dir MEMBER_DIR`",
-        word(name.as_ref())
-    ));
-    Ok(())
 }
 
 /// Returns the newest list of member and client names on which f + 1 members agree.

@@ -1,0 +1,66 @@
+//! Naming a client: its reading key arrives with its consent.
+
+use super::keys::{found, start_all, url};
+use super::*;
+
+const DEALS: &str = "_private/alice/deals/";
+
+/// Returns the line of the client `name`, which its machine makes without contacting a member.
+fn consent(place: &Place, name: &str, options: &str) -> String {
+    let line = format!("client consent alice/{name} --genesis ledger/genesis.json{options}");
+    place.done(&words(&line)).trim().to_owned()
+}
+
+/// Runs a command with only the key of the client `name`, the genesis file and an address.
+fn as_client(place: &Place, name: &str, line: &str) -> std::process::Output {
+    let api = url(place, "alice");
+    let line = format!("{line} --key {name} --genesis ledger/genesis.json --api {api}");
+    place.run(&words(&line))
+}
+
+#[test]
+fn a_client_becomes_a_reader_without_a_command_after_its_consent() {
+    let place = &found("alice");
+    let _members = start_all(place, "alice");
+    let add_reader = |name: &str| format!("space change {DEALS} --add-readers alice/{name}");
+    let add = |name: &str, line: &str| {
+        let line = format!("client add {name} {line} --may read --dir {DIR}");
+        let output = place.run(&words(&line));
+        assert_eq!(code(&output), 0, "{}", err(&output));
+        err(&output)
+    };
+    run(
+        place,
+        &format!("space create {DEALS} --readers alice --writers alice --as alice"),
+    );
+    run(place, &format!("submit put {DEALS}1 secret --as alice"));
+
+    // The client may not submit, so only its member can have sent the announcement.
+    for (name, line) in [("far", consent(place, "far", "")), ("near", "near".into())] {
+        let said = add(name, &line);
+        assert!(!said.contains("not announced"), "{said}");
+        run(place, &format!("{} --as alice", add_reader(name)));
+        let read = as_client(place, name, &format!("get {DEALS}1"));
+        assert_eq!(read.stdout, b"secret\n", "{}", err(&read));
+    }
+
+    // These lines name the key and say what is missing. Repeating the command then completes it.
+    let short = consent(place, "old", "")[..64 + 1 + 128].to_owned();
+    let early = consent(place, "early", " --height 9000000");
+    for (name, line, cause) in [
+        ("old", short, "the consent does not carry it"),
+        ("early", early, "client consent alice/early --height"),
+    ] {
+        let said = add(name, &line);
+        assert!(said.contains(cause), "{said}");
+        let grant = format!("{} --as alice", add_reader(name));
+        fails(place, &grant, 1, "has not announced a reading key");
+
+        add(name, &consent(place, name, ""));
+        run(place, &grant);
+    }
+
+    let cut = &consent(place, "cut", "")[..500];
+    fails(place, &format!("client add cut {cut}"), 2, "incomplete");
+    assert!(!run(place, "client list").contains("alice/cut"));
+}
