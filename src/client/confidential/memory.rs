@@ -2,13 +2,15 @@
 //! last only as long as the keyring. The Python and JavaScript clients use the same files.
 
 use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io};
 
 use consortium_crypto::Digest;
-use consortium_util::fs::{FileMode, write_then_rename};
+use consortium_util::fs::{FileMode, lock_at, write_then_rename};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,6 +19,7 @@ use crate::keystore::random_bytes;
 use crate::{ClientError, Keystore, lock};
 
 const DIRECTORY: &str = "confidential";
+const LOCK_FILE: &str = "lock";
 
 #[derive(Debug)]
 pub(super) struct Memory {
@@ -25,6 +28,13 @@ pub(super) struct Memory {
     /// The ledger that this one succeeds. Its files count until this ledger has its own.
     predecessor: Option<Digest>,
     in_memory: Mutex<BTreeMap<String, String>>,
+    writer: Mutex<()>,
+}
+
+/// Keeps other threads and processes waiting in [`Memory::lock`] until it is dropped.
+pub(super) struct Exclusive<'a> {
+    _processes: Option<File>,
+    _threads: MutexGuard<'a, ()>,
 }
 
 impl Memory {
@@ -38,6 +48,33 @@ impl Memory {
             chain,
             predecessor,
             in_memory: Mutex::default(),
+            writer: Mutex::default(),
+        }
+    }
+
+    /// Waits for the right to change a file on the basis of what it contains. Reading needs no
+    /// lock, because a file is replaced atomically.
+    pub(super) fn lock(&self) -> Result<Exclusive<'_>, ClientError> {
+        let _threads = lock(&self.writer);
+        let Some(keystore) = &self.keystore else {
+            return Ok(Exclusive {
+                _processes: None,
+                _threads,
+            });
+        };
+
+        let path = keystore.directory(DIRECTORY, &self.chain)?.join(LOCK_FILE);
+        let failed = |error: io::Error| bad_file(&path, error);
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false).mode(0o600);
+        loop {
+            let file = options.open(&path).map_err(failed)?;
+            if lock_at(&file, &path).map_err(failed)? {
+                return Ok(Exclusive {
+                    _processes: Some(file),
+                    _threads,
+                });
+            }
         }
     }
 

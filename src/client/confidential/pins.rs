@@ -3,6 +3,10 @@
 //! A vote can remove a space or give a reader's name to another key, and a faulty member can serve
 //! an old epoch. A client compares each space with its *pin* before it encrypts anything for it.
 //! A replacement can have a longer or shorter prefix, so the pins of all prefixes of a key count.
+//!
+//! Invariants:
+//! - Processes that share the files never put an older pin back or lose an approval, unless the
+//!   user trusts an older list. Tested by `a_slower_process_does_not_undo_a_faster_one`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,6 +117,11 @@ impl Pin {
         }
     }
 
+    fn is_of(&self, list: &List) -> bool {
+        let pinned = self.list.as_ref();
+        pinned.is_some_and(|pinned| pinned.digest == list.digest())
+    }
+
     /// Describes how `now` contradicts this pin, if it does.
     fn contradiction(&self, now: &List) -> Option<String> {
         if now.id != self.id {
@@ -173,8 +182,7 @@ pub(super) struct Pins(pub(super) Memory);
 impl Pins {
     /// Fails if `list` contradicts its pin, and otherwise returns whether it is the pinned one.
     pub(super) fn has(&self, list: &List) -> Result<bool, ConfidentialError> {
-        let pinned = self.consistent(list)?.and_then(|pin| pin.list);
-        Ok(pinned.is_some_and(|pinned| pinned.digest == list.digest()))
+        Ok(self.consistent(list)?.is_some_and(|pin| pin.is_of(list)))
     }
 
     /// Pins a list that the members show, or fails if no reader that the client knows has vouched
@@ -186,7 +194,13 @@ impl Pins {
         own: &PublicKey,
         is_strict: bool,
     ) -> Result<(), ConfidentialError> {
+        let _exclusive = self.0.lock()?;
         let earlier = self.consistent(list)?;
+        // Another process may have pinned the list, and approved further keys since.
+        if earlier.as_ref().is_some_and(|pin| pin.is_of(list)) {
+            return Ok(());
+        }
+
         let pinned = earlier.as_ref().and_then(|pin| pin.list.as_ref());
         if signer.is_none() && (is_strict || pinned.is_some_and(|pinned| pinned.signed)) {
             return Err(changed(list, UNSIGNED.to_owned()));
@@ -250,6 +264,7 @@ impl Pins {
 
     /// Approves the readers of `list`, for which the client has asked as one of several owners.
     pub(super) fn approve(&self, list: &List) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
         let Some(mut pin) = self.read(&list.prefix)? else {
             return Ok(());
         };
@@ -302,6 +317,7 @@ impl Pins {
         is_signed: bool,
         owner: Option<PublicKey>,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
         let mut pin = self.updated(list, is_signed, owner);
         pin.trusted = true;
         self.write(&list.prefix, &pin)?;
@@ -315,6 +331,14 @@ impl Pins {
         is_signed: bool,
         own: PublicKey,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
+        // Another process may have seen a later list while this one waited for its result.
+        let pin = self.read(&list.prefix).unwrap_or_default();
+        let pinned = pin.filter(|pin| pin.id == list.id).and_then(|pin| pin.list);
+        if pinned.is_some_and(|pinned| pinned.revision > list.revision) {
+            return Ok(());
+        }
+
         self.write(&list.prefix, &self.updated(list, is_signed, Some(own)))?;
         self.remember_names(list)
     }
@@ -344,11 +368,20 @@ impl Pins {
         self.0.read(&format!("key-{holder}.json"))
     }
 
+    /// Remembers `key`, unless another process has just remembered a newer signed one.
     pub(super) fn remember_reading_key(
         &self,
         holder: &PublicKey,
         key: &KnownKey,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
+        if let Some(known) = self.reading_key(holder)?
+            && known.signed
+            && (!key.signed || key.generation < known.generation)
+        {
+            return Ok(());
+        }
+
         self.0.write(&format!("key-{holder}.json"), key)
     }
 
@@ -458,6 +491,41 @@ mod tests {
         assert!(advance(list(5, 3, &[ALICE, BOB, CAROL]), bob).contains("carol was added by bob"));
         pins.trust(&list(4, 3, &[ALICE, BOB]), true, bob).unwrap();
         assert_eq!(advance(list(5, 3, &[ALICE, BOB, CAROL]), bob), "accepted");
+    }
+
+    #[test]
+    fn a_slower_process_does_not_undo_a_faster_one() {
+        let home = tempfile::tempdir().unwrap();
+        let keystore = crate::Keystore::at(home.path().join("home"));
+        let process = || Pins(Memory::new(Some(keystore.clone()), Digest::ZERO, None));
+        let revision = |number| list(number, 1, &[ALICE]);
+        let pins = process();
+        pins.trust(&revision(0), true, Some(key(1))).unwrap();
+
+        std::thread::scope(|scope| {
+            for number in 1..=8 {
+                scope.spawn(move || {
+                    let advanced =
+                        process().advance(&revision(number), Some(key(1)), &key(7), true);
+                    let verdict = verdict(advanced);
+                    assert!(verdict == "accepted" || verdict.contains("older readers"));
+                });
+            }
+        });
+        pins.update(&revision(7), true, key(1)).unwrap();
+        assert_eq!(
+            pins.read(&revision(8).prefix)
+                .unwrap()
+                .map(|pin| pin.is_of(&revision(8))),
+            Some(true)
+        );
+
+        let asked = list(9, 1, &[ALICE, BOB]);
+        pins.approve(&asked).unwrap();
+        process()
+            .advance(&revision(8), Some(key(1)), &key(7), true)
+            .unwrap();
+        assert_eq!(pins.check_approved(&asked, |_| false), Ok(()));
     }
 
     #[test]
