@@ -7,6 +7,8 @@
 //! Invariants:
 //! - Processes that share the files never put an older pin back or lose an approval, unless the
 //!   user trusts an older list. Tested by `a_slower_process_does_not_undo_a_faster_one`.
+//! - An accepted key gets exactly the standing of the key that it replaces, and brings no other
+//!   change with it. Tested by `an_accepted_key_explains_no_other_change`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +42,9 @@ struct Pin {
     /// The newest list of readers. The files of earlier releases lack it.
     #[serde(default)]
     list: Option<PinnedList>,
+    /// The readers whose replacement the user has accepted since that list, with their successors.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replaced: BTreeMap<PublicKey, PublicKey>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +119,7 @@ impl Pin {
                 approved: list.readers.keys().copied().collect(),
                 owners: owner.into_iter().collect(),
             }),
+            replaced: BTreeMap::new(),
         }
     }
 
@@ -122,8 +128,24 @@ impl Pin {
         pinned.is_some_and(|pinned| pinned.digest == list.digest())
     }
 
-    /// Describes how `now` contradicts this pin, if it does.
-    fn contradiction(&self, now: &List) -> Option<String> {
+    /// Puts `new` in the place of `old`, which had the name `who`.
+    fn replace(&mut self, who: &Who, old: PublicKey, new: PublicKey) {
+        self.readers.insert(who.clone(), new);
+        self.replaced.remove(&new);
+        self.replaced.insert(old, new);
+
+        if let Some(list) = &mut self.list {
+            for keys in [&mut list.approved, &mut list.owners] {
+                if keys.remove(&old) {
+                    keys.insert(new);
+                }
+            }
+        }
+    }
+
+    /// Describes how `now` contradicts this pin, if it does. A name may have passed to the client's
+    /// `own` key, because that gives no secret to anyone else.
+    fn contradiction(&self, now: &List, own: &PublicKey) -> Option<String> {
         if now.id != self.id {
             return Some(RECREATED.to_owned());
         }
@@ -135,7 +157,7 @@ impl Pin {
             ));
         }
 
-        let mut readers = now.readers.iter();
+        let mut readers = now.readers.iter().filter(|(key, _)| *key != own);
         let replaced =
             readers.find(|(key, who)| self.readers.get(who).is_some_and(|known| known != *key));
         if let Some((key, who)) = replaced {
@@ -181,8 +203,10 @@ pub(super) struct Pins(pub(super) Memory);
 
 impl Pins {
     /// Fails if `list` contradicts its pin, and otherwise returns whether it is the pinned one.
-    pub(super) fn has(&self, list: &List) -> Result<bool, ConfidentialError> {
-        Ok(self.consistent(list)?.is_some_and(|pin| pin.is_of(list)))
+    pub(super) fn has(&self, list: &List, own: &PublicKey) -> Result<bool, ConfidentialError> {
+        Ok(self
+            .consistent(list, own)?
+            .is_some_and(|pin| pin.is_of(list)))
     }
 
     /// Pins a list that the members show, or fails if no reader that the client knows has vouched
@@ -195,7 +219,7 @@ impl Pins {
         is_strict: bool,
     ) -> Result<(), ConfidentialError> {
         let _exclusive = self.0.lock()?;
-        let earlier = self.consistent(list)?;
+        let earlier = self.consistent(list, own)?;
         // Another process may have pinned the list, and approved further keys since.
         if earlier.as_ref().is_some_and(|pin| pin.is_of(list)) {
             return Ok(());
@@ -231,6 +255,17 @@ impl Pins {
             {
                 let by = &list.readers[&signer];
                 let what = format!("{who} was added by {by}, who is not known as an owner");
+                return Err(changed(list, what));
+            }
+
+            // A thief of the owner's old key could have added one, too.
+            if let Some(signer) = signer
+                && signer != *own
+                && earlier.replaced.values().any(|new| *new == signer)
+                && let Some((_, who)) = added
+            {
+                let by = &list.readers[&signer];
+                let what = format!("besides the new key of {by}, it has the new reader {who}");
                 return Err(changed(list, what));
             }
 
@@ -273,6 +308,31 @@ impl Pins {
             pinned.approved.extend(list.readers.keys());
         }
         self.write(&list.prefix, &pin)
+    }
+
+    /// Expects `key` as the reader `who` of the space at `prefix`, and returns whether that space
+    /// has a pin.
+    pub(super) fn accept(
+        &self,
+        prefix: &[u8],
+        who: &Who,
+        key: PublicKey,
+    ) -> Result<bool, ClientError> {
+        let _exclusive = self.0.lock()?;
+        if self.key_of(who)?.is_some_and(|known| known != key) {
+            self.0.write(&name_file(who), &key)?;
+        }
+
+        let Some(mut pin) = self.read(prefix)? else {
+            return Ok(false);
+        };
+        if let Some(&old) = pin.readers.get(who)
+            && old != key
+        {
+            pin.replace(who, old, key);
+            self.write(prefix, &pin)?;
+        }
+        Ok(true)
     }
 
     /// Returns whether the client has seen a later epoch or list of `space`.
@@ -395,11 +455,27 @@ impl Pins {
     }
 
     /// Returns the pin for the space of `list`, and fails if they contradict each other.
-    fn consistent(&self, list: &List) -> Result<Option<Pin>, ConfidentialError> {
-        let pin = self.read(&list.prefix)?;
-        match pin.as_ref().and_then(|pin| pin.contradiction(list)) {
+    fn consistent(&self, list: &List, own: &PublicKey) -> Result<Option<Pin>, ConfidentialError> {
+        let Some(pin) = self.read(&list.prefix)? else {
+            return Ok(None);
+        };
+        // The pinned list may have a replaced key, which its owner must still be able to remove.
+        if pin.is_of(list) {
+            return Ok(Some(pin));
+        }
+
+        let mut readers = list.readers.iter();
+        if let Some((_, who)) = readers.find(|(key, _)| pin.replaced.contains_key(key))
+            && list.id == pin.id
+        {
+            let prefix = list.prefix.clone();
+            let who = who.clone();
+            return Err(ConfidentialError::RevokedReader { prefix, who });
+        }
+
+        match pin.contradiction(list, own) {
             Some(what) => Err(changed(list, what)),
-            None => Ok(pin),
+            None => Ok(Some(pin)),
         }
     }
 
@@ -494,6 +570,65 @@ mod tests {
     }
 
     #[test]
+    fn an_accepted_key_explains_no_other_change() {
+        const NEW_ALICE: (&str, u8) = ("alice", 4);
+        const NEW_BOB: (&str, u8) = ("bob", 5);
+        let next = |readers: &[(&str, u8)]| list(5, 3, readers);
+        let recreated = List {
+            id: Digest([2; 32]),
+            ..next(&[ALICE, NEW_BOB])
+        };
+
+        for (accepted, now, signer, expected) in [
+            (NEW_BOB, next(&[ALICE, NEW_BOB]), 1, "accepted"),
+            (NEW_BOB, next(&[ALICE, NEW_BOB, CAROL]), 1, "accepted"),
+            (NEW_BOB, next(&[ALICE, ("bob", 9)]), 1, "bob now has"),
+            (NEW_BOB, next(&[NEW_ALICE, NEW_BOB]), 5, "alice now has"),
+            (
+                NEW_BOB,
+                next(&[ALICE, NEW_BOB, CAROL]),
+                5,
+                "not known as an owner",
+            ),
+            (NEW_BOB, next(&[ALICE, BOB]), 2, "has lost its name"),
+            (NEW_BOB, list(1, 2, &[ALICE, NEW_BOB]), 1, "older readers"),
+            (NEW_BOB, recreated, 1, "created again"),
+            (NEW_ALICE, next(&[NEW_ALICE, BOB]), 4, "accepted"),
+            (
+                NEW_ALICE,
+                next(&[NEW_ALICE, BOB, CAROL]),
+                4,
+                "the new reader carol",
+            ),
+            (
+                NEW_ALICE,
+                next(&[ALICE, BOB, CAROL]),
+                1,
+                "has lost its name",
+            ),
+            (CAROL, next(&[ALICE, BOB, CAROL]), 3, "does not know"),
+        ] {
+            let pins = pins(true);
+            let before = list(3, 2, &[ALICE, BOB]);
+            pins.update(&before, true, key(1)).unwrap();
+            let who = accepted.0.parse().unwrap();
+            assert_eq!(pins.accept(&before.prefix, &who, key(accepted.1)), Ok(true));
+
+            assert_eq!(pins.has(&before, &key(7)), Ok(true));
+            let verdict = verdict(pins.advance(&now, Some(key(signer)), &key(7), true));
+            assert!(verdict.contains(expected), "{now:?}: {verdict}");
+        }
+    }
+
+    #[test]
+    fn a_client_needs_only_the_owners_signature_for_its_own_new_key() {
+        let now = list(3, 3, &[ALICE, ("bob", 9)]);
+        let advance = |signer| verdict(pins(true).advance(&now, signer, &key(9), true));
+        assert_eq!(advance(Some(key(1))), "accepted");
+        assert!(advance(None).contains("has not signed"));
+    }
+
+    #[test]
     fn a_slower_process_does_not_undo_a_faster_one() {
         let home = tempfile::tempdir().unwrap();
         let keystore = crate::Keystore::at(home.path().join("home"));
@@ -533,7 +668,7 @@ mod tests {
         let (pins, shown) = (pins(false), list(3, 2, &[ALICE, CAROL]));
         assert!(verdict(pins.advance(&shown, None, &key(1), true)).contains("has not signed"));
         assert_eq!(pins.advance(&shown, None, &key(1), false), Ok(()));
-        assert_eq!(pins.has(&shown), Ok(true));
+        assert_eq!(pins.has(&shown, &key(1)), Ok(true));
         assert!(verdict(pins.check_approved(&shown, |_| false)).contains("carol has become"));
         assert_eq!(pins.check_approved(&shown, |it| *it == key(3)), Ok(()));
         let next = list(4, 3, &[ALICE, CAROL]);

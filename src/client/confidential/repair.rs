@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use consortium_api::Submitted;
-use consortium_application::records::{ConfidentialSpace, ReaderChange};
+use consortium_application::records::{ConfidentialSpace, ReaderChange, Who};
 use consortium_crypto::PublicKey;
 
 use super::opener::Seen;
 use super::readers::{grants, is_applied, rng};
 use super::signatures::List;
 use super::{ConfidentialError, Keyring};
+use crate::ClientError;
 
 /// For each reader to remove, the key that takes its place, if any.
 type Successors = BTreeMap<PublicKey, Option<PublicKey>>;
@@ -51,6 +52,19 @@ impl Keyring {
             }
         }
         Ok(last)
+    }
+
+    /// Expects `key` in place of the earlier key of the reader `who` in the space at `prefix`, both
+    /// before and after the owner has made that change. The user must have confirmed the key
+    /// outside the ledger. Returns whether the keyring remembers the space.
+    #[doc(hidden)]
+    pub fn accept_key(
+        &self,
+        prefix: &[u8],
+        who: &Who,
+        key: PublicKey,
+    ) -> Result<bool, ClientError> {
+        self.0.pins.accept(prefix, who, key)
     }
 
     /// Grants the epochs from `oldest` on to `key`, if it is still a reader of `space`.

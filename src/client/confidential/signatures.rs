@@ -239,7 +239,7 @@ impl Keyring {
         let pins = &self.0.pins;
         let list = List::of(&seen.space);
         pins.predecessors(&seen.space)?.check(key)?;
-        if pins.has(&list)? {
+        if pins.has(&list, &self.client().public())? {
             return Ok(());
         }
 
