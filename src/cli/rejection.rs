@@ -112,7 +112,8 @@ fn explain(rejection: &Rejection) -> Failure {
             spaces(),
         ],
         Code::StaleEpoch => next![
-            "repeat the command. If a reader has lost its name, the owner must first run ",
+            "repeat the command. If a reader has lost its name, the owner must first run \
+             `consortium client accept` or ",
             on_ledger("space repair"),
         ],
         Code::Confidential => {

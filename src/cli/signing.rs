@@ -140,26 +140,6 @@ pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
     Ok(secret)
 }
 
-/// The start of the name under which `client replace` keeps the old key.
-pub(super) const REVOKED_PREFIX: &str = "revoked-";
-
-/// Returns the client keys in `$CONSORTIUM_HOME` with their names, and notes unreadable ones.
-pub(super) fn local_keys() -> Vec<(String, SecretKey)> {
-    let Ok(keystore) = Keystore::from_environment() else {
-        return Vec::new();
-    };
-
-    let read = |name: String| {
-        let key = keystore
-            .key(&name)
-            .inspect_err(|error| say(format!("note: {error}")));
-        Some((name, key.ok()?))
-    };
-    super::packaged::reading([keystore.key_path("default")], || {
-        keystore.names().into_iter().filter_map(read).collect()
-    })
-}
-
 /// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
 pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     if names.is_empty() {

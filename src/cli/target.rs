@@ -62,16 +62,6 @@ impl Deref for Targets {
     }
 }
 
-impl From<&Ledger> for Targets {
-    fn from(ledger: &Ledger) -> Self {
-        let apis = ledger.apis().iter().cloned();
-        Self {
-            members: apis.map(|api| Target { known: None, api }).collect(),
-            ledger: ledger.clone(),
-        }
-    }
-}
-
 impl Targets {
     fn new(
         mut members: Vec<Target>,
@@ -315,6 +305,10 @@ impl From<RequestError> for Failure {
             RequestError::MixedLedgers { .. } => Self::refused(
                 error,
                 "add --genesis FILE, or list only the members of one ledger",
+            ),
+            RequestError::Unverified { .. } => Self::violation(
+                error,
+                "list more members with --api, and check that --genesis belongs to this ledger",
             ),
             RequestError::Unserved { members, source } => unserved(&members, &source),
             RequestError::Client(error) => error.into(),

@@ -119,7 +119,7 @@ const SIGNERS: &[(&str, &str)] = &[
     ("src/api/jobs.rs", "a job's reports to its own member"),
     ("src/api/statements/jws.rs", "statements about API access"),
     ("src/api/server/access/keys.rs", "greetings to clients"),
-    ("src/cli/member/scopes.rs", "grants of scopes"),
+    ("src/tools/procedures/scopes.rs", "grants of scopes"),
     (
         "src/client/confidential/signatures.rs",
         "reading keys and lists of readers",

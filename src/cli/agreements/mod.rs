@@ -13,20 +13,21 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use consortium_procedures::ledger::Scan;
+use consortium_procedures::{agreements, survey};
 use serde_json::json;
 
 use self::propose::propose;
 pub(super) use self::propose::{Proposer, announce, proposal};
 use self::prospects::Prospects;
 use super::args::Common;
-use super::confidential::{Sealing, survey};
+use super::confidential::Sealing;
 use super::error_probability;
 use super::failure::Failure;
 use super::file::acceptance::DocumentCheck;
 use super::member::clients::signers;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
-use super::reads::scan::Scan;
 use super::reads::source::ArchiveOption;
 use super::records::read::Reader;
 use super::rejection::{at_key, rejection};
@@ -290,7 +291,7 @@ async fn note_obstacle(reader: &Reader, agreement: &Agreement) {
 async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     note_unknown_signers(&reader.targets, &[who.to_string()]).await;
-    let query = prospects::query(who.member().unwrap_or_default());
+    let query = agreements::query(who.member().unwrap_or_default());
 
     let scan = Scan::start(&reader.targets).await?;
     let mut prospects = Prospects::new(signers(&reader.targets).await?);
@@ -405,7 +406,7 @@ async fn result_of(
         ],
         Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
             "ask for a new proposal. If the space is blocked, its owner must first run `consortium \
-             space repair`"
+             client accept` or `consortium space repair`"
                 .into()
         }
         Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![

@@ -4,39 +4,19 @@
 //! although no acceptance can execute it, and can list an acceptance that no longer counts.
 
 use bytes::Bytes;
+use consortium_procedures::agreements::{self, is_void};
+use consortium_procedures::ledger::Scan;
+use consortium_procedures::survey;
 
 use crate::api::Signers;
-use crate::application::records::{
-    Agreement, AgreementState, ConfidentialSpace, LIMIT_MAX, Query, Stamp, Who, sealed_epoch,
-};
-use crate::cli::confidential::survey;
+use crate::application::records::{Agreement, ConfidentialSpace, Who, sealed_epoch};
 use crate::cli::failure::Failure;
-use crate::cli::member::clients::{Member, signers};
 use crate::cli::output::say;
-use crate::cli::reads::scan::Scan;
 use crate::cli::target::Targets;
 use crate::cli::terminal;
-use crate::client::Options;
 use crate::client::confidential::is_private;
 use crate::committee::Height;
-use crate::crypto::{PublicKey, SecretKey};
-
-/// Returns the query for the open agreements of `member` and its clients.
-pub(crate) fn query(member: &str) -> Query {
-    Query::Agreements {
-        member: member.to_owned(),
-        from: Bytes::new(),
-        limit: LIMIT_MAX,
-    }
-}
-
-/// Returns whether the key that signed `stamp` has lost its name since. `read_at` is the height of
-/// the state that has the stamp. A stamp above that height was inherited from a predecessor ledger.
-fn is_void(stamp: &Stamp, names: &Signers, read_at: Height) -> bool {
-    let now = stamp.signer.as_deref().and_then(|name| names.key_of(name));
-    let is_newer_than_names = names.height.0 < stamp.height && stamp.height <= read_at.0;
-    !is_newer_than_names && now != Some(stamp.client)
-}
+use crate::crypto::{Digest, PublicKey, SecretKey};
 
 /// The current names, and the confidential spaces that have been looked up so far.
 pub(crate) struct Prospects {
@@ -122,49 +102,23 @@ pub(super) async fn obstacle(
 ) -> Result<Option<String>, Failure> {
     let space_of = async |key| survey::containing(&Scan::start(targets).await?, key).await;
     // The names are read after the agreement, so they count as at least as new.
-    let names = signers(targets).await?;
+    let names = targets.signers().await?;
     let read_at = names.height;
-    Prospects::new(names)
-        .obstacle(agreement, read_at, space_of)
-        .await
+    let mut prospects = Prospects::new(names);
+    Ok(prospects.obstacle(agreement, read_at, space_of).await?)
 }
 
-/// Withdraws the open proposals of `old`, a former key of the member with `identity`. They
-/// would otherwise use up its quota, and come back if a revoked key were named again.
+/// Withdraws the open proposals of `old`, a former key of the member with `identity`.
 pub(crate) async fn withdraw_orphans(
     targets: &Targets,
     identity: &SecretKey,
     old: &PublicKey,
 ) -> Result<(), Failure> {
-    let member = Member::of(targets, identity.clone()).await?;
-    let mut orphans = Vec::new();
+    Ok(agreements::withdraw_orphans(targets, identity, old, note_withdrawal).await?)
+}
 
-    let scan = Scan::start(targets).await?;
-    scan.each_page(query(&member.name), |page| {
-        let all = page.answer.agreements.iter();
-        // The key may have another name by now, under which its proposals are valid.
-        let all = all.filter(|agreement| {
-            agreement.proposer.client == *old
-                && is_void(&agreement.proposer, &member.named, page.height)
-        });
-        let open = all.filter(|agreement| agreement.state_at(page.time_us) == AgreementState::Open);
-        orphans.extend(open.map(|agreement| agreement.id));
-    })
-    .await?;
-
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
-    let client = targets.client_of(identity.clone(), options).await?;
-    for id in orphans {
-        // This fails if a party has just rejected the agreement, which has the same effect.
-        let submitted = client.reject(id).await?;
-        if submitted.result.is_some_and(|result| result.code == 0) {
-            say(format!(
-                "note: withdrew the agreement {id}, whose proposer's key has lost its name"
-            ));
-        }
-    }
-    Ok(())
+pub(crate) fn note_withdrawal(id: Digest) {
+    say(format!(
+        "note: withdrew the agreement {id}, whose proposer's key has lost its name"
+    ));
 }

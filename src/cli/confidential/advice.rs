@@ -11,7 +11,7 @@ use crate::cli::terminal;
 use crate::client::confidential::ConfidentialError;
 
 /// Returns `prefix` as the argument of a command.
-pub(super) fn word(prefix: &[u8]) -> String {
+pub(crate) fn word(prefix: &[u8]) -> String {
     let text = str::from_utf8(prefix).ok();
     match text.filter(|text| terminal::is_plain(text)) {
         Some(text) => shell_quoting::word(Path::new(text)),
@@ -59,7 +59,7 @@ where
             next![
                 "name a reader with --as MEMBER or --key NAME. See who may read with ",
                 readers(&prefix),
-                ". If a reader's key was replaced, the owner must run `consortium space repair`",
+                ". If a reader's key was replaced, the owner must run `consortium client accept`",
             ]
         }
         ConfidentialError::NoGrant { prefix, .. } => next![
@@ -113,12 +113,16 @@ where
                 .into()
         }
         ConfidentialError::RevokedReader { .. } => next![
-            "ask the owner to run ",
+            "ask the owner to run `consortium client accept` if that key was replaced, and \
+             otherwise ",
             on_ledger("space repair"),
             ". If you sign with that key, use the one that replaced it",
         ],
         ConfidentialError::Changed { prefix, .. } => next![
-            "ask the owner, outside the ledger, whether that is intended. If so, run ",
+            "if a reader has replaced its key, get the new one from its company, outside the \
+             ledger, and run ",
+            on_ledger("client accept READER KEY"),
+            ". Otherwise ask the owner, outside the ledger, whether that is intended. If so, run ",
             on_ledger(format!("space trust {}", word(&prefix))),
         ],
         ConfidentialError::Absent { .. } => {

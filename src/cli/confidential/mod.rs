@@ -3,14 +3,13 @@
 //! All encryption happens in this process, with the key that `--as` or `--key` names. See
 //! `docs/use/confidential.md`.
 
-mod advice;
-pub(super) mod handover;
-mod owed;
+pub(super) mod accept;
+pub(super) mod advice;
+pub(super) mod blocked;
 pub(super) mod reading;
 pub(super) mod repair;
 mod sealing;
 pub(super) mod spaces;
-pub(super) mod survey;
 
 use std::path::{Path, PathBuf};
 

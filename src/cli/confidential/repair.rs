@@ -1,31 +1,28 @@
-//! `space repair`, which makes an owner's blocked confidential spaces accept writes again.
-//!
-//! A reader whose name is gone is removed. If its name has a new key, that key takes its place. A
-//! vote or a stolen identity key can give a name to any key, so the owner must confirm each new key
-//! that is not on this machine.
+//! `space repair`, and the text for the spaces that a repair leaves blocked.
 
+use consortium_procedures::handover;
+use consortium_procedures::home::Home;
+use consortium_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scope};
+use consortium_procedures::survey::Lost;
 use serde::Serialize;
 
-use super::survey::{self, Owned};
-use super::{advice, keyring_of, owed};
-use crate::api::Signers;
+use super::{accept, advice, blocked};
 use crate::cli::args::Common;
-use crate::cli::failure::Failure;
-use crate::cli::member::clients::signers;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::{Output, say};
-use crate::cli::rejection::judge;
-use crate::cli::signing::{REVOKED_PREFIX, Signing, local_keys};
+use crate::cli::signing::Signing;
 use crate::cli::target::Targets;
 use crate::cli::terminal;
-use crate::committee::MemberId;
-use crate::crypto::{PublicKey, SecretKey};
+use crate::client::confidential::ConfidentialError;
+use crate::crypto::PublicKey;
 
 /// The output of `space repair`.
-#[derive(Default, Serialize)]
-pub(super) struct Repairs {
+#[derive(Serialize)]
+struct Repairs {
     repaired: Vec<String>,
     /// One sentence for each space that still needs a person.
-    pub(super) remains: Vec<String>,
+    remains: Vec<String>,
 }
 
 pub(super) async fn run(
@@ -35,8 +32,25 @@ pub(super) async fn run(
     trusted: &[PublicKey],
 ) -> Result<(), Failure> {
     let signer = signing.or_member(common, None)?;
-    let repairs = all(targets, &signer, trusted, |_| true).await?;
+    let home = Home::from_environment(None);
+    let trusted = trusted.to_vec();
 
+    let report = &mut |event: Event| {
+        note(&event);
+        note_new_keys(&event);
+    };
+    let repair = Repair::new(targets, &home, &signer, Scope::All { trusted }, report).await?;
+    let repairs = consortium_procedures::run(repair, report).await?;
+
+    let repairs = Repairs {
+        repaired: Vec::from_iter(
+            repairs
+                .repaired
+                .iter()
+                .map(|prefix| terminal::bytes(prefix)),
+        ),
+        remains: repairs.remains.iter().map(describe).collect(),
+    };
     Output::new(common).document(&repairs, |repairs| {
         format!(
             "{} repaired, {} remaining",
@@ -51,226 +65,150 @@ pub(super) async fn run(
     if repairs.remains.is_empty() {
         return Ok(());
     }
-    Err(Failure::refused(
+    Err(unfinished())
+}
+
+pub(super) fn unfinished() -> Failure {
+    Failure::refused(
         "not all spaces were repaired",
         "follow the steps above, and repeat this command",
-    ))
+    )
 }
 
-/// Repairs the selected spaces of `signer`. A member also uses the local keys of its clients.
-pub(super) async fn all(
-    targets: &Targets,
-    signer: &SecretKey,
-    trusted: &[PublicKey],
-    is_selected: impl Fn(&Owned) -> bool,
-) -> Result<Repairs, Failure> {
-    let names = signers(targets).await?;
-    let Some(own) = names.entry_of(&signer.public()) else {
-        return Err(Failure::refused(
-            "the signer is neither a member nor a named client, so it owns no confidential space",
-            "name the owner with --dir, --as MEMBER or --key NAME",
-        ));
+pub(crate) fn note(event: &Event) {
+    match event {
+        Event::UnreadableKey(error) => say(format!("note: {error}")),
+        Event::Repaired {
+            prefix, readers, ..
+        } => say(format!(
+            "note: repaired {}, whose readers are now {}",
+            advice::word(prefix),
+            terminal::line(&readers.join(", "))
+        )),
+    }
+}
+
+fn note_new_keys(event: &Event) {
+    let Event::Repaired { lost, .. } = event else {
+        return;
     };
 
-    let mut spaces = survey::spaces(targets, Some(&[&own.member])).await?;
-    spaces.retain(|owned| own.client.is_none() || owned.owner.to_string() == own.name);
-
-    // With names that are older than the spaces, a reader that was just added would look revoked.
-    let names = signers(targets).await?;
-    let mut repairs = Repairs::default();
-    spaces.retain(is_selected);
-
-    let mut keys = vec![signer.clone()];
-    if !spaces.is_empty() {
-        // A replaced key may have leaked, so it is not trusted if it gets a name again.
-        let local = local_keys().into_iter();
-        let current = local.filter(|(file, _)| !file.starts_with(REVOKED_PREFIX));
-        keys.extend(current.map(|(_, key)| key));
-    }
-
-    for owned in &spaces {
-        let settled = match manager(owned, &names, &keys) {
-            Some(key) => owed::settle(targets, owned, key).await,
-            None => Ok(false),
-        };
-        match settled {
-            Ok(true) => repairs.repaired.push(terminal::bytes(&owned.space.prefix)),
-            Ok(false) => repairs.remains.extend(ungranted(owned, &names)),
-            Err(failure) => repairs.remains.push(describe(owned, &failure)),
+    for Lost { who, new, .. } in lost {
+        if let Some(new) = new {
+            say(format!(
+                "note: a reader has a new key, so each writer on another machine must run `{}` \
+                 once",
+                accept::command(who, new)
+            ));
         }
     }
+}
 
-    for owned in spaces.iter().filter(|owned| !owned.lost(&names).is_empty()) {
-        if !owned.is_repairable(&names) {
-            repairs.remains.extend(owned.problem(&names));
-        } else if let Err(failure) = one(targets, owned, &names, &keys, trusted).await {
-            repairs.remains.push(describe(owned, &failure));
-        } else {
-            report(owned, &names);
-            repairs.repaired.push(terminal::bytes(&owned.space.prefix));
+/// Returns one sentence that says why a space still needs a person, and what to do.
+pub(super) fn describe(remainder: &Remainder) -> String {
+    let prefix = advice::word(&remainder.prefix);
+    let owner = &remainder.owner;
+
+    let Failure { what, next, .. } = match &remainder.cause {
+        Cause::Unrepairable(space) => return blocked::problem(space),
+        Cause::Ungranted { who } => {
+            let name = advice::name(who);
+            return terminal::line(&format!(
+                "{name} cannot read anything yet. Run `consortium space change {prefix} \
+                 --add-readers {name}` with the key of {owner}, and add --from-now if it must not \
+                 read the past"
+            ));
         }
-    }
-
-    Ok(repairs)
-}
-
-fn describe(owned: &Owned, Failure { what, next, .. }: &Failure) -> String {
-    terminal::line(&format!("cannot repair {}: {what}; {next}", owned.prefix()))
-}
-
-/// Returns the key that may change the readers and can pass on most of the past.
-fn manager<'a>(owned: &Owned, names: &Signers, keys: &'a [SecretKey]) -> Option<&'a SecretKey> {
-    let managers = keys
-        .iter()
-        .filter(|key| owned.is_managed_by(&key.public(), names));
-    managers.min_by_key(|key| owned.first_epoch(&key.public()))
-}
-
-async fn one(
-    targets: &Targets,
-    owned: &Owned,
-    names: &Signers,
-    keys: &[SecretKey],
-    trusted: &[PublicKey],
-) -> Result<(), Failure> {
-    let Some(key) = manager(owned, names, keys) else {
-        return Err(Failure::refused(
-            format!(
-                "the key of its owner {} is not on this machine",
-                owned.owner
-            ),
-            "run `consortium space repair --key NAME` on the machine that has it",
-        ));
-    };
-
-    let unconfirmed = owned.lost(names).into_iter().find_map(|(old, new)| {
-        let who = &owned.space.readers[&old].who;
-        let new = new?;
-        let is_own =
-            who.member() == owned.owner.member() && keys.iter().any(|key| key.public() == new);
-        (!is_own && !trusted.contains(&new)).then_some((who, new))
-    });
-    if let Some((who, new)) = unconfirmed {
-        let name = advice::name(who);
-        let prefix = owned.prefix();
-        return Err(Failure::refused(
-            format!("{who} now has the key {new}, which could then read the space's past"),
-            format!(
-                "ask its holder whether the key is right, and run `consortium space repair \
-                 --trust {new}`. Otherwise run `consortium space change {prefix} \
-                 --remove-readers {name}`"
-            ),
-        ));
-    }
-
-    let keyring = keyring_of(targets, key.clone()).await?;
-    owed::note(targets, owned, names).await;
-    let submitted = keyring
-        .replace_readers(&owned.space.prefix, &owned.lost(names))
-        .await?;
-    judge(keyring.client(), &[], &submitted).await?;
-    owed::forget(targets, owned).await;
-
-    match submitted.result {
-        Some(waiting) if !waiting.value.is_empty() => Err(Failure::refused(
-            format!("it is owned jointly, and is {}", waiting.value),
+        Cause::NoManager => Failure::refused(
+            format!("the key of its owner {owner} is not on this machine"),
+            "run `consortium client accept` for a replaced key, or else `consortium space repair \
+             --key NAME`, on the machine that has it",
+        ),
+        Cause::Unconfirmed { first, all } => unconfirmed(&prefix, first, all),
+        Cause::JointOwners { waiting } => Failure::refused(
+            format!("it is owned jointly, and is {waiting}"),
             "ask the other owners to run the same command",
-        )),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Reports a reader that an interrupted command has left without grants. The ledger no longer shows
-/// how much of the past it was to get, so the owner must decide that.
-fn ungranted(owned: &Owned, names: &Signers) -> Option<String> {
-    let lost = owned.lost(names);
-    let mut readers = owned.space.readers.iter();
-    let (_, reader) =
-        readers.find(|(key, reader)| reader.first_epoch == 0 && !lost.contains_key(key))?;
-
-    let prefix = owned.prefix();
-    let name = advice::name(&reader.who);
-    Some(terminal::line(&format!(
-        "{name} cannot read anything yet. Run `consortium space change {prefix} --add-readers \
-         {name}` with the key of {}, and add --from-now if it must not read the past",
-        owned.owner
-    )))
-}
-
-/// Prints the readers after a repair, because a thief of the owner's key could have added one.
-fn report(owned: &Owned, names: &Signers) {
-    let readers = owned
-        .space
-        .readers
-        .values()
-        .map(|reader| reader.who.to_string());
-    let mut readers = Vec::from_iter(readers.filter(|name| names.key_of(name).is_some()));
-    readers.sort();
-
-    let prefix = owned.prefix();
-    let readers = terminal::line(&readers.join(", "));
-    say(format!(
-        "note: repaired {prefix}, whose readers are now {readers}"
-    ));
-
-    if owned.lost(names).values().any(Option::is_some) {
-        say(format!(
-            "note: a reader has a new key, so each writer on another machine must run `consortium \
-             space trust {prefix}` once"
-        ));
-    }
-}
-
-/// Describes the blocked spaces of which `key` is a reader.
-pub(crate) async fn blocked_by(targets: &Targets, key: &PublicKey) -> Result<Vec<String>, Failure> {
-    let spaces = survey::spaces(targets, None).await?;
-    let names = signers(targets).await?;
-
-    let read = spaces
-        .iter()
-        .filter(|owned| owned.space.readers.contains_key(key));
-    Ok(read.filter_map(|owned| owned.problem(&names)).collect())
-}
-
-/// Names the spaces that will be blocked when the member `id` and its clients lose their names. If
-/// that has already happened, it names all spaces that a former member blocks.
-pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
-    match blocked_without(targets, id).await {
-        Ok(problems) => problems
-            .iter()
-            .for_each(|problem| say(format!("warning: {problem}"))),
-        Err(Failure { what, .. }) => say(format!(
-            "note: cannot check the confidential spaces: {what}"
-        )),
-    }
-}
-
-async fn blocked_without(targets: &Targets, id: MemberId) -> Result<Vec<String>, Failure> {
-    let mut names = signers(targets).await?;
-    let leaving = names
-        .signers
-        .iter()
-        .find(|signer| MemberId::of(&signer.key) == id);
-    let leaving = leaving.map(|signer| signer.member.clone());
-    names
-        .signers
-        .retain(|signer| Some(&signer.member) != leaving.as_ref());
-
-    let is_meant = |member: &str| match &leaving {
-        Some(leaving) => member == leaving,
-        None => names.key_of(member).is_none(),
+        ),
+        // This machine has accepted the new key, and has not seen the latest list with the old one.
+        Cause::Failed(Error::Confidential(error @ ConfidentialError::RevokedReader { .. })) => {
+            let next = format!("check its readers with `consortium space trust {prefix}`");
+            Failure::refused(error, next)
+        }
+        Cause::Failed(Error::Confidential(error @ ConfidentialError::Changed { .. })) => {
+            let next = format!(
+                "ask the owner, outside the ledger, whether that is intended. If so, run \
+                 `consortium client accept` for another replaced key, or else `consortium space \
+                 trust {prefix}`"
+            );
+            Failure::refused(error, next)
+        }
+        Cause::Failed(error) => error.clone().into(),
     };
-    let mut spaces = survey::spaces(targets, None).await?;
-    spaces.retain(|owned| {
-        let mut readers = owned.space.readers.values();
-        readers.any(|reader| reader.who.member().is_some_and(is_meant))
-    });
+    terminal::line(&format!("cannot repair {prefix}: {what}; {next}"))
+}
 
-    let when = if leaving.is_some() {
-        "once this member is gone, "
-    } else {
-        ""
+fn unconfirmed(prefix: &str, first: &Lost, all: &[Lost]) -> Failure {
+    // The ledger starts an epoch only if all lost readers are dealt with at once.
+    let keys = all.iter().filter_map(|lost| Some(lost.new?.to_string()));
+    let repair = format!(
+        "`consortium space repair --trust {}`",
+        Vec::from_iter(keys).join(",")
+    );
+
+    let who = &first.who;
+    let Some(new) = &first.new else {
+        return Failure::refused(
+            format!("its reader {who} has no key any more"),
+            format!("if it is to be removed, check each new key with its holder, and run {repair}"),
+        );
     };
-    let problems = spaces.iter().filter_map(|owned| owned.problem(&names));
-    Ok(problems.map(|problem| format!("{when}{problem}")).collect())
+
+    let confirm = match all {
+        [_] => format!(
+            "the key is right, and run `{}` or {repair}",
+            accept::command(who, new)
+        ),
+        _ => format!("the key is right, check the others likewise, and run {repair}"),
+    };
+    Failure::refused(
+        format!("{who} now has the key {new}, which could then read the space's past"),
+        format!(
+            "ask its holder whether {confirm}. Otherwise run `consortium space change {prefix} \
+             --remove-readers {}`",
+            advice::name(who)
+        ),
+    )
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Unnamed => Self::refused(
+                error,
+                "name the owner with --dir, --as MEMBER or --key NAME",
+            ),
+            Error::OtherKey { .. } => Self::refused(
+                terminal::line(&error.to_string()),
+                next![
+                    "check the name and the key with their company, outside the ledger. If they \
+                     are right, do not accept the key in ",
+                    on_ledger("client list"),
+                    ", because someone else may have taken the name",
+                ],
+            ),
+            Error::Stalled { .. } => Self::new(Exit::TimedOut, error, "repeat this command"),
+            Error::Request(error) => error.into(),
+            Error::Confidential(error) => error.into(),
+            Error::Rejected(rejection) => (*rejection).into(),
+        }
+    }
+}
+
+impl From<handover::Error> for Failure {
+    fn from(error: handover::Error) -> Self {
+        match error {
+            handover::Error::Clients(error) => error.into(),
+            handover::Error::Spaces(error) => error.into(),
+        }
+    }
 }

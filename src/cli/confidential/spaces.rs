@@ -76,8 +76,8 @@ pub(crate) enum ReadersCommand {
         #[arg(long)]
         hex: bool,
     },
-    /// Unblock your confidential spaces after a reader has left or lost its key.
-    #[command(after_help = "Example:  consortium space repair --trust KEY --dir alice")]
+    /// Unblock your confidential spaces after a reader has left or was revoked.
+    #[command(after_help = "Example:  consortium space repair --dir alice")]
     Repair {
         /// The readers' new public keys that you have checked, separated by commas.
         #[arg(long, value_name = "KEY", value_delimiter = ',')]

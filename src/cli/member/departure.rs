@@ -11,7 +11,7 @@ use super::submit_operation::{OperationResult, submit};
 use super::{ballots, folders, gone, lookup, membership, own_folder, small};
 use crate::api::Membership;
 use crate::cli::args::Common;
-use crate::cli::confidential::repair::warn_of_departure;
+use crate::cli::confidential::blocked::warn_of_departure;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;

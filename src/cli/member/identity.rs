@@ -1,15 +1,17 @@
 //! `member identity`, which replaces the identity key of a running member.
 
 use consortium_datadir::keys::IDENTITY_FILE;
+use consortium_procedures::home::Home;
 use consortium_procedures::identity::{
     Error, Event, Hindrance, Outcome, Reach, ReplaceIdentity, Wait,
 };
 use consortium_procedures::{Ledger, Observer};
 
-use super::handover::Holdings;
 use super::own_folder;
 use super::submit_operation::OperationResult;
+use crate::cli::agreements::prospects::note_withdrawal;
 use crate::cli::args::Common;
+use crate::cli::confidential::{accept, repair};
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger, on_member};
 use crate::cli::output::say;
@@ -26,21 +28,22 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
     }
 
     let dir = &own_folder(common)?;
-    let connect = |reach| connect(common, reach);
-    let procedure = ReplaceIdentity::new(targets, &connect, &Holdings, dir)?;
+    let connect = |reach| connect(common, reach).map_err(|failure| failure.what);
+    let home = Home::from_environment(Some(dir));
+    let procedure = ReplaceIdentity::new(targets, &connect, &home, dir)?;
 
-    let result = match consortium_procedures::run(procedure, &mut Notes).await? {
+    match consortium_procedures::run(procedure, &mut Notes).await? {
         Outcome::Unfinished { announced_at } => {
-            OperationResult::accepted("identity", announced_at.unwrap_or_default()).remaining(
-                "the member switches to its new key when the next view (epoch) starts. Keep it \
-                 running, start any member that is down, and repeat this command",
-            )
+            let result = OperationResult::accepted("identity", announced_at.unwrap_or_default());
+            let step = "the member switches to its new key when the next view (epoch) starts. Keep \
+                        it running, start any member that is down, and repeat this command";
+            result.remaining(step).print(common)
         }
         Outcome::Replaced {
             id,
             height,
             retired,
-            remains,
+            spaces,
         } => {
             say(format!(
                 "note: this member now runs as {id}. Back up {}, because the key in your earlier \
@@ -49,11 +52,14 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
                 dir.join(IDENTITY_FILE).display(),
                 retired.display()
             ));
-            let result = OperationResult::accepted("identity", height);
-            remains.into_iter().fold(result, OperationResult::remaining)
+
+            let mut result = OperationResult::accepted("identity", height);
+            result.remains = accept::remains(&spaces);
+            result.print(common)?;
+            accept::Request::of(&spaces.acceptance).print();
+            Ok(())
         }
-    };
-    result.print(common)
+    }
 }
 
 fn connect(common: &Common, reach: Reach) -> Result<Ledger, Failure> {
@@ -69,9 +75,15 @@ fn connect(common: &Common, reach: Reach) -> Result<Ledger, Failure> {
 
 struct Notes;
 
-impl Observer<ReplaceIdentity<'_, Holdings>> for Notes {
-    fn on_event(&mut self, Event::Resuming: Event) {
-        say("note: finishing an earlier replacement. For another key, repeat this command");
+impl Observer<ReplaceIdentity<'_>> for Notes {
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::Resuming => {
+                say("note: finishing an earlier replacement. For another key, repeat this command");
+            }
+            Event::Withdrawn { agreement } => note_withdrawal(agreement),
+            Event::Spaces(event) => repair::note(&event),
+        }
     }
 
     fn on_timeout(&mut self, wait: &Wait) {
@@ -81,8 +93,8 @@ impl Observer<ReplaceIdentity<'_, Holdings>> for Notes {
     }
 }
 
-impl From<Error<Failure>> for Failure {
-    fn from(error: Error<Failure>) -> Self {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
         match error {
             Error::NotRunning => Self::refused(
                 error,
@@ -102,7 +114,8 @@ impl From<Error<Failure>> for Failure {
                 source.into()
             }
             Error::NoRandomness { source } => Self::no_randomness(source),
-            Error::Caller(failure) => failure,
+            Error::NotConnected { .. } => Self::refused(error, "repeat this command"),
+            Error::Handover(error) => error.into(),
             Error::Hindered(error) => error.into(),
             Error::Request(error) => error.into(),
             Error::Vote(error) => error.into(),

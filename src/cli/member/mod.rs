@@ -11,7 +11,6 @@ pub(super) mod clients;
 mod confirm_date;
 mod departure;
 mod gone;
-mod handover;
 mod identity;
 mod join;
 pub(super) mod lookup;

@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use consortium_datadir::member_dir;
+use consortium_procedures::agreements::query;
+use consortium_procedures::ledger::Scan;
+use consortium_procedures::survey;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use super::super::agreements::prospects::{Prospects, query};
+use super::super::agreements::prospects::Prospects;
 use super::super::args::Common;
-use super::super::confidential::survey;
+use super::super::confidential::blocked::problem;
 use super::super::failure::Failure;
 use super::super::output::{Output, or_dash, say, table};
-use super::super::reads::scan::Scan;
 use super::super::signing::identity;
 use super::super::target::Targets;
 use super::super::terminal;
@@ -213,7 +215,7 @@ async fn blocked_spaces(
             expires: None,
             proposer: None,
             waiting_for: members.iter().filter(is_owner).cloned().collect(),
-            description: space.problem(names)?,
+            description: problem(&space.blocked(names)?),
         })
     });
     Ok(decisions.collect())

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use consortium_datadir::shell_quoting::word;
 use consortium_node::Options;
+use consortium_procedures::home::Home;
 use consortium_procedures::takeover::{self, Claim, Error, Event, PrepareError, Prepared};
 
-use super::handover::Holdings;
 use super::own_folder;
 use super::submit_operation::OperationResult;
 use crate::cli::args::Common;
@@ -48,13 +48,14 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
     }
 
     consortium_node::check_member(options)?;
-    let prepared = Prepared::load::<Failure>(&options.dir)?;
+    let prepared = Prepared::load(&options.dir)?;
     let targets = Targets::find(&Common {
         dir: Some(prepared.old_dir().into()),
         ..common.clone()
     })?;
 
-    let claim = Claim::new(&targets, &Holdings, prepared).await?;
+    let home = Home::from_environment(None);
+    let claim = Claim::new(&targets, &home, prepared).await?;
     Ok(consortium_procedures::run(claim, &mut drop).await?)
 }
 
@@ -84,8 +85,8 @@ impl From<PrepareError> for Failure {
     }
 }
 
-impl From<Error<Failure>> for Failure {
-    fn from(error: Error<Failure>) -> Self {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
         match error {
             Error::Unprepared { .. } => {
                 Self::refused(error, "repeat `consortium member identity NEW_DIR`")
@@ -94,7 +95,8 @@ impl From<Error<Failure>> for Failure {
                 error,
                 "keep the old member running, and check its entry with `consortium member list`",
             ),
-            Error::Caller(failure) => failure,
+            Error::Scopes(error) => error.into(),
+            Error::Handover(error) => error.into(),
             Error::Request(error) => error.into(),
             Error::Vote(error) => error.into(),
             Error::Dir(error) => error.into(),

@@ -19,9 +19,7 @@ use std::{env, fs, io, process};
 use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
 pub(super) use consortium_procedures::rights::reading;
-use consortium_procedures::rights::{
-    self, SERVICE_HOME, ServiceUser, SwitchError, has_changed_user,
-};
+use consortium_procedures::rights::{self, SERVICE_HOME, ServiceUser, SwitchError};
 
 use super::access::TokenCommand;
 use super::args::{Cli, Command, Common, KeyAction};
@@ -37,10 +35,7 @@ const MEMBER_DIR: &str = "/var/lib/consortium/member";
 
 /// Returns the keystore of the user as whom the command runs.
 pub(super) fn keystore() -> Result<Keystore, Failure> {
-    if has_changed_user() {
-        return Ok(Keystore::at(Path::new(SERVICE_HOME).join(".consortium")));
-    }
-    Ok(Keystore::from_environment()?)
+    Ok(consortium_procedures::home::own_keystore()?)
 }
 
 /// Selects the package's member if the command needs a member and the user has selected none.

@@ -11,7 +11,6 @@ mod changes;
 mod events;
 pub(super) mod listing;
 pub(super) mod proved;
-pub(super) mod scan;
 pub(super) mod source;
 mod tail;
 

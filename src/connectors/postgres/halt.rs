@@ -189,16 +189,18 @@ impl From<ConfidentialError> for Halt {
                  reading-key announce`"
             )),
             ConfidentialError::NoGrant { .. } => Self::Passing(what),
-            ConfidentialError::RevokedReader { .. } => {
-                Self::passing(format!("{what}. Run `consortium space repair`"))
-            }
+            ConfidentialError::RevokedReader { .. } => Self::passing(format!(
+                "{what}. Run `consortium client accept` if that key was replaced, and \
+                     otherwise `consortium space repair`"
+            )),
             ConfidentialError::UnknownName { .. } => Self::stop(
                 what,
                 "check --for against the names that `consortium client list` prints",
             ),
             ConfidentialError::Changed { .. } => Self::stop(
                 what,
-                "if you expected this change, accept it with `consortium space trust PREFIX`",
+                "accept a reader's new key with `consortium client accept READER KEY`, and any \
+                 other change that you expected with `consortium space trust PREFIX`",
             ),
             _ => Self::stop(
                 what,

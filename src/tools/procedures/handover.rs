@@ -1,44 +1,141 @@
-//! What a member's old identity key passes on to its new one, apart from the seat.
+//! Passes confidential spaces from a key that is being replaced to its successor.
+//!
+//! The ledger lets a key change a space's readers only if it has the owner's name and is a reader.
+//! After a replacement, the old key lacks the name and the new key is not a reader. So the new key
+//! first gets a temporary name, under which the old key adds it as a reader. Once it has the real
+//! name, it removes the old key and renames itself. No third key ever learns a secret.
+//!
+//! Both halves are steps of the procedures that replace a key, and are safe to repeat.
 
-use std::path::Path;
-
+use consortium_application::records::{READERS_MAX, Who};
+use consortium_client::confidential::{Change, ConfidentialError};
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_membership::register::{Act, Consent};
 
-use crate::ledger::Ledger;
+use crate::accept::{Accept, Acceptance};
+use crate::clients::{self, Member};
+use crate::home::Home;
+use crate::ledger::{Ledger, RequestError};
+use crate::procedure::{Reporter, run};
+use crate::repair::{self, Event, NewKey, judge};
+use crate::survey::{self, has_reading_key};
 
-/// The steps of a replacement that concern the application's data. Each is safe to repeat.
-pub trait Handover {
-    type Error;
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Clients(#[from] clients::Error),
+    #[error(transparent)]
+    Spaces(#[from] repair::Error),
+}
 
-    /// Saves the scopes that `old` has granted to its clients in the successor's directory `dir`.
-    async fn save_grants(
-        &self,
-        ledger: &Ledger,
-        old: &SecretKey,
-        dir: &Path,
-    ) -> Result<(), Self::Error>;
+impl From<RequestError> for Error {
+    fn from(error: RequestError) -> Self {
+        Self::Spaces(error.into())
+    }
+}
 
-    /// Makes `new` a reader of the confidential spaces of `old`, while `old` still has its name.
-    async fn share_spaces(
-        &self,
-        ledger: &Ledger,
-        old: &SecretKey,
-        new: &SecretKey,
-    ) -> Result<(), Self::Error>;
+impl From<ConfidentialError> for Error {
+    fn from(error: ConfidentialError) -> Self {
+        Self::Spaces(error.into())
+    }
+}
 
-    /// Withdraws the agreements that `old` has proposed, which can no longer execute.
-    async fn withdraw_proposals(
-        &self,
-        ledger: &Ledger,
-        old: &PublicKey,
-        new: &SecretKey,
-    ) -> Result<(), Self::Error>;
+/// The key that takes over a name.
+pub(crate) struct Successor<'a> {
+    /// The client's name, or `None` for the member's identity.
+    pub(crate) client: Option<&'a str>,
+    pub(crate) key: PublicKey,
+    /// Its secret, if that is on this machine.
+    pub(crate) secret: Option<&'a SecretKey>,
+}
 
-    /// Removes `old` from the confidential spaces, and returns what people must still do.
-    async fn move_spaces(
-        &self,
-        ledger: &Ledger,
-        old: &PublicKey,
-        new: &SecretKey,
-    ) -> Result<Vec<String>, Self::Error>;
+/// The state of the confidential spaces after a replacement.
+#[derive(Clone, Debug)]
+pub struct HandedOver {
+    /// Whether the new key's holder must still announce a reading key.
+    pub lacks_reading_key: bool,
+    pub acceptance: Acceptance,
+}
+
+/// Returns the temporary client name of `new`. It differs for each key, because writers stop when a
+/// reader's name comes back with another key.
+pub(crate) fn temporary_name(new: &PublicKey) -> String {
+    format!("next-{:.12}", new.to_string())
+}
+
+/// Makes `new` a reader of the spaces that `old` manages, while `old` still has its name.
+/// `identity` is the current key of their member.
+pub(crate) async fn prepare(
+    ledger: &Ledger,
+    home: &Home,
+    identity: &SecretKey,
+    old: &SecretKey,
+    new: &SecretKey,
+) -> Result<(), Error> {
+    let member = Member::of(ledger, identity).await?;
+    let mut spaces = survey::spaces(ledger, Some(&[&member.name])).await?;
+    // One joint owner cannot add a reader. `finish` reports that such a space must be handed over.
+    spaces.retain(|owned| {
+        !owned.owner.is_joint() && owned.is_managed_by(&old.public(), &member.named)
+    });
+    if spaces.is_empty() {
+        return Ok(());
+    }
+
+    let name = temporary_name(&new.public());
+    if member.key_of(&name) != Some(new.public()) {
+        let consent = Consent::make(&ledger.chain().await?, &member.name, &name, new);
+        let act = Act::ListClient(name.clone(), consent);
+        member.submit(ledger, &act, &name).await?;
+    }
+    home.keyring(ledger, new).await?.announce().await?;
+
+    let keyring = home.keyring(ledger, old).await?;
+    let change = Change::default().add(Who::Key(new.public()));
+    for owned in spaces {
+        // Anyone can hand us a space that we cannot pass on, and that must not keep a key in use.
+        if owned.readers.len() == READERS_MAX && !owned.readers.contains_key(&new.public()) {
+            continue;
+        }
+
+        match keyring.change_readers(&owned.prefix, &change).await {
+            Err(error) if error.is_about_content() => {}
+            submitted => judge(&keyring, &submitted?).await?,
+        }
+    }
+
+    Ok(())
+}
+
+/// Accepts `new` for the member with `identity`, after the name of `old` has passed to it.
+pub(crate) async fn finish(
+    ledger: &Ledger,
+    home: &Home,
+    identity: &SecretKey,
+    old: PublicKey,
+    new: Successor<'_>,
+    report: Reporter<'_, Event>,
+) -> Result<HandedOver, Error> {
+    let mut lacks_reading_key = false;
+    if has_reading_key(ledger, old).await? {
+        if let Some(secret) = new.secret {
+            home.keyring(ledger, secret).await?.announce().await?;
+        } else {
+            lacks_reading_key = !has_reading_key(ledger, new.key).await?;
+        }
+    }
+
+    let member = Member::of(ledger, identity).await?.name;
+    let who = match new.client {
+        Some(client) => Who::Client(member, client.into()),
+        None => Who::Member(member),
+    };
+    let new = NewKey { who, key: new.key };
+    let accept = Accept::new(ledger, home, identity, new, Some(old)).await?;
+    let acceptance = run(accept, &mut |event| report(event)).await;
+
+    Ok(HandedOver {
+        lacks_reading_key,
+        acceptance: acceptance.map_err(repair::Error::from)?,
+    })
 }

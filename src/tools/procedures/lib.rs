@@ -23,15 +23,20 @@
 //! 3. Test the whole on real members, which `testing::TestLedger` runs in the test's process.
 //!    `testing::interrupted` stops the procedure after every step, and resumes it without memory.
 //!
-//! The procedures are [`join`], [`rejoin`], [`identity`], [`takeover`] and [`upgrade`]. They reach
-//! the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit operations.
+//! The procedures are [`join`], [`rejoin`], [`identity`], [`takeover`], [`replace`], [`repair`],
+//! [`accept`] and [`upgrade`]. They reach the members through a [`Ledger`], and use [`votes`] and
+//! [`rejection`] to submit operations.
 
 #![expect(missing_docs, reason = "only the command line uses this crate")]
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
+pub mod accept;
 pub mod address;
+pub mod agreements;
+pub mod clients;
 pub mod consent;
 pub mod handover;
+pub mod home;
 pub mod identity;
 pub mod join;
 pub mod ledger;
@@ -39,8 +44,12 @@ pub mod members;
 mod procedure;
 pub mod rejection;
 pub mod rejoin;
+pub mod repair;
+pub mod replace;
 pub mod rights;
+pub mod scopes;
 pub mod setup;
+pub mod survey;
 pub mod takeover;
 #[cfg(test)]
 mod testing;

@@ -10,8 +10,11 @@ mod consent;
 mod limits;
 mod replace;
 
+use std::ops::Deref;
+
 use clap::Subcommand;
 use consortium_datadir::member_dir::read_genesis;
+use consortium_procedures::clients;
 use serde::Serialize;
 
 use self::consent::{ConsentArgs, ask_for_consent, read_consent};
@@ -23,14 +26,15 @@ use super::super::output::{Output, or_dash, pairs, say};
 use super::super::signing::Signing;
 use super::super::target::Targets;
 use super::scopes::{self, May};
-use super::submit_operation::{check_format, submit_bytes, unreadable};
+use super::submit_operation::{check_format, unreadable};
 use crate::api::Signers;
 use crate::blocks::WriteLimit;
 use crate::cli::agreements::prospects::withdraw_orphans;
-use crate::cli::confidential::repair::blocked_by;
+use crate::cli::confidential::accept::AcceptArgs;
+use crate::cli::confidential::blocked::blocked_by;
 use crate::client::Api;
 use crate::committee::Height;
-use crate::crypto::{PublicKey, SecretKey};
+use crate::crypto::PublicKey;
 use crate::membership::register::{
     Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
 };
@@ -84,6 +88,9 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
+    /// Accept a partner's new key in the confidential spaces that you own or write to.
+    #[command(after_help = "Example:  consortium client accept bob/shop KEY --dir ledger/alice")]
+    Accept(AcceptArgs),
     /// Revoke a client's name. Its key loses the rights that came with the name.
     #[command(after_help = "Example:  consortium client revoke billing --dir ledger/alice")]
     #[command(alias = "strike")]
@@ -132,6 +139,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
     let targets = Targets::find(common)?;
     match command {
         ClientCommand::Restore(args) => restore::run(common, &targets, args).await?,
+        ClientCommand::Accept(args) => args.run(common, &targets).await?,
         ClientCommand::List => {
             let found = signers(&targets).await?;
             scopes::print_list(common, &targets, &found).await?;
@@ -236,9 +244,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
-            replace::run(&targets, &member, name, consent.as_deref())
-                .await?
-                .print(common)?;
+            replace::run(common, &targets, member.0, name, consent.as_deref()).await?;
         }
     }
 
@@ -246,12 +252,14 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
 }
 
 /// The member that signs the change.
-pub(crate) struct Member {
-    /// The member's name on the ledger.
-    pub(crate) name: String,
-    identity: SecretKey,
-    /// The names and keys of all members and clients, as they were before the change.
-    pub(crate) named: Signers,
+pub(crate) struct Member(clients::Member);
+
+impl Deref for Member {
+    type Target = clients::Member;
+
+    fn deref(&self) -> &clients::Member {
+        &self.0
+    }
 }
 
 impl Member {
@@ -264,33 +272,7 @@ impl Member {
         let identity = Signing { key: None, member }.or_member(common, None)?;
 
         scopes::until_serving(targets).await;
-        Self::of(targets, identity).await
-    }
-
-    pub(crate) async fn of(targets: &Targets, identity: SecretKey) -> Result<Self, Failure> {
-        let named = signers(targets).await?;
-        let key = identity.public();
-        let mut members = named
-            .signers
-            .iter()
-            .filter(|signer| signer.client.is_none());
-        let Some(found) = members.find(|signer| signer.key == key) else {
-            return Err(Failure::refused(
-                "only a voting member can manage clients, and the signer is not one",
-                "name a voting member's directory with --dir",
-            ));
-        };
-
-        Ok(Self {
-            name: found.member.clone(),
-            identity,
-            named,
-        })
-    }
-
-    /// Returns the key of this member's client called `name`.
-    pub(crate) fn key_of(&self, name: &str) -> Option<PublicKey> {
-        self.named.key_of(&format!("{}/{name}", self.name))
+        Ok(Self(clients::Member::of(targets, &identity).await?))
     }
 
     /// Revokes a client first, because that may be urgent, and then deals with the consequences.
@@ -382,31 +364,27 @@ impl Member {
         act: &Act,
         name: &str,
     ) -> Result<Changed, Failure> {
-        let name = format!("{}/{name}", self.name);
-        let submitted = submit_bytes(targets, self.identity.clone(), act.to_bytes()).await?;
-
-        let before = self.named.key_of(&name);
-        let code = submitted.result.as_ref().ok_or_else(unreadable)?.code;
-        if code != 0 {
-            // The transaction of an interrupted command may have executed just before ours.
-            let wanted = if let Act::ListClient(_, consent) = act {
-                Some(consent.key)
-            } else {
-                None
-            };
-            if before == wanted || signers(targets).await?.key_of(&name) != wanted {
-                return Err(refused(&name, code));
-            }
-        }
-
         Ok(Changed {
             operation: act.name(),
-            key: before,
-            height: submitted.height,
+            name: self.full_name(name),
+            key: self.key_of(name),
+            height: self.0.submit(targets, act, name).await?,
             writes: None,
             remains: Vec::new(),
-            name,
         })
+    }
+}
+
+impl From<clients::Error> for Failure {
+    fn from(error: clients::Error) -> Self {
+        match error {
+            clients::Error::NotAMember => {
+                Self::refused(error, "name a voting member's directory with --dir")
+            }
+            clients::Error::Refused { name, code } => refused(&name, code),
+            clients::Error::Unreadable => unreadable(),
+            clients::Error::Request(error) => error.into(),
+        }
     }
 }
 

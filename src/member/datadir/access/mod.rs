@@ -19,6 +19,8 @@ pub const OPERATOR_FILE: &str = "operator.token";
 /// The file with the fingerprints of the certificate in use and of the one before it. Commands on
 /// this machine need it because the settings may name a certificate that is not loaded yet.
 pub const SERVED_FILE: &str = "api-served.txt";
+/// The file with the statements about API access, such as the scopes that members have granted.
+pub const STATEMENTS_FILE: &str = "access.json";
 /// Every secret starts with this text, so that scanners can recognise a leaked one.
 pub const SECRET_PREFIX: &str = "consortium_";
 

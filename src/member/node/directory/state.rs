@@ -14,6 +14,7 @@ use consortium_api::statements::{
 };
 use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey, sha256};
+pub use consortium_datadir::access::STATEMENTS_FILE;
 use consortium_datadir::config::Settings;
 use consortium_membership::register::Register;
 use consortium_net::PeerId;
@@ -24,8 +25,6 @@ use super::roster::Roster;
 use crate::status::SharedStatus;
 use crate::threads::identity::MemberIdentity;
 
-/// The file with the statements, in the member's directory.
-pub const STATEMENTS_FILE: &str = "access.json";
 /// How often other companies' changes are saved at most, so that they cannot keep the disk busy.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 

@@ -21,7 +21,8 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
         count => format!("{count} confidential spaces of this member reject"),
     };
     vec![format!(
-        "{spaces} all writes, because a reader has left or its key was revoked or replaced. Run: \
-         consortium space repair --dir MEMBER_DIR"
+        "{spaces} all writes, because a reader has left or its key was revoked or replaced. For a \
+         replaced key, get the new one from its company, and run `consortium client accept READER \
+         KEY --dir MEMBER_DIR`. Otherwise run: consortium space repair --dir MEMBER_DIR"
     )]
 }

@@ -23,12 +23,14 @@ use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_membership::register::{Deed, Operation};
 use consortium_util::fs::replace_file;
 
-use crate::handover::Handover;
+use crate::agreements::withdraw_orphans;
+use crate::handover::{self, HandedOver, Successor};
+use crate::home::Home;
 use crate::ledger::{Ledger, QUICK, RequestError};
 use crate::members::{Obstacle, entry, is_in_service, obstacle, voter};
 use crate::procedure::{self, Procedure, Reporter};
-use crate::setup;
 use crate::votes::{self, VoteError};
+use crate::{repair, setup};
 
 /// How long the member may take to load the new key, which may involve a key management service.
 const ACCEPT_MAX: Duration = Duration::from_secs(15);
@@ -44,8 +46,8 @@ pub enum Reach {
 }
 
 /// Opens a new connection. The member's credentials change when it restarts with its new key, so
-/// one connection does not last for the whole procedure.
-pub type Connect<'a, E> = &'a dyn Fn(Reach) -> Result<Ledger, E>;
+/// one connection does not last for the whole procedure. The error says what is wrong.
+pub type Connect<'a> = &'a dyn Fn(Reach) -> Result<Ledger, String>;
 
 #[derive(Clone, Debug)]
 pub enum State {
@@ -81,8 +83,8 @@ pub struct Switched {
     inherited_key: Option<PublicKey>,
     /// Whether a new view, and with it a new consensus key, was already due.
     is_view_due: bool,
-    /// What people must still do, once this run has moved the confidential spaces.
-    remains: Option<Vec<String>>,
+    /// The confidential spaces, once this run has moved them.
+    spaces: Option<Box<HandedOver>>,
     /// The file to which this run has moved the old key.
     retired: Option<PathBuf>,
 }
@@ -110,13 +112,17 @@ pub enum Wait {
     ConsensusKey,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The run continues an earlier replacement, instead of creating another key.
     Resuming,
+    Withdrawn {
+        agreement: Digest,
+    },
+    Spaces(repair::Event),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Outcome {
     /// The member switches when the next view starts, and another run must then finish.
     Unfinished { announced_at: Option<Height> },
@@ -125,7 +131,7 @@ pub enum Outcome {
         height: Height,
         /// The file that now has the old key.
         retired: PathBuf,
-        remains: Vec<String>,
+        spaces: Box<HandedOver>,
     },
 }
 
@@ -138,9 +144,8 @@ pub enum Hindrance {
     MembersDown { obstacle: Obstacle },
 }
 
-/// `E` is the error of the caller's [`Connect`] and [`Handover`].
 #[derive(Debug, thiserror::Error)]
-pub enum Error<E> {
+pub enum Error {
     #[error("this member is not running, so it could not take over its seat with a new key")]
     NotRunning,
     #[error(transparent)]
@@ -152,8 +157,10 @@ pub enum Error<E> {
     NotRenewed { source: VoteError },
     #[error("the system's random number generator failed: {source}")]
     NoRandomness { source: io::Error },
-    #[error("{0}")]
-    Caller(E),
+    #[error("{reason}")]
+    NotConnected { reason: String },
+    #[error(transparent)]
+    Handover(#[from] handover::Error),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -168,7 +175,7 @@ pub enum Error<E> {
     Config(#[from] ConfigError),
 }
 
-fn next_step<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
+fn next_step(state: &State, history: &History) -> Result<Next, Error> {
     match state {
         State::Stopped if history.has_timed_out(&Wait::Process) => Err(Error::NotRunning),
         State::Stopped => Ok(Next::Wait(Wait::Process)),
@@ -181,7 +188,7 @@ fn next_step<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
     }
 }
 
-fn before_announcement<E>(state: &Unannounced, history: &History) -> Result<Next, Error<E>> {
+fn before_announcement(state: &Unannounced, history: &History) -> Result<Next, Error> {
     check(&state.list, state.me, state.obstacle.clone())?;
 
     if let Some(name) = &state.unsaved_name {
@@ -220,7 +227,7 @@ fn after_switch(state: &Switched, history: &History) -> Next {
     if !history.has_taken(&Step::WithdrawProposals) {
         return Next::Step(Step::WithdrawProposals);
     }
-    let Some(remains) = &state.remains else {
+    let Some(spaces) = &state.spaces else {
         return Next::Step(Step::MoveSpaces);
     };
     let Some(retired) = &state.retired else {
@@ -231,7 +238,7 @@ fn after_switch(state: &Switched, history: &History) -> Next {
         id: state.id,
         height: state.height,
         retired: retired.clone(),
-        remains: remains.clone(),
+        spaces: spaces.clone(),
     })
 }
 
@@ -249,10 +256,10 @@ pub(crate) fn check(
 }
 
 /// The procedure for the member in one directory.
-pub struct ReplaceIdentity<'a, H: Handover> {
+pub struct ReplaceIdentity<'a> {
     ledger: Ledger,
-    connect: Connect<'a, H::Error>,
-    handover: &'a H,
+    connect: Connect<'a>,
+    home: &'a Home,
     dir: &'a Path,
     /// The keys are read once, because each reading may call a key management service.
     old: SecretKey,
@@ -262,12 +269,12 @@ pub struct ReplaceIdentity<'a, H: Handover> {
     state: State,
 }
 
-impl<'a, H: Handover> ReplaceIdentity<'a, H> {
+impl<'a> ReplaceIdentity<'a> {
     /// Reads the identity keys of the member in `dir`.
     pub fn new(
         ledger: &Ledger,
-        connect: Connect<'a, H::Error>,
-        handover: &'a H,
+        connect: Connect<'a>,
+        home: &'a Home,
         dir: &'a Path,
     ) -> Result<Self, KeyError> {
         // The member may switch at any moment, so look for its previous key last.
@@ -284,7 +291,7 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
         Ok(Self {
             ledger: ledger.clone(),
             connect,
-            handover,
+            home,
             dir,
             old,
             new,
@@ -298,13 +305,14 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
         new.expect("the new key must have been offered before this step")
     }
 
-    fn reconnect(&mut self) -> Result<(), Error<H::Error>> {
-        self.ledger = (self.connect)(Reach::AnyMembers).map_err(Error::Caller)?;
+    fn reconnect(&mut self) -> Result<(), Error> {
+        let connected = (self.connect)(Reach::AnyMembers);
+        self.ledger = connected.map_err(|reason| Error::NotConnected { reason })?;
         Ok(())
     }
 
     /// Finds out how far an earlier run has come.
-    async fn first_state(&mut self) -> Result<State, Error<H::Error>> {
+    async fn first_state(&mut self) -> Result<State, Error> {
         if self.has_switched {
             return Ok(State::Switching { announced_at: None });
         }
@@ -344,7 +352,7 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
         list.is_ok_and(|list| is_in_service(&list, id))
     }
 
-    async fn switched(&mut self, announced_at: Option<Height>) -> Result<State, Error<H::Error>> {
+    async fn switched(&mut self, announced_at: Option<Height>) -> Result<State, Error> {
         self.reconnect()?;
         let id = MemberId::of(&self.new_key().public());
         let list = self.ledger.membership(true).await?;
@@ -360,19 +368,19 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
             height: announced_at.unwrap_or(list.height),
             inherited_key: voting_key(&list, id).filter(is_inherited),
             is_view_due: list.changed,
-            remains: None,
+            spaces: None,
             retired: None,
         }))
     }
 
-    fn save_name(&self, name: &str) -> Result<(), Error<H::Error>> {
+    fn save_name(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(CONFIG_FILE);
         let text = Settings::text_with(self.dir, &[("name", name)])?;
         Ok(replace_file(&path, text.as_bytes()).map_err(FileError::at(&path))?)
     }
 
     /// Puts the new key on the ledger, and returns the height of that transaction.
-    async fn announce(&self) -> Result<Height, Error<H::Error>> {
+    async fn announce(&self) -> Result<Height, Error> {
         // The new identity inherits the consensus key, so it can vote even if it misses the request
         // for a fresh one. A member outside the committee may have none, and creates one when it is
         // drawn.
@@ -398,13 +406,13 @@ fn voting_key(list: &Membership, id: MemberId) -> Option<PublicKey> {
     entry(list, id).filter(|member| member.seated)?.consensus
 }
 
-impl<H: Handover> Procedure for ReplaceIdentity<'_, H> {
+impl Procedure for ReplaceIdentity<'_> {
     type State = State;
     type Step = Step;
     type Wait = Wait;
     type Event = Event;
     type Outcome = Outcome;
-    type Error = Error<H::Error>;
+    type Error = Error;
 
     async fn observe(
         &mut self,
@@ -444,7 +452,11 @@ impl<H: Handover> Procedure for ReplaceIdentity<'_, H> {
         next_step(state, history)
     }
 
-    async fn execute(&mut self, step: &Step, _: Reporter<'_, Event>) -> Result<(), Self::Error> {
+    async fn execute(
+        &mut self,
+        step: &Step,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Self::Error> {
         let ledger = &self.ledger;
         let old = self.old.public();
         match step {
@@ -457,10 +469,7 @@ impl<H: Handover> Procedure for ReplaceIdentity<'_, H> {
             Step::OfferKey => self.new = Some(succession::offer(self.dir)?),
             Step::WithdrawOffer => succession::withdraw(self.dir)?,
             Step::ShareSpaces => {
-                let shared = self
-                    .handover
-                    .share_spaces(ledger, &self.old, self.new_key());
-                shared.await.map_err(Error::Caller)?;
+                handover::prepare(ledger, self.home, &self.old, &self.old, self.new_key()).await?;
             }
             Step::Announce => {
                 let announced_at = Some(self.announce().await?);
@@ -472,16 +481,22 @@ impl<H: Handover> Procedure for ReplaceIdentity<'_, H> {
                 renewed.map_err(|source| Error::NotRenewed { source })?;
             }
             Step::WithdrawProposals => {
-                let withdrawn = self
-                    .handover
-                    .withdraw_proposals(ledger, &old, self.new_key());
-                withdrawn.await.map_err(Error::Caller)?;
+                let report = |agreement| report(Event::Withdrawn { agreement });
+                let withdrawn = withdraw_orphans(ledger, self.new_key(), &old, report).await;
+                withdrawn.map_err(handover::Error::from)?;
             }
             Step::MoveSpaces => {
-                let moved = self.handover.move_spaces(ledger, &old, self.new_key());
-                let remains = moved.await.map_err(Error::Caller)?;
+                let identity = self.new_key();
+                let new = Successor {
+                    client: None,
+                    key: identity.public(),
+                    secret: Some(identity),
+                };
+                let report = &mut |event| report(Event::Spaces(event));
+                let spaces =
+                    handover::finish(ledger, self.home, identity, old, new, report).await?;
                 if let State::Switched(state) = &mut self.state {
-                    state.remains = Some(remains);
+                    state.spaces = Some(Box::new(spaces));
                 }
             }
             Step::RetireOldKey => {

@@ -1,13 +1,13 @@
 //! Tests the order of a replacement's steps, and a replacement whose runs are interrupted.
 
-use std::convert::Infallible;
+use consortium_application::records::Who;
 
 use super::*;
-use crate::testing::{
-    HEIGHT, NothingToHandOver, TestLedger, assert_decides, id, interrupted, key, list,
-};
+use crate::accept::Acceptance;
+use crate::repair::NewKey;
+use crate::testing::{HEIGHT, TestLedger, assert_decides, id, interrupted, key, list};
 
-type Decision = Result<Next, Error<Infallible>>;
+type Decision = Result<Next, Error>;
 
 #[track_caller]
 fn check(state: &State, taken: &[Step], timed_out: &[Wait], want: Decision) {
@@ -37,7 +37,7 @@ fn switched(change: impl Fn(&mut Switched)) -> State {
         height: HEIGHT,
         inherited_key: None,
         is_view_due: false,
-        remains: None,
+        spaces: None,
         retired: None,
     };
     change(&mut state);
@@ -126,7 +126,20 @@ fn the_old_keys_are_given_up_only_after_the_switch() {
     check(&due, &[], &[], Ok(Next::Wait(Wait::ConsensusKey)));
 
     let withdrawn = [Step::WithdrawProposals];
-    let moved = switched(|state| state.remains = Some(Vec::new()));
+    let spaces = HandedOver {
+        lacks_reading_key: false,
+        acceptance: Acceptance {
+            new: NewKey {
+                who: Who::Member("member-1".into()),
+                key: key(3).public(),
+            },
+            repairs: Default::default(),
+            accepted: Vec::new(),
+            waiting: Vec::new(),
+            partners: Default::default(),
+        },
+    };
+    let moved = switched(|state| state.spaces = Some(Box::new(spaces.clone())));
     check(&switched(|_| {}), &withdrawn, &[], step(Step::MoveSpaces));
     check(&moved, &withdrawn, &[], step(Step::RetireOldKey));
 }
@@ -138,6 +151,7 @@ async fn an_interrupted_replacement_announces_one_key() {
     let dir = members.dir(0);
     let old = keys::member(&dir).unwrap();
 
+    let home = Home::at(&members.path("home"));
     let connect = |_| Ok(members.connect());
     let fresh = async |steps: &[Step]| {
         // A run that began in the middle of the restart would find the member stopped.
@@ -148,7 +162,7 @@ async fn an_interrupted_replacement_announces_one_key() {
             };
             consortium_testing::until_async("the restart", has_restarted).await;
         }
-        ReplaceIdentity::new(&ledger, &connect, &NothingToHandOver, &dir).unwrap()
+        ReplaceIdentity::new(&ledger, &connect, &home, &dir).unwrap()
     };
     // After the last step, nothing is left to resume, and a run would start another replacement.
     let mut runs = interrupted(fresh, |step| *step != Step::RetireOldKey).await;

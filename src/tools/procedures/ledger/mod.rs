@@ -4,6 +4,7 @@
 //! request detects this and fails.
 
 mod lookups;
+mod scan;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,8 @@ use consortium_client::{
 };
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::Refusal;
+
+pub use self::scan::Scan;
 
 /// The timeout for requests that a member serves from memory.
 pub const QUICK: Duration = Duration::from_secs(2);
@@ -51,6 +54,8 @@ pub enum RequestError {
     NoGenesis,
     #[error("{address} serves a different ledger than the other addresses")]
     MixedLedgers { address: String },
+    #[error("verification failed: {reason}")]
+    Unverified { reason: String },
     /// No member could serve the request. `source` is the most informative of their errors.
     #[error("{}: {source}", members.addresses.join(", "))]
     Unserved {

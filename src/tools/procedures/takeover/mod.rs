@@ -20,12 +20,12 @@ use consortium_membership::register::{Operation, Refusal};
 
 pub use self::directory::{Event, PrepareError, prepare};
 use self::directory::{PLAN_FILE, Plan};
-use crate::handover::Handover;
+use crate::home::Home;
 use crate::ledger::{Ledger, RequestError};
 use crate::members::{address_of, entry};
 use crate::procedure::{self, Procedure, Reporter};
-use crate::setup;
 use crate::votes::{self, VoteError};
+use crate::{handover, scopes, setup};
 
 type History = procedure::History<Step, Infallible>;
 type Next = procedure::Next<Step, Infallible, ()>;
@@ -51,16 +51,17 @@ pub enum Step {
     RemovePlan,
 }
 
-/// `E` is the error of the caller's [`Handover`].
 #[derive(Debug, thiserror::Error)]
-pub enum Error<E> {
+pub enum Error {
     #[error("{dir} is not completely prepared")]
     Unprepared { dir: PathBuf },
     /// The ledger has refused the new identity, so the old member keeps its seat.
     #[error("{refusal}")]
     Refused { refusal: Refusal },
-    #[error("{0}")]
-    Caller(E),
+    #[error(transparent)]
+    Scopes(#[from] scopes::Error),
+    #[error(transparent)]
+    Handover(#[from] handover::Error),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -109,7 +110,7 @@ pub struct Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    pub fn load<E>(dir: &'a Path) -> Result<Self, Error<E>> {
+    pub fn load(dir: &'a Path) -> Result<Self, Error> {
         let plan = serde_json::from_str(&member_dir::read_text(&dir.join(PLAN_FILE))?).ok();
         match plan.zip(succession::previous(dir)?) {
             Some((plan, old)) => Ok(Self { dir, plan, old }),
@@ -124,9 +125,9 @@ impl<'a> Prepared<'a> {
 }
 
 /// The procedure that moves the seat to a prepared directory.
-pub struct Claim<'a, H> {
+pub struct Claim<'a> {
     ledger: &'a Ledger,
-    handover: &'a H,
+    home: &'a Home,
     dir: &'a Path,
     chain: Digest,
     old: SecretKey,
@@ -134,13 +135,13 @@ pub struct Claim<'a, H> {
     state: State,
 }
 
-impl<'a, H: Handover> Claim<'a, H> {
+impl<'a> Claim<'a> {
     /// Reads the membership list and the new key.
     pub async fn new(
         ledger: &'a Ledger,
-        handover: &'a H,
+        home: &'a Home,
         prepared: Prepared<'a>,
-    ) -> Result<Self, Error<H::Error>> {
+    ) -> Result<Self, Error> {
         let Prepared { dir, plan, old } = prepared;
         let list = ledger.membership(false).await?;
         let new = keys::identity(dir)?;
@@ -154,7 +155,7 @@ impl<'a, H: Handover> Claim<'a, H> {
         };
         Ok(Self {
             ledger,
-            handover,
+            home,
             dir,
             chain: ledger.chain().await?,
             old,
@@ -163,7 +164,7 @@ impl<'a, H: Handover> Claim<'a, H> {
         })
     }
 
-    async fn announce_identity(&self) -> Result<(), Error<H::Error>> {
+    async fn announce_identity(&self) -> Result<(), Error> {
         let proof = member_dir::admission(self.dir, &self.chain)?;
         let operation = Operation::Identity(self.new.public(), proof);
 
@@ -175,13 +176,13 @@ impl<'a, H: Handover> Claim<'a, H> {
     }
 }
 
-impl<H: Handover> Procedure for Claim<'_, H> {
+impl Procedure for Claim<'_> {
     type State = State;
     type Step = Step;
     type Wait = Infallible;
     type Event = Infallible;
     type Outcome = ();
-    type Error = Error<H::Error>;
+    type Error = Error;
 
     async fn observe(
         &mut self,
@@ -204,13 +205,9 @@ impl<H: Handover> Procedure for Claim<'_, H> {
         let ledger = self.ledger;
         match step {
             Step::SaveContacts => setup::save_contacts(self.dir, self.chain, &self.state.list)?,
-            Step::SaveGrants => {
-                let saved = self.handover.save_grants(ledger, &self.old, self.dir);
-                saved.await.map_err(Error::Caller)?;
-            }
+            Step::SaveGrants => scopes::hand_over(ledger, &self.old, self.dir).await?,
             Step::ShareSpaces => {
-                let shared = self.handover.share_spaces(ledger, &self.old, &self.new);
-                shared.await.map_err(Error::Caller)?;
+                handover::prepare(ledger, self.home, &self.old, &self.old, &self.new).await?;
             }
             Step::AnnounceIdentity => self.announce_identity().await?,
             Step::AnnounceAddress => {

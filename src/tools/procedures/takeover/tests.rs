@@ -4,7 +4,7 @@ use super::Step::{
     AnnounceAddress, AnnounceIdentity, RemovePlan, SaveContacts, SaveGrants, ShareSpaces,
 };
 use super::*;
-use crate::testing::{NothingToHandOver, TestLedger, id, interrupted, list};
+use crate::testing::{TestLedger, id, interrupted, list};
 
 const ALL: [Step; 6] = [
     SaveContacts,
@@ -56,6 +56,7 @@ async fn an_interrupted_takeover_moves_the_seat_once() {
     let heir = keys::member(&dir).unwrap();
     let address = member_dir::p2p_address(&dir).unwrap();
 
+    let home = Home::at(&members.path("home"));
     let fresh = async |steps: &[Step]| {
         let shows_steps = |list: &Membership| match entry(list, heir) {
             Some(own) => address_of(own) == address || !steps.contains(&AnnounceAddress),
@@ -63,10 +64,8 @@ async fn an_interrupted_takeover_moves_the_seat_once() {
         };
         members.until_listed(shows_steps).await;
 
-        let prepared = Prepared::load::<Infallible>(&dir).unwrap();
-        Claim::new(&ledger, &NothingToHandOver, prepared)
-            .await
-            .unwrap()
+        let prepared = Prepared::load(&dir).unwrap();
+        Claim::new(&ledger, &home, prepared).await.unwrap()
     };
     // After the last step, there is no plan that a run could load.
     let runs = interrupted(fresh, |step| *step != RemovePlan).await;

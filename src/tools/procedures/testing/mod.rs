@@ -2,21 +2,18 @@
 
 mod driver;
 mod ledger;
+pub(crate) mod spaces;
 
-use std::convert::Infallible;
 use std::fmt::Debug;
-use std::path::Path;
 
 use consortium_api::{MemberEntry, Membership};
 use consortium_blocks::ViewRules;
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::Status;
 
 pub(crate) use self::driver::interrupted;
 pub(crate) use self::ledger::TestLedger;
-use crate::handover::Handover;
-use crate::ledger::Ledger;
 
 /// The height of every sample [`list`].
 pub(crate) const HEIGHT: Height = Height(7);
@@ -62,42 +59,4 @@ pub(crate) fn list(numbers: &[u8]) -> Membership {
 #[track_caller]
 pub(crate) fn assert_decides<T: Debug>(found: T, want: T) {
     assert_eq!(format!("{found:?}"), format!("{want:?}"));
-}
-
-/// The handover of a member that has no clients, spaces or agreements.
-pub(crate) struct NothingToHandOver;
-
-impl Handover for NothingToHandOver {
-    type Error = Infallible;
-
-    async fn save_grants(&self, _: &Ledger, _: &SecretKey, _: &Path) -> Result<(), Infallible> {
-        Ok(())
-    }
-
-    async fn share_spaces(
-        &self,
-        _: &Ledger,
-        _: &SecretKey,
-        _: &SecretKey,
-    ) -> Result<(), Infallible> {
-        Ok(())
-    }
-
-    async fn withdraw_proposals(
-        &self,
-        _: &Ledger,
-        _: &PublicKey,
-        _: &SecretKey,
-    ) -> Result<(), Infallible> {
-        Ok(())
-    }
-
-    async fn move_spaces(
-        &self,
-        _: &Ledger,
-        _: &PublicKey,
-        _: &SecretKey,
-    ) -> Result<Vec<String>, Infallible> {
-        Ok(Vec::new())
-    }
 }

@@ -1,0 +1,62 @@
+//! Finds the signatures in open agreements that no longer count, and withdraws such proposals.
+
+use bytes::Bytes;
+use consortium_api::Signers;
+use consortium_application::records::{AgreementState, LIMIT_MAX, Query, Stamp};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+
+use crate::clients::{self, Member};
+use crate::ledger::{Ledger, RequestError, Scan};
+
+/// Returns the query for the open agreements of `member` and its clients.
+pub fn query(member: &str) -> Query {
+    Query::Agreements {
+        member: member.to_owned(),
+        from: Bytes::new(),
+        limit: LIMIT_MAX,
+    }
+}
+
+/// Returns whether the key that signed `stamp` has lost its name since. `read_at` is the height of
+/// the state that has the stamp. A stamp above that height was inherited from a predecessor ledger.
+pub fn is_void(stamp: &Stamp, names: &Signers, read_at: Height) -> bool {
+    let now = stamp.signer.as_deref().and_then(|name| names.key_of(name));
+    let is_newer_than_names = names.height.0 < stamp.height && stamp.height <= read_at.0;
+    !is_newer_than_names && now != Some(stamp.client)
+}
+
+/// Withdraws the open proposals of `old`, a former key of the member with `identity`, and reports
+/// their ids. They would otherwise use up its quota, and come back if the key were named again.
+pub async fn withdraw_orphans(
+    ledger: &Ledger,
+    identity: &SecretKey,
+    old: &PublicKey,
+    mut report: impl FnMut(Digest),
+) -> Result<(), clients::Error> {
+    let member = Member::of(ledger, identity).await?;
+    let mut orphans = Vec::new();
+
+    let scan = Scan::start(ledger).await?;
+    scan.each_page(query(&member.name), |page| {
+        let all = page.answer.agreements.iter();
+        // The key may have another name by now, under which its proposals are valid.
+        let all = all.filter(|agreement| {
+            agreement.proposer.client == *old
+                && is_void(&agreement.proposer, &member.named, page.height)
+        });
+        let open = all.filter(|agreement| agreement.state_at(page.time_us) == AgreementState::Open);
+        orphans.extend(open.map(|agreement| agreement.id));
+    })
+    .await?;
+
+    let client = ledger.client(identity.clone()).await?;
+    for id in orphans {
+        // This fails if a party has just rejected the agreement, which has the same effect.
+        let submitted = client.reject(id).await.map_err(RequestError::from)?;
+        if submitted.result.is_some_and(|result| result.code == 0) {
+            report(id);
+        }
+    }
+    Ok(())
+}

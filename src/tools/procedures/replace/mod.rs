@@ -1,0 +1,463 @@
+//! Passes a client's name, scopes and confidential spaces to a new key.
+//!
+//! This takes several transactions, and the ledger forgets the scopes after the first. The plan is
+//! therefore saved in the keystore, and a later run finishes that plan. The limit on the client's
+//! writes belongs to its name, so it stays by itself.
+//!
+//! Only the old key can pass on a space that the client owns, and it needs its name for that.
+//!
+//! Invariants:
+//! - The old key may have leaked, so it loses its scopes first, and is revoked even if a space
+//!   cannot be passed on. Tested by `a_run_takes_only_the_steps_that_are_left`.
+//! - A replacement that cannot work changes nothing. Tested by
+//!   `a_replacement_that_cannot_work_saves_no_plan`.
+
+mod plan;
+mod steps;
+
+use std::convert::Infallible;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_client::Keystore;
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
+use consortium_datadir::member_dir::FileError;
+use consortium_membership::register::{Act, Consent};
+use consortium_util::fs::sync_parent;
+
+use self::plan::Plan;
+use self::steps::{History, Holder, Next, next_step};
+pub use self::steps::{Planned, State, Step, Unplanned};
+use crate::agreements::withdraw_orphans;
+use crate::clients::{self, Member};
+use crate::consent::{AnnounceError, ClientConsent};
+use crate::handover::{self, HandedOver, Successor, temporary_name};
+use crate::home::{Home, LocalKey, REVOKED_PREFIX};
+use crate::ledger::{Ledger, RequestError};
+use crate::procedure::{Procedure, Reporter};
+use crate::scopes::{self, Spread};
+use crate::{repair, survey};
+
+#[derive(Debug)]
+pub enum Event {
+    /// The plan is saved, so from now on an error leaves the replacement unfinished. `is_resumed`
+    /// says that the run continues an earlier one, instead of creating another key.
+    Planned {
+        is_resumed: bool,
+    },
+    NamingOldKey,
+    /// The old key was revoked, although it has not passed on its spaces.
+    GaveUp,
+    Granted(Spread),
+    NotAnnounced(AnnounceError),
+    /// `path` now holds the new key, and the old one has the name `retired` in the keystore.
+    FilesMoved {
+        path: PathBuf,
+        retired: String,
+    },
+    Withdrawn {
+        agreement: Digest,
+    },
+    Spaces(repair::Event),
+}
+
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// A height at which the new key has the name.
+    pub height: Height,
+    pub spaces: HandedOver,
+}
+
+/// Each `name` has the form `MEMBER/CLIENT`.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("this is not a consent to the name {name} on this ledger")]
+    NoConsent { name: String },
+    #[error("there is no client {name}")]
+    NoClient { name: String },
+    #[error("nothing was changed, because this key already has the name {name}")]
+    AlreadyNamed { name: String },
+    #[error("nothing was changed, because passing on {} needs both keys", prefix.escape_ascii())]
+    NeedsBothKeys { prefix: Bytes },
+    #[error("the key of {name} is not in $CONSORTIUM_HOME")]
+    NoOldKey { name: String },
+    #[error("the new key is not here")]
+    NoNewKey,
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Clients(#[from] clients::Error),
+    #[error(transparent)]
+    Scopes(#[from] scopes::Error),
+    #[error(transparent)]
+    Handover(#[from] handover::Error),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// The procedure for one client of one member.
+pub struct ReplaceClient<'a> {
+    ledger: &'a Ledger,
+    home: &'a Home,
+    keystore: &'a Keystore,
+    chain: Digest,
+    member: Member,
+    name: &'a str,
+    given: Option<ClientConsent>,
+    local: Vec<LocalKey>,
+    plan_path: PathBuf,
+    /// The plan that this run follows.
+    plan: Option<Plan>,
+    /// The plan of an earlier run, if it no longer fits.
+    abandoned: Option<Plan>,
+    /// The state, unless a step has made it out of date.
+    state: Option<State>,
+    /// The reason why the spaces could not be passed on.
+    failure: Option<Error>,
+    outcome: Option<Outcome>,
+}
+
+impl<'a> ReplaceClient<'a> {
+    /// Prepares to replace the key of the client `name` with that in the consent that is `given`,
+    /// or else with a new key in the keystore.
+    pub async fn new(
+        ledger: &'a Ledger,
+        home: &'a Home,
+        member: Member,
+        name: &'a str,
+        given: Option<ClientConsent>,
+        report: Reporter<'_, Event>,
+    ) -> Result<Self, Error> {
+        let chain = ledger.chain().await?;
+        let keystore = home.keystore().map_err(RequestError::from)?;
+        let local = home.keys(|error| report(Event::Spaces(repair::Event::UnreadableKey(error))));
+        let full_name = member.full_name(name);
+
+        // The ledger checks the consent too, but that would be too late to keep the old key.
+        let consent = given.as_ref().map(|given| given.consent);
+        let statement = Consent::statement(&chain, &member.name, name);
+        if let Some(Consent { key, signature }) = &consent
+            && !Verifier::ed25519().is_valid(key, &statement, signature)
+        {
+            return Err(Error::NoConsent { name: full_name });
+        }
+
+        let plan_path = Plan::path(keystore, &chain, &full_name).map_err(RequestError::from)?;
+        let mut abandoned = Plan::load(&plan_path)?;
+        let given_key = consent.map(|consent| consent.key);
+        let plan = abandoned.take_if(|plan| plan.fits(member.key_of(name), given_key));
+        if plan.is_some() {
+            report(Event::Planned { is_resumed: true });
+        }
+
+        Ok(Self {
+            ledger,
+            home,
+            keystore,
+            chain,
+            member,
+            name,
+            given,
+            local,
+            plan_path,
+            plan,
+            abandoned,
+            state: None,
+            failure: None,
+            outcome: None,
+        })
+    }
+
+    fn plan(&self) -> &Plan {
+        let plan = self.plan.as_ref();
+        plan.expect("the plan must have been saved before this step")
+    }
+
+    fn given_key(&self) -> Option<PublicKey> {
+        self.given.as_ref().map(|given| given.consent.key)
+    }
+
+    fn local(&self, key: &PublicKey) -> Option<&LocalKey> {
+        // If a key has several files, the application probably uses the one with the client's name.
+        let files = self.local.iter();
+        let files = files.filter(|local| local.secret.public() == *key);
+        files.max_by_key(|local| local.file == self.name)
+    }
+
+    fn secret(&self, key: &PublicKey) -> &SecretKey {
+        let local = self.local(key);
+        &local
+            .expect("this step is chosen only for a key that is here")
+            .secret
+    }
+
+    async fn unplanned(&self) -> Result<Unplanned, Error> {
+        let member = &self.member;
+        let old = member.key_of(self.name);
+        let given = self.given_key();
+        let is_remote = |key: PublicKey| self.local(&key).is_none();
+
+        let mut stranded = None;
+        if let Some(old) = old
+            && (is_remote(old) || given.is_some_and(is_remote))
+        {
+            let identity = member.identity.public();
+            let spaces = survey::spaces(self.ledger, Some(&[&member.name])).await?;
+            stranded = spaces.into_iter().find(|owned| {
+                owned.is_managed_by(&old, &member.named)
+                    && !owned.is_managed_by(&identity, &member.named)
+            });
+        }
+
+        let other = given.and_then(|key| member.named.entry_of(&key));
+        Ok(Unplanned {
+            name: member.full_name(self.name),
+            is_named: old.is_some(),
+            other_name: other.map(|entry| entry.name.clone()),
+            stranded: stranded.map(|owned| owned.prefix),
+            has_successor: given.is_some() || !old.is_none_or(is_remote),
+        })
+    }
+
+    async fn planned(&self, plan: &Plan) -> Result<Planned, Error> {
+        let member = &self.member;
+        let holder = match member.key_of(self.name) {
+            Some(key) if key == plan.new => Holder::New,
+            Some(_) => Holder::Old,
+            None => {
+                let name = member.full_name(self.name);
+                let spaces = survey::spaces(self.ledger, Some(&[&member.name])).await?;
+                let needs_old_key = spaces.iter().any(|owned| {
+                    owned.owner.to_string() == name
+                        && owned.first_epoch(&plan.old) < owned.first_epoch(&plan.new)
+                });
+                Holder::Nobody { needs_old_key }
+            }
+        };
+
+        Ok(Planned {
+            holder,
+            has_temporary_name: member.key_of(&temporary_name(&plan.new)).is_some(),
+            has_old_secret: self.local(&plan.old).is_some(),
+            has_new_secret: self.local(&plan.new).is_some(),
+            has_consent: self.given.is_some(),
+            has_scopes: plan.scopes.is_some(),
+            has_file: plan.file.is_some(),
+            has_failed: false,
+        })
+    }
+
+    async fn save_plan(&mut self) -> Result<(), Error> {
+        let old = self.member.key_of(self.name);
+        let old = old.expect("this step is chosen only for a client that has a key");
+        let scopes = scopes::of(self.ledger, &self.member.full_name(self.name)).await?;
+        // An abandoned attempt may already have taken the scopes from the old key.
+        let abandoned = self.abandoned.take().filter(|earlier| earlier.old == old);
+        let scopes = scopes.or(abandoned.and_then(|earlier| earlier.scopes));
+
+        let (new, file) = match self.given_key() {
+            Some(new) => (new, None),
+            None => {
+                let file = self.local(&old).map(|local| local.file.clone());
+                (self.create_key(&old)?, file)
+            }
+        };
+
+        let plan = Plan {
+            old,
+            new,
+            scopes,
+            file,
+        };
+        plan.save(&self.plan_path)?;
+        self.plan = Some(plan);
+        Ok(())
+    }
+
+    /// Creates the successor of `old` in the keystore, or takes that of an earlier attempt.
+    fn create_key(&mut self, old: &PublicKey) -> Result<PublicKey, RequestError> {
+        let file = format!("replaces-{:.12}", old.to_string());
+        let secret = self.keystore.key(&file)?;
+        let key = secret.public();
+        self.local.push(LocalKey { file, secret });
+        Ok(key)
+    }
+
+    async fn name_key(&self, key: &PublicKey) -> Result<(), Error> {
+        let consent = match &self.given {
+            Some(given) if given.consent.key == *key => given.consent,
+            _ => Consent::make(&self.chain, &self.member.name, self.name, self.secret(key)),
+        };
+
+        let act = Act::ListClient(self.name.into(), consent);
+        self.member.submit(self.ledger, &act, self.name).await?;
+        Ok(())
+    }
+
+    async fn revoke(&self, name: &str) -> Result<(), Error> {
+        let act = Act::StrikeClient(name.into());
+        self.member.submit(self.ledger, &act, name).await?;
+        Ok(())
+    }
+
+    async fn read_names(&mut self) -> Result<(), Error> {
+        self.member = Member::of(self.ledger, &self.member.identity).await?;
+        self.state = None;
+        Ok(())
+    }
+
+    async fn share_spaces(&mut self) -> Result<(), Error> {
+        let plan = self.plan();
+        let old = self.secret(&plan.old);
+        let new = self.secret(&plan.new);
+        handover::prepare(self.ledger, self.home, &self.member.identity, old, new).await?;
+        self.read_names().await
+    }
+
+    /// Keeps the error of a step after which the old key must still be revoked.
+    fn defer(&mut self, result: Result<(), Error>) {
+        if let Err(error) = result
+            && let Some(State::Planned(state)) = &mut self.state
+        {
+            state.has_failed = true;
+            self.failure = Some(error);
+        }
+    }
+
+    async fn give_up(&mut self, report: Reporter<'_, Event>) -> Result<(), Error> {
+        self.read_names().await?;
+        if self.member.key_of(self.name).is_some() {
+            self.revoke(self.name).await?;
+        }
+
+        // The next run does this again, so the first error is the one to report.
+        self.withdraw_proposals(report).await.ok();
+        report(Event::GaveUp);
+        Err(self.failure.take().expect("this step follows a failure"))
+    }
+
+    async fn withdraw_proposals(&self, report: Reporter<'_, Event>) -> Result<(), Error> {
+        let report = |agreement| report(Event::Withdrawn { agreement });
+        let identity = &self.member.identity;
+        Ok(withdraw_orphans(self.ledger, identity, &self.plan().old, report).await?)
+    }
+
+    /// Puts the new key into the old one's file. The old key is kept for other ledgers that use it.
+    fn move_files(&self) -> Result<Event, FileError> {
+        let plan = self.plan();
+        let file = plan.file.as_ref().expect("this step needs a file");
+        let retired = format!("{REVOKED_PREFIX}{:.12}", plan.old.to_string());
+
+        let path = |name: &str| self.keystore.key_path(name);
+        for (key, to) in [(&plan.old, path(&retired)), (&plan.new, path(file))] {
+            if let Some(from) = self.local(key) {
+                let moved = fs::rename(path(&from.file), &to).and_then(|()| sync_parent(&to));
+                moved.map_err(FileError::at(&to))?;
+            }
+        }
+
+        let path = path(file);
+        Ok(Event::FilesMoved { path, retired })
+    }
+
+    async fn move_spaces(&self, report: Reporter<'_, Event>) -> Result<Outcome, Error> {
+        let plan = self.plan();
+        let new = Successor {
+            client: Some(self.name),
+            key: plan.new,
+            secret: self.local(&plan.new).map(|local| &local.secret),
+        };
+
+        let report = &mut |event| report(Event::Spaces(event));
+        let identity = &self.member.identity;
+        let spaces = handover::finish(self.ledger, self.home, identity, plan.old, new, report);
+        let spaces = spaces.await?;
+
+        let height = self.ledger.signers().await?.height;
+        Ok(Outcome { height, spaces })
+    }
+}
+
+impl Procedure for ReplaceClient<'_> {
+    type State = State;
+    type Step = Step;
+    type Wait = Infallible;
+    type Event = Event;
+    type Outcome = Outcome;
+    type Error = Error;
+
+    async fn observe(&mut self, _: &History, _: Reporter<'_, Event>) -> Result<State, Error> {
+        let state = match (self.state.take(), &self.plan) {
+            (Some(state), _) => state,
+            (None, Some(plan)) => State::Planned(self.planned(plan).await?),
+            (None, None) => State::Unplanned(self.unplanned().await?),
+        };
+        Ok(self.state.insert(state).clone())
+    }
+
+    fn next_step(state: &State, history: &History) -> Result<Next, Error> {
+        next_step(state, history)
+    }
+
+    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
+        let ledger = self.ledger;
+        match step {
+            Step::SavePlan => {
+                self.save_plan().await?;
+                self.state = None;
+                report(Event::Planned { is_resumed: false });
+            }
+            Step::NameOldKey => {
+                report(Event::NamingOldKey);
+                let named = self.name_key(&self.plan().old).await;
+                self.defer(named);
+            }
+            Step::RemoveOldScopes => {
+                let removed = scopes::grant(ledger, &self.member.identity, self.plan().old, None);
+                let removed = removed.await.map(|spread| report(Event::Granted(spread)));
+                self.defer(removed.map_err(Error::from));
+            }
+            Step::ShareSpaces => {
+                let shared = self.share_spaces().await;
+                self.defer(shared);
+            }
+            Step::GiveUp => self.give_up(report).await?,
+            Step::RevokeOldKey => self.revoke(self.name).await?,
+            Step::RevokeTemporaryName => self.revoke(&temporary_name(&self.plan().new)).await?,
+            Step::NameNewKey => self.name_key(&self.plan().new).await?,
+            Step::GrantScopes => {
+                let Plan { new, scopes, .. } = self.plan().clone();
+                let spread = scopes::grant(ledger, &self.member.identity, new, scopes).await?;
+                report(Event::Granted(spread));
+            }
+            Step::AnnounceReadingKey => {
+                // The holder can still announce it, and the outcome says whether that is needed.
+                if let Some(given) = &self.given
+                    && let Err(error) = given.announce_reading_key(ledger).await
+                    && !matches!(error, AnnounceError::NotCarried)
+                {
+                    report(Event::NotAnnounced(error));
+                }
+            }
+            Step::MoveFiles => report(self.move_files()?),
+            Step::WithdrawProposals => self.withdraw_proposals(report).await?,
+            Step::MoveSpaces => self.outcome = Some(self.move_spaces(report).await?),
+            Step::RemovePlan => {
+                fs::remove_file(&self.plan_path).map_err(FileError::at(&self.plan_path))?;
+                let outcome = self.outcome.take().expect("the spaces are moved first");
+                self.state = Some(State::Finished(Box::new(outcome)));
+            }
+        }
+        Ok(())
+    }
+
+    fn timeout(&self) -> Duration {
+        self.ledger.limit
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,50 @@
+//! The plan of a replacement, and its file in the keystore.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use consortium_api::Scopes;
+use consortium_client::{ClientError, Keystore};
+use consortium_crypto::{Digest, PublicKey, sha256};
+use consortium_datadir::member_dir::FileError;
+use consortium_util::fs::replace_file;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub(super) old: PublicKey,
+    pub(super) new: PublicKey,
+    pub(super) scopes: Option<Scopes>,
+    /// The name that the new key gets in the keystore, unless it is on another machine.
+    pub(super) file: Option<String>,
+}
+
+impl Plan {
+    /// Returns the file for the client `name`, which has the form `MEMBER/CLIENT`.
+    pub(super) fn path(
+        keystore: &Keystore,
+        chain: &Digest,
+        name: &str,
+    ) -> Result<PathBuf, ClientError> {
+        let directory = keystore.directory("replacements", chain)?;
+        Ok(directory.join(format!("{}.json", sha256(&[name.as_bytes()]))))
+    }
+
+    pub(super) fn load(path: &Path) -> Result<Option<Self>, FileError> {
+        match fs::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(FileError::at(path)),
+        }
+    }
+
+    pub(super) fn save(&self, path: &Path) -> Result<(), FileError> {
+        let text = serde_json::json!(self).to_string();
+        replace_file(path, text.as_bytes()).map_err(FileError::at(path))
+    }
+
+    /// Returns whether the plan still fits the client's `current` key and the key that is `given`.
+    pub(super) fn fits(&self, current: Option<PublicKey>, given: Option<PublicKey>) -> bool {
+        current.is_none_or(|key| key == self.old || key == self.new)
+            && given.is_none_or(|key| key == self.new)
+    }
+}

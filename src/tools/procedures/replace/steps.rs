@@ -1,0 +1,150 @@
+//! Decides the next step of a replacement.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+
+use super::{Error, Outcome};
+use crate::procedure;
+
+pub(super) type History = procedure::History<Step, Infallible>;
+pub(super) type Next = procedure::Next<Step, Infallible, Outcome>;
+
+#[derive(Clone, Debug)]
+pub enum State {
+    Unplanned(Unplanned),
+    Planned(Planned),
+    Finished(Box<Outcome>),
+}
+
+/// The state while nothing has been changed.
+#[derive(Clone, Debug)]
+pub struct Unplanned {
+    /// The client's name, in the form `MEMBER/CLIENT`.
+    pub(super) name: String,
+    pub(super) is_named: bool,
+    /// The name that the key in the consent already has.
+    pub(super) other_name: Option<String>,
+    /// A space that only the old key can pass on, if one of the two keys is not on this machine.
+    pub(super) stranded: Option<Bytes>,
+    /// Whether there is a consent, or a file of the old key that a new key can replace.
+    pub(super) has_successor: bool,
+}
+
+/// Which key had the client's name when the names were last read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Holder {
+    Old,
+    /// `needs_old_key` says whether the old key can still read more of a space than the new one.
+    Nobody {
+        needs_old_key: bool,
+    },
+    New,
+}
+
+/// The state while the plan is saved.
+#[derive(Clone, Debug)]
+pub struct Planned {
+    pub(super) holder: Holder,
+    /// Whether the new key has the temporary name of a handover.
+    pub(super) has_temporary_name: bool,
+    pub(super) has_old_secret: bool,
+    pub(super) has_new_secret: bool,
+    pub(super) has_consent: bool,
+    pub(super) has_scopes: bool,
+    pub(super) has_file: bool,
+    /// Whether this run has failed to pass on the spaces.
+    pub(super) has_failed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Create the new key if there is no consent, and save the plan.
+    SavePlan,
+    NameOldKey,
+    RemoveOldScopes,
+    ShareSpaces,
+    /// Revoke the old key, and fail with the error of an earlier step.
+    GiveUp,
+    RevokeOldKey,
+    RevokeTemporaryName,
+    NameNewKey,
+    GrantScopes,
+    AnnounceReadingKey,
+    MoveFiles,
+    WithdrawProposals,
+    MoveSpaces,
+    RemovePlan,
+}
+
+pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error> {
+    let step = match state {
+        State::Unplanned(state) => check(state).map(|()| Step::SavePlan)?,
+        State::Planned(state) if state.has_failed => Step::GiveUp,
+        State::Planned(state) => {
+            let mut steps = remaining(state, history)?.into_iter();
+            let left = steps.find(|step| !history.has_taken(step));
+            left.unwrap_or(Step::RemovePlan)
+        }
+        State::Finished(outcome) => return Ok(Next::Done(Outcome::clone(outcome))),
+    };
+    Ok(Next::Step(step))
+}
+
+fn check(state: &Unplanned) -> Result<(), Error> {
+    let name = state.name.clone();
+    if !state.is_named {
+        return Err(Error::NoClient { name });
+    }
+    if let Some(name) = state.other_name.clone() {
+        return Err(Error::AlreadyNamed { name });
+    }
+    if let Some(prefix) = state.stranded.clone() {
+        return Err(Error::NeedsBothKeys { prefix });
+    }
+    if !state.has_successor {
+        return Err(Error::NoOldKey { name });
+    }
+    Ok(())
+}
+
+fn remaining(state: &Planned, history: &History) -> Result<Vec<Step>, Error> {
+    let mut steps = Vec::new();
+    if state.holder != Holder::New {
+        if !state.has_consent && !state.has_new_secret {
+            return Err(Error::NoNewKey);
+        }
+        if state.has_old_secret && state.has_new_secret {
+            steps.extend(sharing(state, history));
+        }
+
+        steps.extend((state.holder == Holder::Old).then_some(Step::RevokeOldKey));
+        steps.extend(
+            state
+                .has_temporary_name
+                .then_some(Step::RevokeTemporaryName),
+        );
+        steps.push(Step::NameNewKey);
+    }
+
+    steps.extend(state.has_scopes.then_some(Step::GrantScopes));
+    steps.extend(state.has_consent.then_some(Step::AnnounceReadingKey));
+    steps.extend(state.has_file.then_some(Step::MoveFiles));
+    steps.extend([Step::WithdrawProposals, Step::MoveSpaces]);
+    Ok(steps)
+}
+
+/// Returns the steps with which the old key passes on the spaces that the client owns.
+fn sharing(state: &Planned, history: &History) -> &'static [Step] {
+    match state.holder {
+        Holder::Nobody {
+            needs_old_key: true,
+        } => &[Step::NameOldKey, Step::ShareSpaces],
+        Holder::Nobody { .. } | Holder::New => &[],
+        // A key that is named again has no scopes.
+        Holder::Old if state.has_scopes && !history.has_taken(&Step::NameOldKey) => {
+            &[Step::RemoveOldScopes, Step::ShareSpaces]
+        }
+        Holder::Old => &[Step::ShareSpaces],
+    }
+}
