@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use self::front::Front;
 use crate::support::{Dev, Place, code, err, signal};
 
+mod accepting;
 mod erasing;
 mod front;
 mod hostile;

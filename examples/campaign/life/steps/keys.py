@@ -12,7 +12,7 @@ from . import spaces
 
 CONSENT, ADD, ANNOUNCE, ADD_READER = manual.blocks("Add a key")
 (REVOKE,) = manual.blocks("Revoke a key")
-REPLACE, CONSENT_AGAIN, REPLACE_REMOTE, ANNOUNCE_AGAIN, REPAIR_OWN = manual.blocks("Replace a key")
+REPLACE, CONSENT_AGAIN, REPLACE_REMOTE = manual.blocks("Replace a key")
 
 
 def employees(life: Life) -> list[Key]:
@@ -75,9 +75,6 @@ def replace_employee(life: Life) -> None:
     key.machine = life.new_machine(life.unique("laptop"))
     send_consent(life, CONSENT_AGAIN, key)
     outcome = life.follow(REPLACE_REMOTE, key.company, NAME=str(key.client))
-    life.follow_as(ANNOUNCE_AGAIN, key)
-    life.await_level()
-    life.follow(REPAIR_OWN, key.company, KEY=key.public_key())
     spaces.accept_new_key(life, key, outcome)
 
 

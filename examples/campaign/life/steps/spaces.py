@@ -7,9 +7,8 @@ from ..machines import Outcome
 from ..model import Space, is_modelled
 from ..world import Life
 
-REPAIR, REPAIR_AND_TRUST, TRUST, PROPOSE_OWNER, APPROVE = manual.blocks(
-    "Repair confidential spaces"
-)
+(ACCEPT,) = manual.blocks("Accept a partner's new key")
+REPAIR, PROPOSE_OWNER, APPROVE, TRUST = manual.blocks("Repair confidential spaces")
 
 
 def read_by(life: Life, keys: list[Key]) -> list[Space]:
@@ -69,14 +68,26 @@ def accept_new_key(life: Life, key: Key, cause: Outcome) -> None:
     """Lets the partners accept a replaced key. Its own company must have nothing left to do."""
     spaces, public_key = read_by(life, [key]), key.public_key()
     foreign = [it for it in spaces if it.owner and it.owner.company is not key.company]
+    command = f"client accept {key.name} {public_key}"
     for owner in _warned_owners(foreign, cause):
-        owner.operate("space", "repair").failed_with(f"--trust {public_key}")
-        life.follow(REPAIR_AND_TRUST, owner, KEY=public_key)
-    life.await_level()
+        require(command in cause.messages, f"{owner.name} must accept the key, but {cause}")
+        owner.operate("space", "repair").failed_with(command)
+
+    # Each machine runs the command once, in any order.
+    readers: list[Key] = []
     for space in spaces:
         if not space.owner:
             space.readers.remove(key)
         elif is_modelled(space.prefix):
-            for writer in space.readers:
-                if writer.machine is not space.owner.machine:
-                    life.follow_as(TRUST, writer, SPACE=space.prefix)
+            readers += [space.owner, *space.readers]
+        else:
+            readers.append(space.owner)
+    machines = {it.machine: it for it in readers if it.machine not in (key.company, key.machine)}
+    values = {"READER": key.name, "KEY": public_key}
+    for reader in life.random.sample(list(machines.values()), len(machines)):
+        life.await_level()
+        if reader.machine is reader.company:
+            life.follow(ACCEPT, reader.company, **values)
+        else:
+            life.follow_as([it.removeprefix("sudo ") for it in ACCEPT], reader, **values)
+    life.await_level()

@@ -1,0 +1,145 @@
+//! Replacing a key with one command at its company, and one at each partner.
+
+use super::*;
+
+const ORDERS: &str = "_private/bob/orders/";
+const OFFERS: &str = "_private/carol/offers/";
+
+/// A machine with its own `$CONSORTIUM_HOME`, which reaches one member.
+struct Machine<'a> {
+    ledger: &'a Ledger,
+    home: &'a str,
+    member: &'a str,
+}
+
+impl Machine<'_> {
+    /// Returns the exit code, standard output and standard error.
+    fn run(&self, line: &str) -> (i32, String, String) {
+        let place = &self.ledger.place;
+        place.agree(&["--dir", "ledger"], 3);
+
+        let line = format!("{line} --dir ledger/{}", self.member);
+        let mut command = place.program(&Vec::from_iter(line.split(' ')));
+        let command = command.env("CONSORTIUM_HOME", place.path(self.home));
+        let output = command.output().expect("it runs");
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        (code(&output), printed, err(&output))
+    }
+
+    #[track_caller]
+    fn done(&self, line: &str) -> String {
+        let (code, printed, said) = self.run(line);
+        assert_eq!(code, 0, "{}: {line}: {said}", self.home);
+        printed
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, why: &str) {
+        let (code, _, said) = self.run(line);
+        assert!(code == 1 && said.contains(why), "{line}: {code}: {said}");
+    }
+
+    /// Runs `client replace`, and returns the command that it asks `partners` to run.
+    #[track_caller]
+    fn replace(&self, arguments: &str, partners: &[&str]) -> String {
+        let (code, printed, said) = self.run(&format!("client replace {arguments} -o json"));
+        assert_eq!(code, 0, "{said}");
+
+        let document: Value = serde_json::from_str(&printed).expect("a document");
+        assert_eq!(document["accept"]["partners"], json!(partners));
+        let command = document["accept"]["command"].as_str().expect("text");
+        assert!(said.contains(command), "{said}");
+        command
+            .strip_prefix("consortium ")
+            .expect("a command")
+            .into()
+    }
+}
+
+#[test]
+fn a_replacement_takes_one_command_at_each_company() {
+    let ledger = &Ledger::start(&["--names", "alice,bob,carol"]);
+    let machine = |home, member| Machine {
+        ledger,
+        home,
+        member,
+    };
+    let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| machine(name, name));
+
+    for (company, client) in [(&bob, "shop"), (&carol, "erp")] {
+        company.done(&format!("client add {client}"));
+        company.done(&format!("reading-key announce --key {client}"));
+    }
+    let everyone = "--readers alice,bob/shop,carol/erp --writers alice,bob,carol";
+    let signers = [
+        (&alice, "--as alice"),
+        (&bob, "--key shop"),
+        (&carol, "--key erp"),
+    ];
+    let spaces = [DEALS, ORDERS, OFFERS];
+    for ((company, signer), space) in signers.iter().zip(spaces) {
+        company.done(&format!("space create {space} {everyone} {signer}"));
+    }
+    let write_everywhere = |entry: &str| {
+        for (company, signer) in signers {
+            for space in spaces {
+                company.done(&format!("submit put {space}{entry} {entry} {signer}"));
+            }
+        }
+    };
+    write_everywhere("before");
+
+    // Carol accepts the key before Alice has repaired her space, and Alice after Carol.
+    let accept = bob.replace("shop", &["alice", "carol"]);
+    let put = format!("submit put {ORDERS}early 1 --as alice");
+    alice.fails(&put, "client accept READER KEY");
+    alice.fails(&accept.replace("bob/shop", "bob"), "nothing was changed");
+    carol.done(&accept);
+    alice.done(&accept);
+
+    write_everywhere("after");
+    for space in spaces {
+        assert_eq!(
+            bob.done(&format!("get {space}before --key shop")),
+            "before\n"
+        );
+    }
+
+    a_key_on_its_own_machine_only_gives_its_consent(&machine("laptop", "carol"), &carol, &alice);
+    a_reader_that_the_old_key_has_added_is_not_accepted(&bob, &alice);
+}
+
+fn a_key_on_its_own_machine_only_gives_its_consent(
+    laptop: &Machine<'_>,
+    carol: &Machine<'_>,
+    alice: &Machine<'_>,
+) {
+    let consent = |key: &str| laptop.done(&format!("client consent carol/clerk {key}"));
+    carol.done(&format!("client add clerk {}", consent("first").trim()));
+    alice.done(&format!(
+        "space create {BIDS} --readers carol/clerk --writers carol --as alice"
+    ));
+    laptop.done(&format!("submit put {BIDS}1 before --key first"));
+
+    let accept = carol.replace(&format!("clerk {}", consent("second").trim()), &["alice"]);
+    alice.done(&accept);
+
+    assert_eq!(
+        laptop.done(&format!("get {BIDS}1 --key second")),
+        "before\n"
+    );
+    laptop.done(&format!("submit put {BIDS}2 after --key second"));
+    laptop.fails(&format!("get {BIDS}2 --key first"), "not a reader");
+}
+
+fn a_reader_that_the_old_key_has_added_is_not_accepted(bob: &Machine<'_>, alice: &Machine<'_>) {
+    bob.done(&format!(
+        "space change {ORDERS} --add-readers carol/clerk --key shop"
+    ));
+    let accept = bob.replace("shop", &["alice", "carol"]);
+
+    let why = "it has the new reader carol/clerk";
+    alice.fails(&accept, why);
+    alice.fails(&format!("submit put {ORDERS}late 1 --as alice"), why);
+    alice.done(&format!("submit put {DEALS}late 1 --as alice"));
+}
