@@ -3,13 +3,12 @@
 //! All encryption happens in this process, with the key that `--as` or `--key` names. See
 //! `docs/use/confidential.md`.
 
-mod advice;
-pub(super) mod handover;
-mod owed;
+pub(super) mod accept;
+pub(super) mod advice;
+pub(super) mod blocked;
 pub(super) mod reading;
 pub(super) mod repair;
 pub(super) mod spaces;
-pub(super) mod survey;
 
 use std::path::{Path, PathBuf};
 

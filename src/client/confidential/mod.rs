@@ -69,6 +69,7 @@ pub use self::{
 pub use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
+    signatures::first_announcement,
 };
 #[cfg(not(feature = "confidential"))]
 pub(crate) use self::{

@@ -3,6 +3,12 @@
 //! A vote can remove a space or give a reader's name to another key, and a faulty member can serve
 //! an old epoch. A client compares each space with its *pin* before it encrypts anything for it.
 //! A replacement can have a longer or shorter prefix, so the pins of all prefixes of a key count.
+//!
+//! Invariants:
+//! - Processes that share the files never put an older pin back or lose an approval, unless the
+//!   user trusts an older list. Tested by `a_slower_process_does_not_undo_a_faster_one`.
+//! - An accepted key gets exactly the standing of the key that it replaces, and brings no other
+//!   change with it. Tested by `an_accepted_key_explains_no_other_change`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +42,9 @@ struct Pin {
     /// The newest list of readers. The files of earlier releases lack it.
     #[serde(default)]
     list: Option<PinnedList>,
+    /// The readers whose replacement the user has accepted since that list, with their successors.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replaced: BTreeMap<PublicKey, PublicKey>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,11 +119,33 @@ impl Pin {
                 approved: list.readers.keys().copied().collect(),
                 owners: owner.into_iter().collect(),
             }),
+            replaced: BTreeMap::new(),
         }
     }
 
-    /// Describes how `now` contradicts this pin, if it does.
-    fn contradiction(&self, now: &List) -> Option<String> {
+    fn is_of(&self, list: &List) -> bool {
+        let pinned = self.list.as_ref();
+        pinned.is_some_and(|pinned| pinned.digest == list.digest())
+    }
+
+    /// Puts `new` in the place of `old`, which had the name `who`.
+    fn replace(&mut self, who: &Who, old: PublicKey, new: PublicKey) {
+        self.readers.insert(who.clone(), new);
+        self.replaced.remove(&new);
+        self.replaced.insert(old, new);
+
+        if let Some(list) = &mut self.list {
+            for keys in [&mut list.approved, &mut list.owners] {
+                if keys.remove(&old) {
+                    keys.insert(new);
+                }
+            }
+        }
+    }
+
+    /// Describes how `now` contradicts this pin, if it does. A name may have passed to the client's
+    /// `own` key, because that gives no secret to anyone else.
+    fn contradiction(&self, now: &List, own: &PublicKey) -> Option<String> {
         if now.id != self.id {
             return Some(RECREATED.to_owned());
         }
@@ -126,7 +157,7 @@ impl Pin {
             ));
         }
 
-        let mut readers = now.readers.iter();
+        let mut readers = now.readers.iter().filter(|(key, _)| *key != own);
         let replaced =
             readers.find(|(key, who)| self.readers.get(who).is_some_and(|known| known != *key));
         if let Some((key, who)) = replaced {
@@ -172,9 +203,10 @@ pub(super) struct Pins(pub(super) Memory);
 
 impl Pins {
     /// Fails if `list` contradicts its pin, and otherwise returns whether it is the pinned one.
-    pub(super) fn has(&self, list: &List) -> Result<bool, ConfidentialError> {
-        let pinned = self.consistent(list)?.and_then(|pin| pin.list);
-        Ok(pinned.is_some_and(|pinned| pinned.digest == list.digest()))
+    pub(super) fn has(&self, list: &List, own: &PublicKey) -> Result<bool, ConfidentialError> {
+        Ok(self
+            .consistent(list, own)?
+            .is_some_and(|pin| pin.is_of(list)))
     }
 
     /// Pins a list that the members show, or fails if no reader that the client knows has vouched
@@ -186,7 +218,13 @@ impl Pins {
         own: &PublicKey,
         is_strict: bool,
     ) -> Result<(), ConfidentialError> {
-        let earlier = self.consistent(list)?;
+        let _exclusive = self.0.lock()?;
+        let earlier = self.consistent(list, own)?;
+        // Another process may have pinned the list, and approved further keys since.
+        if earlier.as_ref().is_some_and(|pin| pin.is_of(list)) {
+            return Ok(());
+        }
+
         let pinned = earlier.as_ref().and_then(|pin| pin.list.as_ref());
         if signer.is_none() && (is_strict || pinned.is_some_and(|pinned| pinned.signed)) {
             return Err(changed(list, UNSIGNED.to_owned()));
@@ -220,6 +258,17 @@ impl Pins {
                 return Err(changed(list, what));
             }
 
+            // A thief of the owner's old key could have added one, too.
+            if let Some(signer) = signer
+                && signer != *own
+                && earlier.replaced.values().any(|new| *new == signer)
+                && let Some((_, who)) = added
+            {
+                let by = &list.readers[&signer];
+                let what = format!("besides the new key of {by}, it has the new reader {who}");
+                return Err(changed(list, what));
+            }
+
             if let Some(unsigned) = now.list.as_mut().filter(|pinned| !pinned.signed) {
                 unsigned.approved.retain(|key| approved.contains(key));
             }
@@ -250,6 +299,7 @@ impl Pins {
 
     /// Approves the readers of `list`, for which the client has asked as one of several owners.
     pub(super) fn approve(&self, list: &List) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
         let Some(mut pin) = self.read(&list.prefix)? else {
             return Ok(());
         };
@@ -258,6 +308,31 @@ impl Pins {
             pinned.approved.extend(list.readers.keys());
         }
         self.write(&list.prefix, &pin)
+    }
+
+    /// Expects `key` as the reader `who` of the space at `prefix`, and returns whether that space
+    /// has a pin.
+    pub(super) fn accept(
+        &self,
+        prefix: &[u8],
+        who: &Who,
+        key: PublicKey,
+    ) -> Result<bool, ClientError> {
+        let _exclusive = self.0.lock()?;
+        if self.key_of(who)?.is_some_and(|known| known != key) {
+            self.0.write(&name_file(who), &key)?;
+        }
+
+        let Some(mut pin) = self.read(prefix)? else {
+            return Ok(false);
+        };
+        if let Some(&old) = pin.readers.get(who)
+            && old != key
+        {
+            pin.replace(who, old, key);
+            self.write(prefix, &pin)?;
+        }
+        Ok(true)
     }
 
     /// Returns whether the client has seen a later epoch or list of `space`.
@@ -302,6 +377,7 @@ impl Pins {
         is_signed: bool,
         owner: Option<PublicKey>,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
         let mut pin = self.updated(list, is_signed, owner);
         pin.trusted = true;
         self.write(&list.prefix, &pin)?;
@@ -315,6 +391,14 @@ impl Pins {
         is_signed: bool,
         own: PublicKey,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
+        // Another process may have seen a later list while this one waited for its result.
+        let pin = self.read(&list.prefix).unwrap_or_default();
+        let pinned = pin.filter(|pin| pin.id == list.id).and_then(|pin| pin.list);
+        if pinned.is_some_and(|pinned| pinned.revision > list.revision) {
+            return Ok(());
+        }
+
         self.write(&list.prefix, &self.updated(list, is_signed, Some(own)))?;
         self.remember_names(list)
     }
@@ -344,11 +428,20 @@ impl Pins {
         self.0.read(&format!("key-{holder}.json"))
     }
 
+    /// Remembers `key`, unless another process has just remembered a newer signed one.
     pub(super) fn remember_reading_key(
         &self,
         holder: &PublicKey,
         key: &KnownKey,
     ) -> Result<(), ClientError> {
+        let _exclusive = self.0.lock()?;
+        if let Some(known) = self.reading_key(holder)?
+            && known.signed
+            && (!key.signed || key.generation < known.generation)
+        {
+            return Ok(());
+        }
+
         self.0.write(&format!("key-{holder}.json"), key)
     }
 
@@ -362,11 +455,27 @@ impl Pins {
     }
 
     /// Returns the pin for the space of `list`, and fails if they contradict each other.
-    fn consistent(&self, list: &List) -> Result<Option<Pin>, ConfidentialError> {
-        let pin = self.read(&list.prefix)?;
-        match pin.as_ref().and_then(|pin| pin.contradiction(list)) {
+    fn consistent(&self, list: &List, own: &PublicKey) -> Result<Option<Pin>, ConfidentialError> {
+        let Some(pin) = self.read(&list.prefix)? else {
+            return Ok(None);
+        };
+        // The pinned list may have a replaced key, which its owner must still be able to remove.
+        if pin.is_of(list) {
+            return Ok(Some(pin));
+        }
+
+        let mut readers = list.readers.iter();
+        if let Some((_, who)) = readers.find(|(key, _)| pin.replaced.contains_key(key))
+            && list.id == pin.id
+        {
+            let prefix = list.prefix.clone();
+            let who = who.clone();
+            return Err(ConfidentialError::RevokedReader { prefix, who });
+        }
+
+        match pin.contradiction(list, own) {
             Some(what) => Err(changed(list, what)),
-            None => Ok(pin),
+            None => Ok(Some(pin)),
         }
     }
 
@@ -461,11 +570,105 @@ mod tests {
     }
 
     #[test]
+    fn an_accepted_key_explains_no_other_change() {
+        const NEW_ALICE: (&str, u8) = ("alice", 4);
+        const NEW_BOB: (&str, u8) = ("bob", 5);
+        let next = |readers: &[(&str, u8)]| list(5, 3, readers);
+        let recreated = List {
+            id: Digest([2; 32]),
+            ..next(&[ALICE, NEW_BOB])
+        };
+
+        for (accepted, now, signer, expected) in [
+            (NEW_BOB, next(&[ALICE, NEW_BOB]), 1, "accepted"),
+            (NEW_BOB, next(&[ALICE, NEW_BOB, CAROL]), 1, "accepted"),
+            (NEW_BOB, next(&[ALICE, ("bob", 9)]), 1, "bob now has"),
+            (NEW_BOB, next(&[NEW_ALICE, NEW_BOB]), 5, "alice now has"),
+            (
+                NEW_BOB,
+                next(&[ALICE, NEW_BOB, CAROL]),
+                5,
+                "not known as an owner",
+            ),
+            (NEW_BOB, next(&[ALICE, BOB]), 2, "has lost its name"),
+            (NEW_BOB, list(1, 2, &[ALICE, NEW_BOB]), 1, "older readers"),
+            (NEW_BOB, recreated, 1, "created again"),
+            (NEW_ALICE, next(&[NEW_ALICE, BOB]), 4, "accepted"),
+            (
+                NEW_ALICE,
+                next(&[NEW_ALICE, BOB, CAROL]),
+                4,
+                "the new reader carol",
+            ),
+            (
+                NEW_ALICE,
+                next(&[ALICE, BOB, CAROL]),
+                1,
+                "has lost its name",
+            ),
+            (CAROL, next(&[ALICE, BOB, CAROL]), 3, "does not know"),
+        ] {
+            let pins = pins(true);
+            let before = list(3, 2, &[ALICE, BOB]);
+            pins.update(&before, true, key(1)).unwrap();
+            let who = accepted.0.parse().unwrap();
+            assert_eq!(pins.accept(&before.prefix, &who, key(accepted.1)), Ok(true));
+
+            assert_eq!(pins.has(&before, &key(7)), Ok(true));
+            let verdict = verdict(pins.advance(&now, Some(key(signer)), &key(7), true));
+            assert!(verdict.contains(expected), "{now:?}: {verdict}");
+        }
+    }
+
+    #[test]
+    fn a_client_needs_only_the_owners_signature_for_its_own_new_key() {
+        let now = list(3, 3, &[ALICE, ("bob", 9)]);
+        let advance = |signer| verdict(pins(true).advance(&now, signer, &key(9), true));
+        assert_eq!(advance(Some(key(1))), "accepted");
+        assert!(advance(None).contains("has not signed"));
+    }
+
+    #[test]
+    fn a_slower_process_does_not_undo_a_faster_one() {
+        let home = tempfile::tempdir().unwrap();
+        let keystore = crate::Keystore::at(home.path().join("home"));
+        let process = || Pins(Memory::new(Some(keystore.clone()), Digest::ZERO, None));
+        let revision = |number| list(number, 1, &[ALICE]);
+        let pins = process();
+        pins.trust(&revision(0), true, Some(key(1))).unwrap();
+
+        std::thread::scope(|scope| {
+            for number in 1..=8 {
+                scope.spawn(move || {
+                    let advanced =
+                        process().advance(&revision(number), Some(key(1)), &key(7), true);
+                    let verdict = verdict(advanced);
+                    assert!(verdict == "accepted" || verdict.contains("older readers"));
+                });
+            }
+        });
+        pins.update(&revision(7), true, key(1)).unwrap();
+        assert_eq!(
+            pins.read(&revision(8).prefix)
+                .unwrap()
+                .map(|pin| pin.is_of(&revision(8))),
+            Some(true)
+        );
+
+        let asked = list(9, 1, &[ALICE, BOB]);
+        pins.approve(&asked).unwrap();
+        process()
+            .advance(&revision(8), Some(key(1)), &key(7), true)
+            .unwrap();
+        assert_eq!(pins.check_approved(&asked, |_| false), Ok(()));
+    }
+
+    #[test]
     fn a_reader_that_appears_without_a_signature_gets_no_epoch_and_cannot_sign() {
         let (pins, shown) = (pins(false), list(3, 2, &[ALICE, CAROL]));
         assert!(verdict(pins.advance(&shown, None, &key(1), true)).contains("has not signed"));
         assert_eq!(pins.advance(&shown, None, &key(1), false), Ok(()));
-        assert_eq!(pins.has(&shown), Ok(true));
+        assert_eq!(pins.has(&shown, &key(1)), Ok(true));
         assert!(verdict(pins.check_approved(&shown, |_| false)).contains("carol has become"));
         assert_eq!(pins.check_approved(&shown, |it| *it == key(3)), Ok(()));
         let next = list(4, 3, &[ALICE, CAROL]);
