@@ -20,6 +20,7 @@ from consortium import (
     SigningWarning,
     printable,
 )
+from consortium.entries import Entries, Entry, Reload
 
 TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
 
@@ -52,8 +53,64 @@ async def put_all(client: Client, keys: list[str], value: str) -> list[str | Non
     return [kind_of(it) if isinstance(it, BaseException) else None for it in results]
 
 
+def shown_entry(entry: Entry | Reload) -> dict[str, object]:
+    if isinstance(entry, Reload):
+        return {"key": entry.prefix, "content": "reload", "value": None}
+    value = entry.text() if entry.content == "value" else None
+    facts = {"version": entry.version, "height": entry.height, "signers": entry.signers}
+    return {"key": entry.key, "content": entry.content, "value": value} | facts
+
+
+def perform_on_entries(entries: Entries, call: dict[str, Any]) -> object:
+    key, id = call.get("key", ""), call.get("id")
+    if "at" in call:
+        entries = entries.at(call["at"])
+    if call.get("withholding"):
+        entries = entries.withholding()
+
+    match call["call"].removeprefix("entries."):
+        case "delete":
+            entries.delete(key, id=id)
+        case "follow":
+            with entries.follow(key, call["from"], reveal=call.get("reveal", False)) as follower:
+                # A missing change must fail its row instead of blocking the topic.
+                limit = Timer(90, follower.close)
+                limit.start()
+                changes = [shown_entry(change) for change in islice(follower, call["count"])]
+                limit.cancel()
+                return {"entries": changes, "position": str(follower.position)}
+        case "forget":
+            entries.forget(key, id=id)
+        case "history":
+            return {"entries": [shown_entry(entry) for entry in entries.history(key)]}
+        case "list":
+            listing = entries.list(key)
+            found = [shown_entry(entry) for entry in listing]
+            return {"entries": found, "position": str(listing.position)}
+        case "prove":
+            proof = entries.prove(key)
+            entry = shown_entry(proof.entry)
+            return {"entry": entry, "file": proof.file, "reveals_secret": proof.reveals_secret}
+        case "read":
+            return shown_entry(entries.read(key))
+        case "read_json":
+            return entries.read(key).json()
+        case "transact":
+            entries.transact(**transaction(call), id=id)
+        case "write":
+            entries.write(key, call["value"], id=id)
+        case "write_json":
+            entries.write_json(key, call["json"], id=id)
+        case other:
+            raise LookupError(f"unknown call {other}")
+    return None
+
+
 def perform(client: Client, call: dict[str, Any]) -> object:
     key, value, id = call.get("key", ""), call.get("value", ""), call.get("id")
+    if call["call"].startswith("entries."):
+        return perform_on_entries(client.entries(), call)
+
     match call["call"]:
         case "accept":
             client.accept(call["agreement"])

@@ -27,6 +27,25 @@
 //!
 //! A transaction is `key` and `value`, or `do` and (`if`), which are lists of `[KEY, VALUE]`. A
 //! null value deletes the key or requires it to be absent, and a number requires that version.
+//!
+//! The calls on entries have the names `entries.NAME`. Their reads also take `at` (a height) and
+//! `withholding` (true).
+//!
+//! | Name | Fields | Value |
+//! |---|---|---|
+//! | `delete`, `forget` | `key`, (`id`) | |
+//! | `follow` | `key` (a prefix), `from`, `count`, (`reveal`) | `entries`, the next `position` |
+//! | `history` | `key` | `entries`, newest first |
+//! | `list` | `key` (a prefix) | `entries`, and the `position` as a string |
+//! | `prove` | `key` | the `entry`, the text of the `file`, and `reveals_secret` |
+//! | `read` | `key` | the entry |
+//! | `read_json` | `key` | the parsed value, or null if the key is absent |
+//! | `transact` | a transaction, (`id`) | |
+//! | `write` | `key`, `value`, (`id`) | |
+//! | `write_json` | `key`, `json`, (`id`) | |
+//!
+//! An entry has `key`, `content`, `value` (text, or null unless the content is `value`), `version`,
+//! `height` and `signers`. A follower's reload has its prefix as `key`, and the content `reload`.
 
 use consortium::application::kv;
 use serde_json::{Value, json};
