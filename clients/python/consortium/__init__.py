@@ -1,9 +1,10 @@
 """A client for a consortium ledger that signs writes, retries safely and verifies every response.
 
 >>> ledger = Client(["http://127.0.0.1:7200"], Genesis.load("genesis.json"), Key.named("erp"))
->>> ledger.put("order/17", "paid", id="order-17")
->>> ledger.get("order/17").value
-b'paid'
+>>> entries = ledger.entries()
+>>> entries.write("order/17", "paid", id="order-17")
+>>> entries.read("order/17").text()
+'paid'
 """
 
 from . import format3 as format3  # Programs may use it after a plain `import consortium`.
@@ -18,6 +19,7 @@ from .answers import (
     Stamp,
     Unreadable,
 )
+from .async_entries import AsyncEntries
 from .asynchronous import AsyncClient, AsyncEvents, AsyncFeed, AsyncListing, PendingListing
 from .attachment import Attachment
 from .business_rules import DryRun
@@ -25,6 +27,7 @@ from .client import Client, Listing
 from .credentials import Credentials
 from .disclosure import ConfidentialError
 from .effects import Change
+from .entries import Entries, NoValue, Reload
 from .errors import (
     AccessError,
     EpochWarning,
@@ -55,6 +58,7 @@ __all__ = [
     "Agreement",
     "AgreementStep",
     "AsyncClient",
+    "AsyncEntries",
     "AsyncEvents",
     "AsyncFeed",
     "AsyncListing",
@@ -69,6 +73,7 @@ __all__ = [
     "Difference",
     "Disclosed",
     "DryRun",
+    "Entries",
     "Entry",
     "EpochWarning",
     "Error",
@@ -81,6 +86,7 @@ __all__ = [
     "Incomplete",
     "Key",
     "Listing",
+    "NoValue",
     "Page",
     "PendingListing",
     "ProofError",
@@ -89,6 +95,7 @@ __all__ = [
     "Query",
     "Refused",
     "Rejected",
+    "Reload",
     "Result",
     "RuleSet",
     "SigningWarning",

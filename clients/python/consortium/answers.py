@@ -185,6 +185,8 @@ class Closing:
     """`sealing`, `copying`, `dropping` or `closed`. Members have all entries in the first two."""
     copies: dict[str, str | None]
     """The members that have agreed, each with the location of its copy if it has one."""
+    forgettable: bool = field(default=False, compare=False, kw_only=True)
+    """Whether the values can still be erased."""
 
     @property
     def end(self) -> bytes | None:
@@ -329,11 +331,12 @@ def read_closing(prefix: bytes, body: bytes) -> Closing:
     phase, closed_by = r.u(8), read_stamp(r)
     need(phase < len(PHASES), "a closing has an unknown phase")
     r.part(8)  # The account that pays.
-    r.flag()  # Whether the values are forgettable.
+    forgettable = r.flag()
     r.take(32 * r.flag() + 24)  # The content digest, and three counters.
     r.take(8 * r.flag())  # The start of the waiting time.
     rows = [(r.part(8).decode(), r.u(64), r.part(8).decode() or None) for _ in range(r.u(16))]
-    return Closing(prefix, closed_by, PHASES[phase], {name: where for name, _, where in rows})
+    copies = {name: where for name, _, where in rows}
+    return Closing(prefix, closed_by, PHASES[phase], copies, forgettable=forgettable)
 
 
 def read_announced_key(body: bytes) -> AnnouncedKey:

@@ -10,13 +10,15 @@ import asyncio
 import ssl
 import threading
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from . import sealing
-from .cancellation import Cancelled, Scope
+from .async_entries import AsyncEntries
+from .async_stream import CLOSED, AsyncStream, in_thread
+from .cancellation import Scope
 from .client import Client, Listing
 from .credentials import Credentials, File
 from .effects import Change
@@ -34,40 +36,9 @@ from .put_queue import Grouping, PutQueue, check_grouping
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
-Item_co = TypeVar("Item_co", covariant=True)
-Position_co = TypeVar("Position_co", covariant=True)
 
 CALLS_MAX = 64
 """The most calls of one client that run at once. A member accepts 256 connections in total."""
-CLOSED = "the client was closed; a write may still execute"
-
-
-def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
-    """Starts `work` inside `scope`. If the scope interrupts it, it raises `Unreachable`."""
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[R] = loop.create_future()
-
-    def deliver(finish: Callable[[], object]) -> None:
-        if not future.done():
-            finish()
-
-    def run() -> None:
-        finish: Callable[[], object]
-        try:
-            with scope.entered():
-                finish = partial(future.set_result, work())
-        except Cancelled:
-            # The caller's task was not cancelled, or nobody would be waiting for this future.
-            finish = partial(future.set_exception, Unreachable(CLOSED))
-        except Exception as error:
-            finish = partial(future.set_exception, error)
-        # The loop may have been closed since the call was cancelled.
-        with suppress(RuntimeError):
-            loop.call_soon_threadsafe(deliver, finish)
-
-    # The loop's own executor has so few threads that calls would wait for each other.
-    threading.Thread(target=run, name="consortium", daemon=True).start()
-    return future
 
 
 class Relay:
@@ -174,7 +145,7 @@ class AsyncClient:
         self._calls: set[Scope] = set()
         self._puts: set[Outcome] = set()
         self._relay: Relay | None = None
-        self._streams: weakref.WeakSet[AsyncEvents | AsyncFeed] = weakref.WeakSet()
+        self._streams: weakref.WeakSet[AsyncStream[Any, Any]] = weakref.WeakSet()
         # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
 
@@ -246,6 +217,13 @@ class AsyncClient:
                 raise
             finally:
                 self._calls.remove(scope)
+
+    def _track(self, stream: AsyncStream[Any, Any]) -> None:
+        self._streams.add(stream)
+
+    def entries(self) -> AsyncEntries:
+        """Like `Client.entries`."""
+        return AsyncEntries(self)
 
     async def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
         """Like `Client.put`. It needs no thread of its own, so any number of puts can wait."""
@@ -378,77 +356,6 @@ class PendingListing(Generic[T]):
         """Yields the pages, each with its proof."""
         async for page in (await self).pages():
             yield page
-
-
-class Stream(Protocol[Item_co, Position_co]):
-    """What `Events` and `Feed` have in common."""
-
-    @property
-    def position(self) -> Position_co: ...
-    @property
-    def _scope(self) -> Scope: ...
-    def _next(self, scope: Scope) -> Item_co | None: ...
-    def close(self) -> None: ...
-
-
-class AsyncStream(Generic[T, R]):
-    """Adapts a blocking stream to `async for` and `async with`.
-
-    Cancelling a wait closes the connection and loses no event, because the next wait resumes at
-    `position`. Only one task at a time may wait for the next event.
-    """
-
-    def __init__(self, connect: Callable[[], Awaitable[Stream[T, R]]], start: R) -> None:
-        self._connect, self.position = connect, start
-        self._events: Stream[T, R] | None = None
-        # The thread that fetches the next event. It outlives a wait that is cancelled, because it
-        # may already have taken an event from the stream.
-        self._step: asyncio.Future[T | None] | None = None
-        self._is_waiting = False
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> T:
-        if self._is_waiting:
-            raise RuntimeError("another task is already waiting for the next event")
-        self._is_waiting = True
-        try:
-            event = await self._next()
-        except asyncio.CancelledError:
-            await self.close()
-            raise
-        finally:
-            self._is_waiting = False
-        if event is None:
-            raise StopAsyncIteration
-        return event
-
-    async def _next(self) -> T | None:
-        events = self._events = self._events or await self._connect()
-        scope = events._scope
-        if self._step and (event := await self._finish(self._step, events)):
-            return event
-        self._step = in_thread(scope, partial(events._next, scope))
-        # If the wait is abandoned, asyncio must not log the step's error as never retrieved.
-        self._step.add_done_callback(lambda step: step.cancelled() or step.exception())
-        return await self._finish(self._step, events)
-
-    async def _finish(self, step: "asyncio.Future[T | None]", events: Stream[T, R]) -> T | None:
-        await asyncio.wait([step])
-        self._step, self.position = None, events.position
-        return step.result()
-
-    async def close(self) -> None:
-        """Closes the connection, and ends a wait in another task. Iterating again reconnects."""
-        if self._events:
-            self._events.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 class AsyncEvents(AsyncStream[Event, int]):

@@ -30,6 +30,7 @@ from .closed import closing_of
 from .credentials import Credentials, File
 from .disclosure import is_envelope
 from .encoding import Text, decode, part, raw, u
+from .entries import Entries
 from .errors import (
     AccessError,
     Error,
@@ -44,7 +45,14 @@ from .event_proofs import Event as Event
 from .events import Events
 from .failed_key import naming_the_key
 from .feed import Feed
-from .first_attempt import Outcome, has_code, has_succeeded, outcome_of, recall, settle
+from .first_attempt import (
+    has_code,
+    has_succeeded,
+    may_be_fixed,
+    outcome_of,
+    recall,
+    settle,
+)
 from .former_keys import attempt_of_former_key
 from .guard import Guard
 from .keyring import Cache
@@ -54,6 +62,7 @@ from .many_puts import put_many
 from .member import Member
 from .members import PAUSE, Members
 from .opening import Opener
+from .operations import FORGETTABLE_BYTES_MAX as FORGETTABLE_BYTES_MAX
 from .operations import STAND_IN, encode_put, encode_sized_put
 from .proofs import Genesis, Page, Result, Value, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
@@ -67,7 +76,6 @@ from .view_chain import fetch_proof
 Proved = TypeVar("Proved", Value, Page[Any])
 
 EXPIRY_BLOCKS = 5000
-FORGETTABLE_BYTES_MAX = 128 << 10
 PUT_OVERHEAD_BYTES = 9
 """The bytes that a put needs in addition to its key and value: a tag and two lengths."""
 
@@ -202,6 +210,10 @@ class Client:
             return genesis
 
         return self._members.ask(fetch)[0]
+
+    def entries(self) -> Entries:
+        """Returns the calls that write, read, list, follow and prove in every kind of space."""
+        return Entries(self)
 
     # --- Writes. With an `id`, a write executes once, even if several processes repeat it. ---
 
@@ -383,14 +395,17 @@ class Client:
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
         """Erases all past and current values of a key in a forgettable space (owner only)."""
-        key, opener = raw(key), Opener(self)
+        return self.submit(b"\x13" + part(self._key_to_forget(raw(key))), id=id)
+
+    def _key_to_forget(self, key: bytes) -> bytes:
+        opener = Opener(self)
         if opener.is_confidential(key):
             view = opener.find(key)
             opener.check_key(view, key)
             Guard(self).need_forgettable(key)
             opener.pins.expire(erasable.PENDING, erasable.PENDING_SECONDS)
             key = opener.stored_key(view, key)
-        return self.submit(b"\x13" + part(key), id=id)
+        return key
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
         """Signs and sends an operation in the binary encoding of the ledger's application."""
@@ -749,8 +764,7 @@ class Client:
         `start` is a sequence number, such as a listing's `event`, or the `position` of a change.
         """
         feed = Feed(self, start, end, raw(prefix))
-        with self._lock:
-            self._streams.add(feed)
+        self._track(feed)
         return feed
 
     def events(
@@ -770,9 +784,13 @@ class Client:
         changes = Changes(Opener(self), raw(prefix))
         filters = changes.sent_prefix, signer, party
         stream = Events(self._members, self.genesis, start, end, *filters, changes.show)
+        self._track(stream)
+        return stream
+
+    def _track(self, stream: Events | Feed) -> None:
+        """Makes `close` close `stream` too."""
         with self._lock:
             self._streams.add(stream)
-        return stream
 
     # --- Rules, agreements and confidential spaces, which have modules of their own ---
 
@@ -793,13 +811,6 @@ class Client:
     change_readers = readers.change_readers
     trust_space = readers.trust_space
     disclose = readers.disclose
-
-
-def may_be_fixed(outcome: Outcome) -> bool:
-    """Returns whether a write was rejected, perhaps because its key can be written only once."""
-    if isinstance(outcome, Result):
-        return outcome.code_name == "fixed"
-    return outcome.code == "already_rejected"
 
 
 def asking(query: Query, state: int | None) -> tuple[str, Callable[[object], Page[Any]]]:

@@ -34,13 +34,13 @@ IMPATIENT_SECONDS = 30.0
 
 
 class NotHeld(ConfidentialError):
-    """The members do not have an envelope. `reason` is `forgotten`, `not_found` or `absent`."""
+    """The members do not have a value. `reason` is `forgotten`, `not_found` or `absent`."""
 
     def __init__(self, key: bytes, reason: str) -> None:
         if reason == "forgotten":
             super().__init__(reason, f"the value of {key!r} was forgotten")
         else:
-            what = f"the encrypted value of {key!r} was not delivered, or is gone"
+            what = f"the forgettable value of {key!r} was not delivered, or is gone"
             super().__init__("undelivered", f"{what}: if so, its writer must write it again")
         self.reason = reason
 
@@ -49,20 +49,27 @@ def pending_nonce(pins: Pins, signer: str, id: str, is_first: bool) -> tuple[byt
     """Returns the nonce of the write with `id`, and its file. Only a first attempt makes one."""
     pins.expire(PENDING, PENDING_SECONDS)
     name = file_of(fixed(signer) + id.encode(), PENDING)
-    nonce = pins.read(name, fixed)
-    if not nonce and is_first:
-        nonce = secrets.token_bytes(32)
-        pins.write(name, nonce.hex())
+    with pins.locked():
+        nonce = pins.read(name, fixed)
+        if not nonce and is_first:
+            nonce = secrets.token_bytes(32)
+            pins.write(name, nonce.hex())
     return nonce, name
 
 
 def sized(sealed: bytes, longest_bytes: int) -> bytes:
     """Adds the size class of its envelopes to a write, unless that would cover other stand-ins."""
+    write = transaction_of(terms.decode(sealed))
+    if write and any(STAND_IN.fullmatch(it.value or b"") for it in write.changes):
+        return sealed
+    return with_size_class(sealed, longest_bytes)
+
+
+def with_size_class(sealed: bytes, longest_bytes: int) -> bytes:
+    """Declares that no forgettable value of a write is longer, if a class and the form allow it."""
     kib = next((it for it in SIZE_CLASSES_KIB if longest_bytes <= it << 10), None)
     write = transaction_of(terms.decode(sealed)) if sealed[0] in (PUT, CAS, TRANSACT) else None
     if not (longest_bytes and kib and write and len(write.steps) < KEYS_MAX):
-        return sealed
-    if any(STAND_IN.fullmatch(it.value or b"") for it in write.changes):
         return sealed
     declaration = Step(b"_size/%dk%s" % (kib, b"" if sealed[0] == TRANSACT else b"/kv"))
     return Transaction((*write.conditions, declaration), write.changes).to_bytes()
@@ -108,26 +115,47 @@ def upload(client: ClientInterface, key: bytes, envelope: bytes, is_proposed: bo
 
 
 def fetch(client: ClientInterface, cache: Cache, key: bytes, held: bytes) -> bytes:
-    """Returns the envelope behind the stand-in `held`, and waits briefly if it is missing."""
-    stored, start = held.partition(b"@")[0], time.monotonic()
+    """Returns the envelope behind the stand-in `held`."""
+    salt, envelope = fetch_salted(client, cache, key, held)
+    if salt != ENVELOPE_SALT:
+        raise NotHeld(key, "not_found")
+    return envelope
+
+
+def fetch_salted(
+    client: ClientInterface, cache: Cache, key: bytes, held: bytes
+) -> tuple[bytes, bytes]:
+    """Returns the salt and the value behind `held`, and waits briefly if they are missing."""
+    stored, start, members = held.partition(b"@")[0], time.monotonic(), client._members
     path = f"{path_of(key)}&digest={stored[-64:].decode()}"
 
-    def ask(member: Member, seconds: float) -> bytes:
-        told = member.ask(path, seconds)
-        envelope = decode(told["value"], told["encoding"])
-        is_it = stand_in(key, ENVELOPE_SALT, envelope) == stored
-        need(is_it, "the member sent another value than the one that the ledger refers to")
-        return envelope
-
-    while True:
+    # As an error, a missing value would be asked for again until the client's timeout.
+    def ask(member: Member, seconds: float) -> tuple[bytes, bytes] | str:
         try:
-            return client._members.ask(ask)[0]
+            told = member.ask(path, seconds)
         except Refused as error:
             if error.code not in ("forgotten", "not_found", "absent"):
                 raise
-            if error.code == "forgotten" or start < cache.impatient_until:
-                raise NotHeld(key, error.code) from None
-            if time.monotonic() > start + WAIT_SECONDS:
-                cache.impatient_until = time.monotonic() + IMPATIENT_SECONDS
-                raise NotHeld(key, error.code) from None
+            return error.code
+        salt, value = fixed(told["salt"]), decode(told["value"], told["encoding"])
+        is_it = stand_in(key, salt, value) == stored
+        need(is_it, "the member sent another value than the one that the ledger refers to")
+        return salt, value
+
+    while True:
+        answers = members.ask(ask)
+        if isinstance(answers[0], str) and len(members.order) > 1:
+            answers = members.ask(ask, len(members.order), members.one_correct)
+        for answer in answers:
+            if isinstance(answer, tuple):
+                return answer
+
+        if answers.count("forgotten") >= members.one_correct:
+            raise NotHeld(key, "forgotten")
+        reason = "absent" if answers.count("absent") >= members.one_correct else "not_found"
+        if start < cache.impatient_until:
+            raise NotHeld(key, reason)
+        if time.monotonic() > start + WAIT_SECONDS:
+            cache.impatient_until = time.monotonic() + IMPATIENT_SECONDS
+            raise NotHeld(key, reason)
         sleep(PAUSE_SECONDS)

@@ -64,6 +64,13 @@ def has_executed(outcome: Outcome | None) -> bool:
     return isinstance(outcome, Result) or has_code(outcome, "already_executed", "already_rejected")
 
 
+def may_be_fixed(outcome: Outcome) -> bool:
+    """Returns whether a write was rejected, perhaps because its key can be written only once."""
+    if isinstance(outcome, Result):
+        return outcome.code_name == "fixed"
+    return outcome.code == "already_rejected"
+
+
 def recall(client: ClientInterface, id: str, operation: bytes) -> Outcome | None:
     """Asks what `operation` would get with `id`, without letting it execute.
 

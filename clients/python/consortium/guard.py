@@ -36,6 +36,10 @@ TAG = re.compile(b"[0-9a-f]{64}")
 """What the ledger stores in place of a hidden name."""
 
 
+class NeedsSalt(Error):
+    """An operation has a plain value for a forgettable space, so it was not signed."""
+
+
 def quoted(key: bytes) -> str:
     return f"'{printable(key)}'"
 
@@ -86,7 +90,7 @@ class Guard:
             # An acceptance repeats keys that its proposal has already published.
             for space in self.inspect(transaction.steps, is_published=name == "accept"):
                 advice = "use put_forgettable; nothing was sent"
-                raise Error(f"the space {space.prefix!r} is forgettable: {advice}")
+                raise NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
             if name in ("propose", "accept"):
                 self._agreement(transaction, fields.get("id"))
         elif name == "get":

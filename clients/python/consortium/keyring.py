@@ -2,7 +2,8 @@
 
 Invariants:
 - Spaces, epochs and grants come only from verified proofs.
-- No request contains a name that may be hidden. A space is found by listing its member's spaces.
+- Beyond `_private/MEMBER/`, the search for a key's space sends at most one byte more of the key
+  than it shares with the prefix of a space or with a stored key, so it never sends a hidden name.
 - `current` returns only a state that a single faulty member cannot have chosen, and whose readers
   follow from what this client remembers.
 """
@@ -11,15 +12,17 @@ import importlib
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from .agreement import agreed
 from .answers import ConfidentialSpace, StoredGrant
-from .disclosure import PRIVATE, ConfidentialError
-from .encoding import fixed
+from .closed import closing_of
+from .disclosure import PRIVATE, ConfidentialError, is_envelope
+from .encoding import EPOCH, fixed
 from .errors import Refused, need
 from .interface import ClientInterface
 from .member import Member
+from .operations import STAND_IN
 from .pins import Pins, ReaderList, changed
 from .records import Query
 from .signatures import Signatures
@@ -38,9 +41,26 @@ READS_MAX = 4
 """How often a space is read if its readers keep changing while they are checked."""
 
 
+class Place(NamedTuple):
+    """Where a caller's key or prefix lies."""
+
+    view: View | None
+    """Its confidential space, which may have been removed."""
+    public: bytes
+    """Without a space, the part of it that the members may see."""
+    is_unused: bool = False
+    """Whether that part is shorter. No stored key begins with it, so the answer is the same."""
+
+
 def member_prefix(key: bytes) -> bytes:
     """Returns `_private/MEMBER/`, or `_private/` if `key` names no member."""
     return key[: key.find(b"/", len(PRIVATE)) + 1] or PRIVATE
+
+
+def shared_bytes(one: bytes, other: bytes) -> int:
+    """Returns the length of the longest common prefix."""
+    length = min(len(one), len(other))
+    return next((index for index in range(length) if one[index] != other[index]), length)
 
 
 def need_library() -> None:
@@ -114,38 +134,85 @@ class Keyring:
 
         Returns None if it is in no confidential space and may be sent, and raises if it may not.
         """
+        known = self.cached(key)
+        place = self._listed(key, is_prefix)
+        if place:
+            return place.view
+        view = self._unlisted(key).view
+        if view or (self.client.genesis.has_older_data and not known):
+            return view
+        raise no_space(key)
+
+    def place(self, key: bytes, *, is_prefix: bool = False) -> Place:
+        """Returns where a caller's key or prefix lies, without sending it to the members."""
+        return self._listed(key, is_prefix) or self._unlisted(key)
+
+    def _listed(self, key: bytes, is_prefix: bool) -> Place | None:
+        """Places a key with the list of spaces, if that is enough."""
         if not self.is_needed(key):
-            return None
+            return Place(None, key)
         known = self.cached(key)
         if known and not known.space.is_removed:
             again = self.load(known.space.prefix, known.space.epoch)
             if again and not again.space.is_removed:
-                return again
+                return Place(again, key)
         base = member_prefix(key)
-        is_public, is_confirmed = is_prefix and key == base, True
+        is_public = is_prefix and key == base
         query: Query | None = Query("spaces", base, None, PAGE_SPACES)
         while query:
-            page, is_new = self.client._newest_page(query)
+            page, _ = self.client._newest_page(query)
             for space in page.items:
                 if key.startswith(space.prefix):
-                    return self.load(space.prefix, 0)
+                    return Place(self.load(space.prefix, 0), key)
                 is_public |= is_prefix and space.prefix.startswith(key)
-            is_confirmed &= is_new
             is_public |= is_prefix and isinstance(page.next, bytes) and page.next.startswith(key)
             start = resume(key, page.next)
             query = replace(query, start=start) if start else None
-        if is_public:
-            return None
-        # The entries of a removed space stay readable. An old state would deny the space and so get
-        # a part of the name, which is why only a confirmed one leads here.
-        end = len(base)
-        while is_confirmed and end:
-            if removed := self.load(key[:end], 0):
-                return removed
-            end = key.find(b"/", end) + 1
-        if self.client.genesis.has_older_data and not known:
-            return None
-        raise no_space(key)
+        return Place(None, key) if is_public else None
+
+    def _unlisted(self, key: bytes) -> Place:
+        """Places a key that no listed space contains, by looking at the stored keys near it.
+
+        The key may still end with a hidden name, because its prefix may be mistyped, its space may
+        have been removed, or a member may deny that space.
+        """
+        known = self.cached(key)
+        view = self.load(known.space.prefix, 0) if known else None
+        if view:
+            return Place(view, key)
+
+        base = public = member_prefix(key)
+        while nearest := self._nearest(base, public):
+            stored_key, may_be_sealed = nearest
+            view = self.load(stored_key, 0) if may_be_sealed else None
+            if view and key.startswith(view.space.prefix):
+                return Place(view, key)
+            if stored_key.startswith(key):
+                return Place(None, key)
+
+            # If the stored key differs within the part that was sent, none begins with that part.
+            longer = shared_bytes(key, stored_key) + 1
+            if longer <= len(public):
+                break
+            public = key[:longer]
+            if stored_key > key:
+                break
+        return Place(None, public, is_unused=public != key)
+
+    def _nearest(self, prefix: bytes, start: bytes) -> tuple[bytes, bool] | None:
+        """Returns the first stored key from `start` on, and whether its value may be encrypted."""
+        # Unlike a listing, a diff from the beginning of time also has the deleted keys.
+        query = Query("diff", prefix, start, 1, None, EPOCH)
+        try:
+            page = self.client.page(query)
+        except Refused as error:
+            return closing_of(self.client, query, error)[0].prefix, True
+
+        if not page.items:
+            # The page may have ended at a closed prefix.
+            return (page.next, True) if isinstance(page.next, bytes) else None
+        value = page.items[0].after.value if page.items[0].after else None
+        return page.items[0].key, not value or is_envelope(value) or bool(STAND_IN.fullmatch(value))
 
     def existing(self, key: bytes) -> View:
         """Like `find`, but raises unless a confidential space exists there."""

@@ -53,11 +53,16 @@ class Listing(Generic[T]):
             yield self._opener.page(page, self._query)
 
     def _continue(self, query: Query, state: int) -> Page[T]:
-        try:
-            return self._client.page(query, state)
-        except (Refused, Unreachable):
-            # No member retains that state any more, so read it from a later state's history.
-            is_ahead = isinstance(query.at, datetime) and query.at > self.first.time
-            if query.name in ("list", "diff") and (query.at is None or is_ahead):
-                query = replace(query, at=self.height)
-            return self._client.page(query)
+        return continuation(self._client, query, self.first, state)
+
+
+def continuation(client: ClientInterface, query: Query, first: Page[T], state: int) -> Page[T]:
+    """Returns a later page of the results that began with `first`, from the state at `state`."""
+    try:
+        return client.page(query, state)
+    except (Refused, Unreachable):
+        # No member retains that state any more, so read it from a later state's history.
+        is_ahead = isinstance(query.at, datetime) and query.at > first.time
+        if query.name in ("list", "diff") and (query.at is None or is_ahead):
+            query = replace(query, at=first.height)
+        return client.page(query)

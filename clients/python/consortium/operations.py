@@ -16,6 +16,7 @@ PUT, GET, DELETE, CAS, RAW = 1, 2, 3, 4, 5
 TRANSACT, CREATE_SPACE, CHANGE_SPACE, FORGET, REMOVE_SPACE = 0x10, 0x11, 0x12, 0x13, 0x14
 STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 SIZE_CLASSES_KIB = (4, 16, 64)
+FORGETTABLE_BYTES_MAX = 128 << 10
 
 Operation = dict[str, dict[str, Any]]
 """An operation in the shape of its JSON, but with keys and values as bytes."""

@@ -10,8 +10,8 @@ import json
 import os
 import tempfile
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from itertools import islice
 from pathlib import Path
@@ -25,6 +25,7 @@ from .proofs import MALFORMED
 
 T = TypeVar("T")
 
+LOCK_FILE = "lock"
 NAMES_MAX = 256
 """The most names in a pin, including those of former readers."""
 UNSIGNED = (
@@ -157,6 +158,24 @@ class Pins:
     def __init__(self, folder: Path, predecessor: Path | None = None) -> None:
         self._folders = [folder, *([predecessor] if predecessor else [])]
 
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Keeps other threads and processes from changing a file between its reading and writing.
+
+        The command line takes the same lock. It is not reentrant, and no request is made under it.
+        """
+        # Imported here so that a program that only verifies proofs runs on any system.
+        import fcntl
+
+        file = os.open(self._folders[0] / LOCK_FILE, os.O_WRONLY | os.O_CREAT, 0o600)
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            yield
+        finally:
+            # A process that was forked in the meantime would keep the lock after `close`.
+            fcntl.flock(file, fcntl.LOCK_UN)
+            os.close(file)
+
     def check_key(self, space: ConfidentialSpace, key: bytes) -> None:
         """Raises if another space has contained `key`, whatever its prefix was."""
         own = self.load(space.prefix)
@@ -176,6 +195,12 @@ class Pins:
 
     def advance(self, now: ReaderList, signer: str | None, own: str, is_strict: bool) -> None:
         """Pins a list that the members show, unless nobody whom the client knows has signed it."""
+        with self.locked():
+            # Another process may have pinned the list, and approved further keys since.
+            if not self.has(now):
+                self._advance(now, signer, own, is_strict)
+
+    def _advance(self, now: ReaderList, signer: str | None, own: str, is_strict: bool) -> None:
         earlier = self._consistent(now)
         # The first signer that the client sees counts as an owner.
         owners = earlier.list.owners if earlier and earlier.list else []
@@ -208,25 +233,27 @@ class Pins:
 
     def approve(self, asked: ReaderList) -> None:
         """Approves the readers for which the client has asked as one of several owners."""
-        if pin := self.load(asked.prefix):
-            self.write(
-                file_of(asked.prefix), asdict(pin.approving({*pin.approved, *asked.readers}))
-            )
+        with self.locked():
+            if pin := self.load(asked.prefix):
+                self.write(
+                    file_of(asked.prefix), asdict(pin.approving({*pin.approved, *asked.readers}))
+                )
 
     def update(
         self, now: ReaderList, is_signed: bool, owner: str | None, *, is_trusted: bool = False
     ) -> None:
         """Remembers a list that the client has made, or that the user has trusted."""
-        earlier = None
-        # A damaged file is replaced too.
-        with suppress(ConfidentialError):
-            earlier = self.load(now.prefix)
-        pin = Pin.of(now, is_signed, owner, earlier)
-        pin = replace(pin, trusted=True) if is_trusted else pin.keeping(earlier)
-        self.write(file_of(now.prefix), asdict(pin))
-        for key, name in now.readers.items():
-            if self.key_of(name) != key:
-                self.write(file_of(name.encode(), "name-"), key)
+        with self.locked():
+            earlier = None
+            # A damaged file is replaced too.
+            with suppress(ConfidentialError):
+                earlier = self.load(now.prefix)
+            pin = Pin.of(now, is_signed, owner, earlier)
+            pin = replace(pin, trusted=True) if is_trusted else pin.keeping(earlier)
+            self.write(file_of(now.prefix), asdict(pin))
+            for key, name in now.readers.items():
+                if self.key_of(name) != key:
+                    self.write(file_of(name.encode(), "name-"), key)
 
     def key_of(self, name: str) -> str | None:
         """Returns the key that `name` had in the last list that the user has made or trusted."""
@@ -236,7 +263,13 @@ class Pins:
         return self.read(f"key-{holder}.json", lambda fields: KnownKey(**fields))
 
     def remember_reading_key(self, holder: str, key: KnownKey) -> None:
-        self.write(f"key-{holder}.json", asdict(key))
+        with self.locked():
+            # Another process may have seen a newer signed key since the caller has checked.
+            known = self.reading_key(holder)
+            is_signed = known and known.signed and known.key != key.key
+            if known and is_signed and (not key.signed or key.generation < known.generation):
+                return
+            self.write(f"key-{holder}.json", asdict(key))
 
     def load(self, prefix: bytes) -> Pin | None:
         return self.read(file_of(prefix), read_pin, f"call trust_space({prefix!r})")

@@ -73,6 +73,11 @@ def write(known: dict[str, Any]) -> str:
     return f"{json.dumps(known, indent=2)}\n"
 
 
+def proof_text(fields: dict[str, Any]) -> str:
+    """Returns the text of the file for a proof."""
+    return write(pick("proof", fields, form_of(fields)))
+
+
 def disclosure_file(
     state: dict[str, Any], content: Disclosure, envelope: bytes | None = None
 ) -> str:
@@ -84,7 +89,7 @@ def disclosure_file(
     fields = {name: None if it is None else it.hex() for name, it in parts.items()}
     fields |= {"proof": DISCLOSURE, "state": state}
     fields |= {"envelope": envelope.hex()} if envelope else {}
-    return write(pick("proof", fields, form_of(fields)))
+    return proof_text(fields)
 
 
 def form_of(fields: dict[str, Any]) -> dict[str, object]:

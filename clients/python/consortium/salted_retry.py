@@ -25,12 +25,7 @@ def recognise(
     client: ClientInterface, id: str, salt_id: str, key: bytes, value: bytes
 ) -> tuple[Outcome, bytes | None]:
     """Returns the outcome of the first attempt with `id`, and its salt if that can be had."""
-    signer, genesis = client._own_key(), client.genesis
-    chains = [genesis.chain]
-    if genesis.predecessor:
-        chains += [genesis.predecessor, *signer._chains_with(id)]
-    derived = (signer.derive_salt(chain, salt_id, key, value) for chain in dict.fromkeys(chains))
-    salts = {stand_in(key, salt, value): salt for salt in list(derived)[:CHAINS_MAX]}
+    genesis, salts = client.genesis, derived_salts(client, id, salt_id, key, value)
 
     # An attempt has no size class before format 4, or if an older client has signed it.
     guesses = [encode_sized_put(key, held, len(value)) for held in salts]
@@ -43,6 +38,18 @@ def recognise(
     held = stand_in_of(first.operation, key)
     salt = salts.get(held) or download_salt(client, first, key, held, value)
     return first_attempt.repeat(client, id, first), salt
+
+
+def derived_salts(
+    client: ClientInterface, id: str | None, salt_id: str, key: bytes, value: bytes
+) -> dict[bytes, bytes]:
+    """Returns this key's salts by their stand-ins, beginning with that of the current chain."""
+    signer, genesis = client._own_key(), client.genesis
+    chains = [genesis.chain]
+    if genesis.predecessor and id is not None:
+        chains += [genesis.predecessor, *signer._chains_with(id)]
+    derived = (signer.derive_salt(chain, salt_id, key, value) for chain in dict.fromkeys(chains))
+    return {stand_in(key, salt, value): salt for salt in list(derived)[:CHAINS_MAX]}
 
 
 def stand_in_of(operation: bytes, key: bytes) -> bytes:

@@ -9,6 +9,7 @@ Invariants:
 
 import hashlib
 import warnings
+from collections.abc import Mapping
 from contextlib import suppress
 from itertools import count
 
@@ -35,6 +36,8 @@ from .operations import CAS, DELETE, GET, PUT
 from .proofs import Result
 from .records import Query, stand_in
 from .reservation import is_unreserved, may_be_unreserved
+from .salting import Salter
+from .space_search import Found
 from .terms import Step, Transaction
 
 NO_VERSION = 2**64 - 1
@@ -50,13 +53,22 @@ def is_confidential(client: ClientInterface, plain: bytes) -> bool:
     )
 
 
-def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
-    """Submits a put, a deletion, a compare-and-set, a transaction or a proposal."""
-    if not is_confidential(client, plain):
-        return client.submit(plain, id=id)
-    if result := submit_unreserved(client, plain, id):
-        return result
-    write = Write(client, plain, id)
+def submit(
+    client: ClientInterface,
+    plain: bytes,
+    id: str | None,
+    forgettable: Mapping[bytes, Found] | None = None,
+) -> Result:
+    """Submits a put, a deletion, a compare-and-set, a transaction or a proposal.
+
+    `forgettable` has the spaces of the keys whose values are salted instead of encrypted.
+    """
+    if not forgettable:
+        if not is_confidential(client, plain):
+            return client.submit(plain, id=id)
+        if result := submit_unreserved(client, plain, id):
+            return result
+    write = Write(client, plain, id, forgettable)
     for attempt in count(1):
         try:
             return write.send(attempt)
@@ -78,14 +90,22 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
 
 
 class Write:
-    """The attempts of one confidential write."""
+    """The attempts of one write that has confidential or forgettable values."""
 
-    def __init__(self, client: ClientInterface, plain: bytes, id: str | None) -> None:
+    def __init__(
+        self,
+        client: ClientInterface,
+        plain: bytes,
+        id: str | None,
+        forgettable: Mapping[bytes, Found] | None = None,
+    ) -> None:
         self._client, self._plain, self._id = client, plain, id
+        self._forgettable = forgettable or {}
         name = None if id is None else hashlib.sha256(id.encode()).digest()
         self._is_erasable = id is not None and Sealer(client).has_erasable_key(plain)
         # The other envelopes stay, so their nonce must not depend on a forgettable value.
-        self._nonce = name and name + (b"" if self._is_erasable else hashlib.sha256(plain).digest())
+        self._full_nonce = name and name + hashlib.sha256(plain).digest()
+        self._nonce = name if self._is_erasable or forgettable else self._full_nonce
 
     def send(self, attempt: int) -> Result:
         client = self._client
@@ -116,7 +136,7 @@ class Write:
         """Seals the write like its `first` attempt, which it must then equal."""
         if not terms.transaction_of(terms.decode(first.operation)):
             raise conflict()
-        sealer = self._sealer(id, first.operation, first.signer)
+        sealer = self._sealer(id, first.operation, first)
         try:
             sealed = sealer.seal(self._plain)
         except ConfidentialError as error:
@@ -126,14 +146,22 @@ class Write:
             raise conflict()
         return self._finish(sealer, first_attempt.repeat(self._client, id, first))
 
-    def _sealer(self, id: str | None, earlier: bytes, signer: str = "") -> "Sealer":
-        saved = terms.transaction_of(terms.decode(earlier))
-        sealer = Sealer(self._client, self._nonce, saved, signer)
+    def _sealer(
+        self, id: str | None, earlier: bytes, first: FirstAttempt | None = None
+    ) -> "Sealer":
+        client, saved = self._client, terms.transaction_of(terms.decode(earlier))
+        sealer = Sealer(client, self._nonce, saved, first.signer if first else "")
+        if self._forgettable:
+            first = first or FirstAttempt(client._own_key().public, earlier, None)
+            sealer.salter = Salter(client, self._forgettable, id, first)
+            sealer.other_nonce = self._full_nonce
         if id is not None and self._is_erasable:
             sealer.resume(id)
         return sealer
 
     def _finish(self, sealer: "Sealer", outcome: Outcome) -> Result:
+        if sealer.salter:
+            sealer.salter.deliver(outcome)
         if has_succeeded(outcome):
             height = outcome.height if isinstance(outcome, Result) else self._client._seen
             sealer.deliver(height, is_proposed=self._plain.startswith(terms.PROPOSE))
@@ -225,6 +253,10 @@ class Sealer(Opener):
     ) -> None:
         super().__init__(client)
         self._nonce, self._saved, self._signer = nonce, saved, signer
+        self.salter: Salter | None = None
+        """Handles the keys that are forgettable, but not confidential."""
+        self.other_nonce: bytes | None = None
+        """The nonce with which another client may have sealed `saved`."""
         self._views: list[View] = []
         self._longest_bytes = 0
         self._pending: tuple[bytes | None, str] = None, ""
@@ -269,13 +301,27 @@ class Sealer(Opener):
 
     def seal(self, plain: bytes) -> bytes:
         try:
-            return erasable.sized(self._seal(plain), self._longest_bytes)
+            return self._sized(self._seal(plain))
         except ConfidentialError as error:
             given, guard = terms.transaction_of(terms.decode(plain)), Guard(self.client)
             for step in given.steps if given and error.code == "no_space" else ():
                 if what := guard.near_miss(step.key):
                     raise ConfidentialError("no_space", what) from None
             raise
+
+    def _sized(self, sealed: bytes) -> bytes:
+        if not self.salter:
+            return erasable.sized(sealed, self._longest_bytes)
+
+        # Whether an attempt declares a size class depends on its client and on the format then.
+        write = terms.transaction_of(terms.decode(sealed))
+        if self._saved and write:
+            rest = self._saved.conditions[len(write.conditions) :]
+            declared = (step for step in rest if step.key.startswith(b"_size/"))
+            return Transaction((*write.conditions, *declared), write.changes).to_bytes()
+        if self._longest_bytes:
+            return sealed
+        return erasable.with_size_class(sealed, self.salter.size_bytes())
 
     def _seal(self, plain: bytes) -> bytes:
         given = terms.transaction_of(terms.decode(plain))
@@ -299,6 +345,9 @@ class Sealer(Opener):
         return next((it for it in self._views if key.startswith(it.space.prefix)), None)
 
     def _put(self, at: int, key: bytes, value: bytes) -> Step:
+        if self.salter and key in self.salter.spaces:
+            saved = self._saved.changes[at] if self._saved else None
+            return self.salter.written(key, value, saved)
         if not self.is_needed(key):
             return Step(key, value)
         view = self._known(key)
@@ -318,6 +367,8 @@ class Sealer(Opener):
             key, signer, value, self._pending[0] if keys.is_erasable else self._nonce
         )
         if not keys.is_erasable:
+            if before and before != sealed.envelope and self.other_nonce:
+                sealed = keys.seal(key, signer, value, self.other_nonce)
             # An earlier attempt may have had its epoch from a state that nobody has checked.
             if before and before != sealed.envelope:
                 raise conflict()
@@ -344,6 +395,9 @@ class Sealer(Opener):
         return self.stored_key(view, key)
 
     def _condition(self, at: int, step: Step) -> Step:
+        if self.salter and step.key in self.salter.spaces and step.value is not None:
+            before = self._saved.conditions[at] if self._saved else None
+            return self.salter.expected(step.key, step.value, before)
         key = self._stored(step.key)
         if step.value is None or not self.is_needed(key):
             return Step(key, step.value, step.version)
