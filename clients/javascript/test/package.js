@@ -29,4 +29,16 @@ test("the packed package installs, and the programs of its pages run", async (t)
     const { stdout } = await exec("node", ["shown.mjs", ledger.apis[0]], { cwd });
     assert.match(stdout, /paid/, page);
   }
+
+  const entriesPage = readFileSync(join(source, "../../docs/use/entries.md"), "utf8");
+  const [, hire] = /```js\n(.*?)```/s.exec(entriesPage);
+  const caller = `
+    import { readFileSync } from "node:fs";
+    import { Client, Key } from "consortium-client";
+    const genesis = readFileSync("ledger/genesis.json");
+    const key = await Key.generate();
+    await hire(await Client.connect({ members: [process.argv[2]], genesis, key }), "people/");`;
+  writeFileSync(join(cwd, "hire.mjs"), hire + caller);
+  const { stdout } = await exec("node", ["hire.mjs", ledger.apis[0]], { cwd });
+  assert.match(stdout, /^Ada\n.*\nvalue\n$/s);
 });

@@ -58,7 +58,7 @@ def shown_entry(entry: Entry | Reload) -> dict[str, object]:
         return {"key": entry.prefix, "content": "reload", "value": None}
     value = entry.text() if entry.content == "value" else None
     facts = {"version": entry.version, "height": entry.height, "signers": entry.signers}
-    return {"key": entry.key, "content": entry.content, "value": value} | facts
+    return {"key": entry.key, "content": entry.content, "value": value, **facts}
 
 
 def perform_on_entries(entries: Entries, call: dict[str, Any]) -> object:

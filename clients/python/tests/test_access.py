@@ -318,6 +318,31 @@ class Access(Guarded):
             with self.assertRaises(Refused) as caught:
                 self.connect(too_few).get("mine/old/1")
             self.assertEqual(caught.exception.code, "closed")
+            self.assertEqual(self.connect(too_few).entries().read("mine/old/1").content, "closed")
+        self.assertEqual(
+            self.connect(credentials).entries().read("mine/old/1").value(), b"\xffpaid"
+        )
+
+    def test_a_closed_key_that_never_existed_is_not_forgotten(self) -> None:
+        self.alice().create_space("left/", ["everybody"], forgettable=True)
+        entries = self.alice().entries()
+        entries.write("left/26/1", "Ada")
+        self.command("space", "close", "left/26/", "--archive", "books", "--dir", "ledger")
+
+        with self.assertRaises(Refused) as caught:
+            entries.forget("left/26/l")
+        self.assertEqual(caught.exception.code, "never_written")
+        self.assertFalse(entries.forget("left/26/1").is_key_unchecked)
+
+    def test_a_prefix_token_writes_and_reads_entries(self) -> None:
+        self.alice().create_space("mine/staff/", ["everybody"], forgettable=True)
+        entries = self.connect(self.credentials("narrow")).entries()
+        for key in ("mine/entry", "mine/staff/1"):
+            self.assertEqual(entries.read(key).content, "absent")
+            entries.write(key, "1")
+            entries.transact({key: "2"}, if_value={key: "1"})
+            self.assertEqual((entries.read(key).text(), entries.read(key).version), ("2", None))
+            self.assertEqual(entries.prove(key).reveals_secret, "staff" in key)
 
     def test_one_member_cannot_mislead_a_prefix_token(self) -> None:
         old: dict[str, Reply] = {}

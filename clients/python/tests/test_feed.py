@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from consortium import AsyncClient, Change, Client
+from consortium import AsyncClient, Client
+from consortium.entries import Entries, Entry, Reload
 
 from .ledger import FEWEST_NAMES, PROGRAM, TIMEOUT, Ledger
 
@@ -53,10 +54,10 @@ class Following(Ledger):
         command = [PROGRAM, "submit", "-", "--dir", "ledger", "--as", "alice"]
         env = {"CONSORTIUM_HOME": str(self.folder / "home")}
         subprocess.check_output(command, input=lines.encode(), cwd=self.folder, env=env)
-        feed = alice.changes(alice.put("big/z1", "1").event + 1, prefix="big/z")
+        feed = alice.entries().follow("big/z", alice.put("big/z1", "1").event + 1)
         copy: dict[bytes, bytes] = {}
 
-        def steps() -> Iterator[Change]:
+        def steps() -> Iterator[Entry | Reload]:
             alice.put("big/z2", "2")
             yield next(feed)
             self.verb("space", "remove", "big/", "--entries", "--vote", "--dir", "ledger")
@@ -65,6 +66,6 @@ class Following(Ledger):
             self.verb("usage", "finish", "--dir", "ledger")
             yield next(feed)
 
-        with patch.object(alice, "changes", return_value=nullcontext(steps())):
+        with patch.object(Entries, "follow", return_value=nullcontext(steps())):
             example["keep_copy"](alice, "big/z", copy)
         self.assertEqual(copy, {})

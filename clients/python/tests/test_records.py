@@ -188,6 +188,6 @@ class Records(Ledger):
         example = page.split("```python\n")[1].split("```")[0]
         env = os.environ | {"CONSORTIUM_HOME": str(self.folder / "manual")}
         said = subprocess.check_output([sys.executable, "-c", example], cwd=self.folder, env=env)
-        self.assertRegex(said.decode(), r"(?s)^denied: .* alice b'120 EUR'\n.*invoices/19")
+        self.assertRegex(said.decode(), r"(?s)^denied: .* \('alice',\) b'120 EUR'\n.*invoices/19")
         files = ["--genesis", "ledger/genesis.json", "--proof", "invoices.proof"]
         self.assertTrue(self.verb("verify", *files)["ok"])

@@ -46,6 +46,8 @@
 //!
 //! An entry has `key`, `content`, `value` (text, or null unless the content is `value`), `version`,
 //! `height` and `signers`. A follower's reload has its prefix as `key`, and the content `reload`.
+//! The command line has no `withholding`, and takes `at` only in `list`. It gives the version,
+//! height and signers only in `list` and `history`.
 
 use consortium::application::kv;
 use serde_json::{Value, json};

@@ -11,6 +11,7 @@
 
 mod changes;
 mod concurrent;
+mod entries;
 mod events;
 mod forgettable;
 mod keys;

@@ -24,7 +24,7 @@ const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 const EXIT_UNPROVED: i32 = 4;
 
 pub(super) struct CommandLine<'a> {
-    place: &'a Place,
+    pub(super) place: &'a Place,
     /// The last `connect` call.
     connection: Value,
 }
@@ -47,7 +47,11 @@ impl<'a> CommandLine<'a> {
         Self { place, connection }
     }
 
-    fn perform(&self, call: &Value) -> Result<Value, Failure> {
+    pub(super) fn perform(&self, call: &Value) -> Result<Value, Failure> {
+        if let Some(name) = text(&call["call"]).strip_prefix("entries.") {
+            return self.perform_on_entries(name, call);
+        }
+
         let (key, value) = (text(&call["key"]), text(&call["value"]));
         let run = |words: &[&str]| self.run(&mut self.command(call, words));
         let write = |words: &[&str]| run(words).map(|_| Value::Null);
@@ -166,7 +170,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// Returns the first `count` lines of `tail --follow`.
-    fn follow(&self, call: &Value, options: &[&str]) -> Result<Vec<Value>, Failure> {
+    pub(super) fn follow(&self, call: &Value, options: &[&str]) -> Result<Vec<Value>, Failure> {
         let mut command = self.command(call, &["tail", "--follow"]);
         command
             .args(options)
@@ -199,7 +203,7 @@ impl<'a> CommandLine<'a> {
         command
     }
 
-    fn command(&self, call: &Value, words: &[&str]) -> Command {
+    pub(super) fn command(&self, call: &Value, words: &[&str]) -> Command {
         let mut command = self.offline(words, None);
         command.args(items(&call["flags"]).map(text));
         command.args(call["id"].as_str().map(|id| format!("--id={id}")));
@@ -210,7 +214,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// Returns the document that a successful command prints, or null if it prints none.
-    fn run(&self, command: &mut Command) -> Result<Value, Failure> {
+    pub(super) fn run(&self, command: &mut Command) -> Result<Value, Failure> {
         let output = command.output().expect("the program runs");
         if !output.status.success() {
             return Err(self.failure(output.status));
@@ -219,7 +223,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// Returns the document of a command that also fails if its answer is negative.
-    fn document(&self, call: &Value, words: &[&str]) -> Result<Value, Failure> {
+    pub(super) fn document(&self, call: &Value, words: &[&str]) -> Result<Value, Failure> {
         let output = self.command(call, words).output().expect("it runs");
         serde_json::from_slice(&output.stdout).map_err(|_| self.failure(output.status))
     }

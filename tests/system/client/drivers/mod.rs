@@ -7,7 +7,9 @@
 //! in alphabetical order. The field `stderr` of a reply has the warnings of the call.
 
 mod command_line;
+mod command_line_entries;
 mod rust;
+mod rust_entries;
 
 use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};

@@ -14,6 +14,7 @@ use consortium::blocks::Genesis;
 use consortium::client::confidential::{
     ConfidentialError, DisclosureFile, Keyring, Names, PRIVATE,
 };
+use consortium::client::entries::Entries;
 use consortium::client::feed::Position;
 use consortium::client::{
     Api, AskError, Client, ClientError, Discovery, Doors, Forgettable, Keystore, Members, Options,
@@ -24,8 +25,8 @@ use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::{
-    Driver, FOLLOW_LIMIT, Failure, bytes, items, reply, rule_file, show_dry_run, show_event, text,
-    transaction,
+    Driver, FOLLOW_LIMIT, Failure, bytes, items, reply, rule_file, rust_entries, show_dry_run,
+    show_event, text, transaction,
 };
 use crate::support::Place;
 
@@ -84,6 +85,7 @@ async fn apis(genesis: &Genesis, call: &Value) -> Result<Vec<Api>, Failure> {
 struct Connection {
     genesis: Genesis,
     client: Client,
+    entries: Entries,
     keyring: Keyring,
     keystore: Keystore,
     members: Members,
@@ -106,6 +108,7 @@ impl Connection {
         }
         Self {
             genesis: genesis.clone(),
+            entries: client.entries().with_keystore(keystore.clone()),
             keyring: Keyring::new(&client, Some(keystore.clone())),
             client,
             keystore,
@@ -114,6 +117,10 @@ impl Connection {
     }
 
     async fn perform(&self, call: &Value) -> Result<Value, Failure> {
+        if let Some(name) = text(&call["call"]).strip_prefix("entries.") {
+            return Box::pin(rust_entries::perform(&self.entries, name, call)).await;
+        }
+
         let (client, keyring) = (&self.client, &self.keyring);
         let (key, value) = (&bytes(&call["key"]), &bytes(&call["value"]));
         let write = async |operation: Result<Vec<u8>, _>| {
@@ -369,7 +376,7 @@ fn encode(operation: &Operation) -> Result<Vec<u8>, Failure> {
     encoded.map_err(|why| Failure::new("failed", why))
 }
 
-fn show(bytes: &[u8]) -> Value {
+pub(super) fn show(bytes: &[u8]) -> Value {
     String::from_utf8_lossy(bytes).into()
 }
 

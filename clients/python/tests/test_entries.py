@@ -1,0 +1,138 @@
+"""What the shared table of behaviours leaves out about entries."""
+
+import asyncio
+import io
+import os
+import threading
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable
+from consortium.entries import Entry
+from consortium.pins import Pins
+
+from .ledger import FEWEST_NAMES, TIMEOUT, Ledger
+from .test_terms import watching
+
+
+class Entries(Ledger):
+    names = FEWEST_NAMES
+
+    def setUp(self) -> None:
+        self.alice = self.enterContext(self.member(0))
+        self.entries = self.alice.entries()
+
+    def spaces(self, name: str) -> list[str]:
+        """Creates a plain, a forgettable and a confidential space, and one that is both."""
+        kinds: dict[str, dict[str, Any]] = {
+            f"{name}/plain/": {},
+            f"{name}/people/": {"forgettable": True},
+            f"_private/alice/{name}/deals/": {"readers": []},
+            f"_private/alice/{name}/both/": {"readers": [], "forgettable": True, "hide_keys": True},
+        }
+        for prefix, settings in kinds.items():
+            self.alice.create_space(prefix, ["alice"], **settings)
+        return list(kinds)
+
+    def test_the_program_of_the_manual_handles_every_kind_of_space(self) -> None:
+        page = Path(os.environ["TEST_PAGE"]).with_name("entries.md").read_text()
+        example: dict[str, Any] = {}
+        exec(page.split("```python\n")[1].split("```")[0], example)
+
+        for prefix, followed in zip(self.spaces("manual"), ["value", "withheld"] * 2, strict=True):
+            with redirect_stdout(io.StringIO()) as printed:
+                (self.folder / "hire.proof").write_text(example["hire"](self.alice, prefix))
+            self.assertEqual(printed.getvalue(), f"Ada\n1 value ('alice',)\n{followed}\n")
+            files = ["--genesis", "ledger/genesis.json", "--proof", "hire.proof"]
+            self.assertTrue(self.verb("verify", *files)["ok"])
+
+    def test_the_asynchronous_client_has_the_same_calls(self) -> None:
+        async def run(prefix: str) -> None:
+            chain = self.genesis().chain.hex()
+            async with AsyncClient(self.urls, chain, self.alice.key, timeout=TIMEOUT) as client:
+                entries, key = client.entries(), prefix + "1"
+                start = (await entries.list(prefix)).position
+                first = await entries.write_json(key, [1])
+                await entries.write(key, "2")
+
+                self.assertEqual((await entries.at(first.height or 0).read(key)).json(), [1])
+                history = [entry.text() async for entry in entries.history(key)]
+                self.assertEqual(history, ["2", "[1]"])
+                async with entries.follow(prefix, start, reveal=True) as follower:
+                    change = await anext(follower)
+                self.assertEqual(isinstance(change, Entry) and change.json(), [1])
+
+        for prefix in self.spaces("async"):
+            asyncio.run(run(prefix))
+
+    def test_an_undelivered_value_is_unreadable_until_its_write_is_repeated(self) -> None:
+        _, people, _, both = self.spaces("lost")
+        changes = {people + "1": "Ada", both + "1": "flu"}
+        lost = patch.object(Client, "_deliver", side_effect=Unreachable("interrupted"))
+        with lost, self.assertRaisesRegex(Unreachable, "interrupted"):
+            self.entries.transact(changes, id="lost")
+
+        with patch.object(erasable, "WAIT_SECONDS", 0):
+            for prefix in people, both:
+                [entry] = self.entries.list(prefix)
+                self.assertRaisesRegex(NoValue, "unreadable: .* not delivered", entry.value)
+
+        self.entries.transact(changes, id="lost")
+        for key, value in changes.items():
+            self.assertEqual([entry.text() for entry in self.entries.history(key)], [value])
+        with self.assertRaisesRegex(Refused, "conflict"):
+            self.entries.transact(changes | {people + "1": "Bob"}, id="lost")
+
+    def test_the_entries_of_a_removed_space_are_found_without_sending_a_name(self) -> None:
+        prefix = "_private/alice/removed/deep/"
+        self.alice.create_space(prefix, ["alice"], readers=[], hide_keys=True)
+        self.entries.write(prefix + "zeppelin/1", "120")
+        self.verb("space", "remove", prefix, "--vote", "--dir", "ledger")
+
+        client = self.enterContext(self.member(0))
+        with watching() as seen:
+            self.assertEqual(client.get(prefix + "zeppelin/1").value, b"120")
+            mistyped = client.entries().read("_private/alice/removed/dep/zeppelin/1")
+        self.assertEqual((mistyped.content, mistyped.version), ("absent", 0))
+        self.assertFalse([path for path, _ in seen if b"zeppelin".hex() in path])
+
+    def test_only_one_writer_changes_the_pins_at_a_time(self) -> None:
+        folder = self.folder / "pins"
+        folder.mkdir()
+
+        def count() -> None:
+            pins = Pins(folder)
+            for _ in range(5):
+                with pins.locked():
+                    pins.write("count", (pins.read("count", int) or 0) + 1)
+
+        threads = [threading.Thread(target=count) for _ in range(4)]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        self.assertEqual(Pins(folder).read("count", int), 20)
+
+
+class ClosedEntries(Ledger):
+    names = "alice"
+
+    def test_a_closed_key_that_nobody_serves_is_forgotten_unchecked(self) -> None:
+        alice = self.enterContext(self.member(0))
+        alice.create_space("people/", ["alice"], forgettable=True)
+        entries = alice.entries()
+        for key in "people/a", "people/y1/1", "people/y2/1", "people/z":
+            entries.write(key, "Ada")
+        for prefix in "people/y1", "people/y2":
+            close = ["space", "close", prefix, "--archive", "books"]
+            process = self.start(*close, "--as", "alice", "--dir", "ledger")
+            process.communicate(timeout=TIMEOUT)
+            self.assertEqual(process.returncode, 0)
+
+        listed = [(entry.key, entry.content) for entry in entries.list("people/")]
+        closed = [(b"people/y1", "closed"), (b"people/y2", "closed")]
+        self.assertEqual(listed, [(b"people/a", "value"), *closed, (b"people/z", "value")])
+        self.assertTrue(entries.forget("people/y1/1").is_key_unchecked)
+        self.assertFalse(entries.forget("people/z").is_key_unchecked)
