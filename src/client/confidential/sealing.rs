@@ -270,20 +270,42 @@ impl Keyring {
         named: Option<(&Keystore, &str)>,
         earlier: Option<&Earlier>,
     ) -> Result<(Bytes, Deliveries), ConfidentialError> {
+        let operation = &write.operation;
         let mut deliveries = Deliveries::default();
-        let mut nonce = random_bytes::<32>()?.to_vec();
-        if let Some((id, (keystore, attempt_id))) = write.id.zip(named) {
-            nonce = sha256(&[id.as_bytes()]).0.to_vec();
-            // The other envelopes stay, so their nonce must not depend on a forgettable value.
-            if write.is_erasable {
-                deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
-            } else {
-                nonce.extend(sha256(&[&write.operation]).0);
+        let Some((id, (keystore, attempt_id))) = write.id.zip(named) else {
+            let nonce = random_bytes::<32>()?;
+            return self.seal_with(write, &nonce, earlier, deliveries).await;
+        };
+
+        // The other envelopes stay, so their nonce must not depend on a forgettable value.
+        let of_id = sha256(&[id.as_bytes()]).0;
+        if write.is_erasable {
+            deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
+            return self.seal_with(write, &of_id, earlier, deliveries).await;
+        }
+        if !write.forgettable.is_empty() {
+            let sealed = self.seal_with(write, &of_id, earlier, Deliveries::default());
+            match sealed.await {
+                // Release 0.4 has derived the nonce of such a write from the whole operation.
+                Err(ConfidentialError::Client(ClientError::Conflict)) if earlier.is_some() => {}
+                sealed => return sealed,
             }
         }
 
-        let sealed = self.seal_like(&write.operation, &nonce, earlier, &mut deliveries);
-        let mut sealed = sealed.await?;
+        let of_operation = [of_id, sha256(&[operation]).0].concat();
+        self.seal_with(write, &of_operation, earlier, deliveries)
+            .await
+    }
+
+    async fn seal_with(
+        &self,
+        write: &Write<'_>,
+        nonce: &[u8],
+        earlier: Option<&Earlier>,
+        mut deliveries: Deliveries,
+    ) -> Result<(Bytes, Deliveries), ConfidentialError> {
+        let sealed = self.seal_like(&write.operation, nonce, earlier, &mut deliveries);
+        let mut sealed = Box::pin(sealed).await?;
         if write.forgettable.is_empty() {
             sealed = deliveries.sized(sealed);
         }
