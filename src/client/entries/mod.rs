@@ -36,6 +36,8 @@ mod listing;
 mod operations;
 mod read;
 mod reader;
+#[cfg(feature = "confidential")]
+mod resumable;
 mod source;
 mod write;
 mod writer;
@@ -61,6 +63,9 @@ pub use self::read::EntryProof;
 #[doc(hidden)]
 pub use self::reader::StoredForm;
 use self::reader::{Fetching, Reader};
+#[cfg(feature = "confidential")]
+#[doc(hidden)]
+pub use self::resumable::Placement;
 use self::source::Origin;
 #[doc(hidden)]
 pub use self::source::{SaltedValue, Source};

@@ -147,7 +147,7 @@ impl Writer {
 
 #[cfg(feature = "confidential")]
 impl Writer {
-    fn keyring(&self) -> Result<&Keyring, Error> {
+    pub(super) fn keyring(&self) -> Result<&Keyring, Error> {
         if let Some(keyring) = self.keyring.get() {
             return Ok(keyring);
         }
