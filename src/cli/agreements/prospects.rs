@@ -17,7 +17,7 @@ use crate::cli::reads::scan::Scan;
 use crate::cli::target::Targets;
 use crate::cli::terminal;
 use crate::client::Options;
-use crate::client::confidential::is_private;
+use crate::client::entries::StoredForm;
 use crate::committee::Height;
 use crate::crypto::{PublicKey, SecretKey};
 
@@ -87,9 +87,12 @@ impl Prospects {
             )));
         }
 
-        let changes = agreement.transaction.changes.iter();
-        for (key, value) in changes.filter(|(key, _)| is_private(key)) {
-            let Some(sealed) = value.as_deref().and_then(sealed_epoch) else {
+        for (key, value) in &agreement.transaction.changes {
+            let value = value.as_deref().unwrap_or_default();
+            if StoredForm::of(key, value) == StoredForm::Plain {
+                continue;
+            }
+            let Some(sealed) = sealed_epoch(value) else {
                 continue;
             };
 

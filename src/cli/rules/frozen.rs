@@ -14,8 +14,9 @@ use super::super::failure::Failure;
 use super::super::output::say;
 use super::super::reads::source::ReadSource;
 use super::super::terminal;
-use crate::application::records::{Entry, LIMIT_MAX, Mode, Query, Range, Space, digest_in};
+use crate::application::records::{Entry, LIMIT_MAX, Mode, Query, Range, Space};
 use crate::client::Page;
+use crate::client::entries::StoredForm;
 
 /// The entries that are tried unless the user asks for all, so that a change is not held up.
 const ENTRIES_MAX: usize = 10_000;
@@ -79,7 +80,9 @@ impl Rewrite {
 }
 
 fn stored<'a>(key: &[u8], value: Option<&'a [u8]>) -> Stored<'a> {
-    let is_hidden = |value| key.starts_with(PRIVATE.as_bytes()) || digest_in(value).is_some();
+    let is_hidden = |value| {
+        key.starts_with(PRIVATE.as_bytes()) || StoredForm::of(key, value) == StoredForm::Digest
+    };
     if value.is_some_and(is_hidden) {
         Stored::Hidden
     } else {

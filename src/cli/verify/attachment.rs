@@ -11,11 +11,12 @@ use bytes::Bytes;
 use super::proof::DISTRUST;
 use super::{Found, Report};
 use crate::api::Encoding;
-use crate::application::records::{TABLES, digest_in, stand_in};
+use crate::application::records::{TABLES, stand_in};
 use crate::blocks::proof::Proof;
 use crate::cli::error_probability;
 use crate::cli::failure::Failure;
 use crate::cli::target::Targets;
+use crate::client::entries::StoredForm;
 use crate::tables::{LargeRow, ROW_BYTES_MAX};
 
 const OPENING: &str = "{\n";
@@ -62,7 +63,7 @@ pub(super) fn detach(file: &mut impl BufRead, start: &mut Vec<u8>) -> io::Result
 
 /// Returns what `attachment` says that the value `held` of `key` stands for, and what that is.
 fn open(key: &[u8], held: &[u8], attachment: &[u8]) -> Option<(Bytes, &'static str)> {
-    if digest_in(held).is_some() {
+    if StoredForm::of(key, held) == StoredForm::Digest {
         let (salt, value) = attachment.split_first_chunk()?;
         let is_true = stand_in(key, salt, value) == held;
         return is_true.then(|| (Bytes::copy_from_slice(value), "forgettable value"));

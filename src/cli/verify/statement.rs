@@ -5,11 +5,12 @@
 //! transaction's block. The proof of a query has the names and times that the application stored.
 
 use super::terms;
-use crate::application::records::{Answer, Entry, Query, digest_in};
+use crate::application::records::{Answer, Entry, Query};
 use crate::blocks::proof::Proved;
 use crate::blocks::{Genesis, Header, Step, time};
 use crate::cli::records::show;
 use crate::cli::terminal;
+use crate::client::entries::StoredForm;
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 
@@ -207,13 +208,14 @@ pub(super) fn name(name: &str) -> String {
 }
 
 fn described(value: &[u8]) -> String {
-    match digest_in(value) {
-        Some(_) => format!(
-            "the value {}, which has the form of a forgettable value's salted digest",
-            quoted(value)
-        ),
-        None => format!("the value {}", quoted(value)),
+    let shown = quoted(value);
+    // The remark is about the form of the value alone, whichever key has it.
+    if StoredForm::of(&[], value) == StoredForm::Digest {
+        return format!(
+            "the value {shown}, which has the form of a forgettable value's salted digest"
+        );
     }
+    format!("the value {shown}")
 }
 
 /// Formats a key or a value so that it cannot pass for a part of the sentence.
