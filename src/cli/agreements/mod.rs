@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::propose::propose;
-pub(super) use self::propose::{Proposer, announce, proposal};
+pub(super) use self::propose::{Proposer, announce};
 use self::prospects::Prospects;
 use super::args::Common;
 use super::confidential::survey;
@@ -335,10 +335,13 @@ fn concerns(agreement: &Agreement, who: &Who) -> bool {
     all.any(|other| who.overlaps(other))
 }
 
+/// The advice for a proposal that cannot be encoded.
+pub(super) const PROPOSAL_LIMITS: &str =
+    "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
+
 fn encode(operation: &Operation) -> Result<Bytes, Failure> {
-    let next = "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
     let bytes = operation.to_bytes().map(Bytes::from);
-    bytes.map_err(|why| Failure::usage(why, next))
+    bytes.map_err(|why| Failure::usage(why, PROPOSAL_LIMITS))
 }
 
 async fn client_of(common: &Common, reader: &Reader, signing: &Signing) -> Result<Client, Failure> {

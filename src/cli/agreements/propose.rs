@@ -41,11 +41,7 @@ pub(super) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
 }
 
 /// Encodes the proposal of `transaction` to the parties `with`, who have `seconds` to accept it.
-pub(crate) fn proposal(
-    with: &[Who],
-    seconds: u32,
-    transaction: Transaction,
-) -> Result<Bytes, Failure> {
+fn proposal(with: &[Who], seconds: u32, transaction: Transaction) -> Result<Bytes, Failure> {
     let parties = with.iter().cloned().collect();
     encode(&Operation::Propose(Proposal::new(
         parties,

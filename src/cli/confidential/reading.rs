@@ -336,7 +336,7 @@ impl EntryReader<'_> {
     }
 
     /// Explains why a command that needs the value of `entry` cannot have it.
-    async fn no_value(&self, entry: &Entry) -> Result<Failure, Failure> {
+    pub(crate) async fn no_value(&self, entry: &Entry) -> Result<Failure, Failure> {
         if entry.content == Content::Unreadable(Unreadable::NoReader) {
             let key = entry.key.clone();
             let error = match self.confidential_prefix(&key).await? {

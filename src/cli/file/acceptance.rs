@@ -1,14 +1,12 @@
-//! Checks the documents in an agreement before a party signs it.
-//!
-//! The proposer can withhold or delete the stored bytes at any time, so a party that wants to hold
-//! what it has agreed to must save the file first.
+//! The options with which a party checks the documents in an agreement before it signs.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use consortium_documents::Document;
+use consortium_procedures::documents::Event;
+use consortium_procedures::documents::acceptance::{self, Check};
 
-use super::store;
+use super::report::printer;
 use crate::application::records::Transaction;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
@@ -31,63 +29,23 @@ pub(crate) struct DocumentCheck {
 impl DocumentCheck {
     /// Fails unless the documents in the decrypted `transaction` pass the requested checks.
     pub(crate) fn run(&self, common: &Common, transaction: &Transaction) -> Result<(), Failure> {
-        let documents = documents_in(transaction);
+        let check = match (&self.file, &self.store) {
+            (Some(path), _) => Check::File(path),
+            (None, Some(url)) => Check::Store {
+                url,
+                save: self.save.as_deref(),
+            },
+            (None, None) => Check::Nothing,
+        };
 
-        if let Some(path) = &self.file {
-            if only(&documents)?.has_content_of(&store::describe(path)?) {
-                return Ok(());
+        let mut print = printer(common);
+        let mut report = |event| {
+            if matches!(event, Event::NotChecked) {
+                warn("the agreement has a document, which --store or --file would check");
+            } else {
+                print(event);
             }
-            let what = format!("{} is not the proposed document", path.display());
-            return Err(Failure::violation(
-                what,
-                "ask the proposer for the right file",
-            ));
-        }
-
-        if self.save.is_some() {
-            only(&documents)?;
-        }
-        if self.store.is_some() {
-            // A value that only looks like a document must not pass as one that was checked.
-            let values = transaction.changes.iter().flat_map(|(_, value)| value);
-            let digests =
-                values.filter(|value| String::from_utf8_lossy(value).contains("\"sha256\""));
-            if digests.count() > documents.len() {
-                let what = "a value in the agreement has a digest, but is not a valid document";
-                return Err(Failure::refused(what, "ask for a new proposal"));
-            }
-            if documents.is_empty() {
-                warn("the agreement has no document, so nothing was fetched or checked");
-            }
-        }
-
-        for document in &documents {
-            match &self.store {
-                Some(url) => store::download(common, document, url, self.save.as_deref())?,
-                None => warn("the agreement has a document, which --store or --file would check"),
-            }
-        }
-        Ok(())
-    }
-}
-
-pub(super) fn documents_in(transaction: &Transaction) -> Vec<Document> {
-    let values = transaction.changes.iter().flat_map(|(_, value)| value);
-    values
-        .filter_map(|value| Document::from_json(value))
-        .collect()
-}
-
-pub(super) fn only(documents: &[Document]) -> Result<&Document, Failure> {
-    match documents {
-        [document] => Ok(document),
-        [] => Err(Failure::refused(
-            "the agreement has no such document",
-            "see its terms with 'agreement show', and name a reader with --as or --key",
-        )),
-        _ => Err(Failure::usage(
-            format!("the agreement has {} documents", documents.len()),
-            "save each with `consortium file get KEY --agreement ID`, and accept with only --store",
-        )),
+        };
+        Ok(acceptance::check(transaction, check, &mut report)?)
     }
 }

@@ -1,23 +1,26 @@
 //! `file get`, which reads a document's value with a proof and then fetches its bytes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_documents::Document;
+use consortium_procedures::RunError;
+use consortium_procedures::documents::get::{Get, Lookup, Transfer};
+use consortium_procedures::documents::{Error, acceptance};
 
-use super::{acceptance, print, store};
-use crate::application::records::{Moment, Version};
+use super::print;
+use super::report::printer;
+use crate::application::records::Moment;
 use crate::cli::agreements;
 use crate::cli::args::Common;
 use crate::cli::confidential::reading::{EntryReader, ReadAs};
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
-use crate::cli::packaged;
 use crate::cli::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::records::show;
-use crate::client::entries::QueryOptions;
+use crate::client::entries::{Content, Unreadable};
+use crate::committee::Height;
 use crate::crypto::Digest;
 
 #[derive(Debug, Args)]
@@ -55,97 +58,74 @@ pub(crate) struct GetArgs {
     reader: ReadAs,
 }
 
-impl GetArgs {
-    fn download(&self, common: &Common, document: &Document) -> Result<(), Failure> {
-        let Some(url) = &self.store else {
-            if document.id().is_some() && self.proof.is_none() {
-                say("note: the document's bytes were not checked, because --store was not given");
-            }
-            return Ok(());
-        };
-
-        // The store may come from the environment, and must not fail a request for a proof.
-        if document.id().is_none() && self.out.is_none() {
-            say("note: only the digest of this document was recorded, so nothing was fetched");
-            return Ok(());
-        }
-
-        store::download(common, document, url, self.out.as_deref())
-    }
-}
-
 pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
-    if let Some(id) = args.agreement {
-        let mut agreement = agreements::read(common, id, &args.reader.signing()).await?;
-        let is_chosen = |key: &Bytes| {
-            args.key
-                .as_ref()
-                .is_none_or(|given| given.as_bytes() == key)
-        };
-        agreement
-            .transaction
-            .changes
-            .retain(|(key, _)| is_chosen(key));
+    let transfer = Transfer {
+        store: args.store.as_deref(),
+        out: args.out.as_deref(),
+    };
 
-        let documents = acceptance::documents_in(&agreement.transaction);
-        let document = acceptance::only(&documents)?;
-        args.download(common, document)?;
-        return print(common, document, agreement.proposer.height);
+    if let Some(id) = args.agreement {
+        let agreement = agreements::read(common, id, &args.reader.signing()).await?;
+        let key = args.key.as_deref().map(str::as_bytes);
+        let document = acceptance::proposed(&agreement.transaction, key)?;
+
+        let get = Get::of_document(document, Height(agreement.proposer.height), transfer);
+        let found = consortium_procedures::run(get, &mut printer(common)).await?;
+        return print(common, &found.document, found.height.0);
     }
 
     let key = Bytes::from(args.key.clone().unwrap_or_default());
     let source = ReadSource::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
     let reader = args.reader.of(common, &source, &key).await?;
-    let page = reader.only(&key, args.at, QueryOptions::default()).await?;
-
-    let lacking = |what: &str| {
-        let next = next!["see what the key has held with ", on_ledger("history KEY")];
-        Failure::refused(format!("{} {what}", show::text(&key)), next)
-    };
-    let version = page
-        .answer
-        .entries
-        .first()
-        .and_then(|entry| entry.version.as_ref());
-    let Some((version, value)) =
-        version.and_then(|version| Some((version, version.value.clone()?)))
-    else {
-        return Err(lacking("has no value"));
+    let lookup = Lookup {
+        entries: &reader.entries,
+        key: key.clone(),
+        at: args.at,
+        proof: args.proof.as_deref(),
     };
 
-    let document = Document::from_json(&value).ok_or_else(|| lacking("is not a document"))?;
+    let result = match Get::of_entry(lookup, transfer, |page| source.note_state(page)).await {
+        Ok(get) => consortium_procedures::run(get, &mut printer(common)).await,
+        Err(error) => Err(error.into()),
+    };
+    let found = match result {
+        Err(RunError::Failed(error)) => return Err(explain(error, &reader, &key).await?),
+        result => result?,
+    };
 
-    args.download(common, &document)?;
-    if let Some(path) = &args.proof {
-        write_proof(path, &reader, &key, args.at, version).await?;
+    if let Some(path) = &args.proof
+        && found.reveals_secret
+    {
+        say(format!(
+            "note: anyone who has {} can read the document's name, and decrypt it from the store",
+            path.display()
+        ));
     }
-    print(common, &document, version.height)
+    print(common, &found.document, found.height.0)
 }
 
-/// Writes a proof that shows the document's value, even if the ledger has it only in a hidden form.
-async fn write_proof(
-    path: &Path,
-    reader: &EntryReader<'_>,
-    key: &Bytes,
-    at: Option<Moment>,
-    version: &Version,
-) -> Result<(), Failure> {
-    let entries = at.map_or_else(|| reader.entries.clone(), |at| reader.entries.at(at));
-    let proved = entries.prove(key).await;
-    let proved = proved.map_err(|error| reader.failure(error))?;
-    if proved.entry.version != Some(version.number) {
-        let what = "the document has just been replaced";
-        return Err(Failure::refused(what, "repeat the command"));
-    }
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other errors do not concern the entry"
+)]
+async fn explain(error: Error, reader: &EntryReader<'_>, key: &Bytes) -> Result<Failure, Failure> {
+    let lacking = |what: &str| {
+        let next = next!["see what the key has held with ", on_ledger("history KEY")];
+        Failure::refused(format!("{} {what}", show::text(key)), next)
+    };
 
-    packaged::write_file(path, proved.file)?;
-    if !proved.reveals_secret {
-        return Ok(());
-    }
-
-    say(format!(
-        "note: anyone who has {} can read the document's name, and decrypt it from the store",
-        path.display()
-    ));
-    Ok(())
+    Ok(match error {
+        Error::Absent => lacking("has no value"),
+        Error::NotDocument => lacking("is not a document"),
+        // Without the genesis file, nothing shows that the key has a confidential space.
+        Error::Unreadable(entry)
+            if entry.content == Content::Unreadable(Unreadable::NoReader)
+                && reader.source.genesis().is_none() =>
+        {
+            lacking("is not a document")
+        }
+        Error::Unreadable(entry) => reader.no_value(&entry).await?,
+        Error::Entries(error) => reader.failure(error),
+        error => error.into(),
+    })
 }

@@ -3,7 +3,7 @@
 pub(super) mod acceptance;
 mod get;
 mod put;
-pub(super) mod store;
+mod report;
 
 use clap::Subcommand;
 use consortium_documents::Document;

@@ -1,14 +1,15 @@
-//! `file put`. The pieces are uploaded first, so that no entry refers to bytes that do not exist.
+//! `file put`, which records a file or proposes it to other parties.
 
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::Args;
+use consortium_procedures::RunError;
+use consortium_procedures::documents::Error;
+use consortium_procedures::documents::put::{Outcome, Put, Request};
 
-use super::{print, store};
-use crate::api::Wait;
-use crate::application::kv;
-use crate::application::records::{Transaction, Who};
+use super::print;
+use super::report::printer;
+use crate::application::records::Who;
 use crate::cli::agreements::{self, Proposer, lifetime, party};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
@@ -16,7 +17,6 @@ use crate::cli::rejection::judge;
 use crate::cli::signing::{NearMiss, Signing};
 use crate::cli::target::Targets;
 use crate::cli::writer::Writer;
-use crate::client::Options;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
@@ -42,35 +42,20 @@ pub(crate) struct PutArgs {
     near_miss: NearMiss,
 }
 
-impl PutArgs {
-    fn operation(&self, value: &[u8]) -> Result<Bytes, Failure> {
-        if !self.with.is_empty() {
-            let put = Transaction::default().put(self.key.clone(), value.to_vec());
-            return agreements::proposal(&self.with, self.seconds, put);
-        }
-
-        let key = self.key.as_bytes();
-        let bytes = kv::Operation::Put { key, value }.to_bytes();
-        let next = "a key must have 1 to 1024 bytes";
-        bytes
-            .map(Bytes::from)
-            .map_err(|why| Failure::usage(why, next))
-    }
-}
-
 pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> {
-    // A wrong key or signer should be noticed before a long upload.
-    let trial = args.operation(b"{}")?;
+    let request = Request {
+        key: &args.key,
+        path: &args.path,
+        store: args.store.as_deref(),
+        parties: &args.with,
+        lifetime_seconds: args.seconds,
+    };
+    let trial = request.trial()?;
+
     let (targets, client) = if args.with.is_empty() {
         let targets = Targets::find(common)?;
-        let options = Options {
-            limit: targets.limit,
-            ..Options::default()
-        };
-        let client = targets.client_of(args.signing.secret(common)?, options);
-        let client = args.near_miss.apply(client.await?);
-        client.inspect(&trial).await?;
-        (targets, client)
+        let client = targets.client(args.signing.secret(common)?).await?;
+        (targets, args.near_miss.apply(client))
     } else {
         let proposer = Proposer {
             with: &args.with,
@@ -79,26 +64,18 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
         };
         proposer.connect(common, &trial).await?
     };
+
     let writer = Writer::new(&targets, &client, &args.signing);
-    writer.seal_for_dry_run(trial).await?;
-
-    let document = match &args.store {
-        Some(url) => store::upload(common, &args.path, url)?,
-        None => store::describe(&args.path)?,
+    let put = Put::new(&writer.entries, request);
+    let result = consortium_procedures::run(put, &mut printer(common)).await;
+    let Outcome {
+        document,
+        operation,
+        submitted,
+    } = match result {
+        Err(RunError::Failed(Error::Entries(error))) => return Err(writer.failure(error)),
+        result => result?,
     };
-
-    let operation = args.operation(&document.to_json())?;
-    let checked = writer.check(operation.clone()).await?;
-    let submitted = writer.submit(&checked, None, Wait::Durable);
-    let submitted = submitted.await?;
-
-    let is_rejected = submitted
-        .result
-        .as_ref()
-        .is_some_and(|result| result.code != 0);
-    if is_rejected && let Some(url) = &args.store {
-        store::remove(&document, url);
-    }
 
     if !args.with.is_empty() {
         return agreements::announce(common, &client, &args.with, &operation, &submitted).await;

@@ -1,39 +1,46 @@
 //! Prints the problems, the progress and the result of an import.
 
-use consortium_sheets::{Entry, Error};
-use serde::Serialize;
+use std::cell::Cell;
+use std::io;
+use std::path::Path;
+
+use consortium_procedures::import::{Counts, Error, Event, PROBLEMS_MAX, Problem, Step, Verdict};
+use consortium_procedures::{RequestError, RunError};
+use consortium_sheets::Entry;
+use futures_util::FutureExt;
 use serde_json::json;
 
-use super::batches::{Mode, Row};
-use super::{ImportArgs, Plan};
+use super::ImportArgs;
 use crate::api::Encoding;
+use crate::application::kv::KEY_BYTES_MAX;
 use crate::cli::args::Common;
-use crate::cli::failure::{Exit, Failure};
+use crate::cli::dev::Signals;
+use crate::cli::failure::{Exit, Failure, SIZE_LIMIT};
+use crate::cli::outcome::{Kind, describe};
 use crate::cli::output::{Columns, Meter, Output, pairs, say};
-use crate::cli::terminal;
+use crate::cli::target::Targets;
+use crate::cli::{advice, procedure, terminal};
+use crate::client::entries;
 
-/// How many problems are printed. A mistake in an option tends to affect every row.
-const PROBLEMS_MAX: u64 = 20;
 /// Fewer rows take too little time for progress lines in a log.
 const LOGGED_ROWS_MIN: u64 = 10_000;
-
-/// How many rows have had each outcome in the current pass.
-#[derive(Default, Serialize)]
-struct Counts {
-    rows: u64,
-    created: u64,
-    replaced: u64,
-    unchanged: u64,
-    kept: u64,
-}
+/// The advice for a row whose key already exists in a space whose entries never change.
+const TAKEN: &str = "add --existing keep to skip such rows. If a killed import has left this key \
+                     without its value, write the row under another key";
 
 pub(super) struct Report<'a> {
     common: &'a Common,
     args: &'a ImportArgs,
-    mode: Mode,
+    targets: &'a Targets,
+    /// Set after a signal, or after `own_failure`.
+    is_cancelled: &'a Cell<bool>,
+    /// Why the report cannot go on, for example because its output was closed.
+    own_failure: Option<Failure>,
+    signals: Option<Signals>,
     meter: Option<Meter>,
     columns: Columns,
-    counts: Counts,
+    /// The number of written rows, once the writing has begun.
+    written: Option<u64>,
     problems: u64,
     /// The exit code for the first problem, and the last advice that was printed.
     exit: Option<Exit>,
@@ -41,27 +48,65 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(common: &'a Common, args: &'a ImportArgs) -> Self {
+    pub(super) fn new(
+        common: &'a Common,
+        args: &'a ImportArgs,
+        targets: &'a Targets,
+        is_cancelled: &'a Cell<bool>,
+    ) -> Self {
         Self {
             common,
             args,
-            mode: Mode::Try,
+            targets,
+            is_cancelled,
+            own_failure: None,
+            signals: None,
             meter: None,
             columns: Columns::default(),
-            counts: Counts::default(),
+            written: None,
             problems: 0,
             exit: None,
             advice: String::new(),
         }
     }
 
-    pub(super) fn unreadable(&self, error: &Error) -> Failure {
-        let what = format!("{}: {error}", self.args.path.display());
-        Failure::usage(what, error.problem.advice())
+    pub(super) fn show(&mut self, event: Event) {
+        if let Err(failure) = self.try_show(event) {
+            self.own_failure.get_or_insert(failure);
+            self.is_cancelled.set(true);
+        }
+        if let Some(signals) = &mut self.signals
+            && signals.any().now_or_never().is_some()
+        {
+            self.is_cancelled.set(true);
+        }
+    }
+
+    fn try_show(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::Started {
+                step,
+                rows,
+                can_lose_values,
+            } => {
+                self.start(step, rows);
+                self.signals = can_lose_values.then(Signals::listen).transpose()?;
+            }
+            Event::Compared { rows } => self.advance_to(rows),
+            Event::Problem(problem) => self.problem(self.explain_problem(problem)),
+            Event::Settled { rows, counts } => {
+                if let Some(written) = &mut self.written {
+                    *written = counts.written();
+                }
+                self.advance_to(counts.rows);
+                self.rows(rows)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the place of `entry` to `failure`.
-    pub(super) fn at_row(&self, entry: &Entry, failure: Failure) -> Failure {
+    fn at_row(&self, entry: &Entry, failure: Failure) -> Failure {
         let key = terminal::quoted(&String::from_utf8_lossy(&entry.key));
         let path = self.args.path.display();
         let line = entry.line;
@@ -72,7 +117,7 @@ impl<'a> Report<'a> {
     }
 
     /// Prints why a row cannot be imported. Advice is printed once for a series of rows.
-    pub(super) fn problem(&mut self, mut failure: Failure) {
+    fn problem(&mut self, mut failure: Failure) {
         self.problems += 1;
         self.exit.get_or_insert(failure.exit);
 
@@ -88,50 +133,52 @@ impl<'a> Report<'a> {
         failure.report(self.common);
     }
 
-    pub(super) fn repeated(&mut self, entry: &Entry, first_line: u64) {
-        let what = format!("the key is repeated from line {first_line}");
-        let next = "remove one of the rows, or choose a --key-column whose cells are all different";
-        self.problem(self.at_row(entry, Failure::usage(what, next)));
-    }
-
-    /// Returns whether the current pass should stop. A dry run shows every row.
-    pub(super) fn has_enough_problems(&self) -> bool {
-        match self.mode {
-            Mode::Try => self.problems >= PROBLEMS_MAX && !self.args.dry_run,
-            Mode::Write => self.problems > 0,
+    fn explain_problem(&self, problem: Problem) -> Failure {
+        match problem {
+            Problem::Unreadable(error) => unreadable(&self.args.path, &error),
+            Problem::LongKey(entry) => {
+                let what = format!("the key has more than {KEY_BYTES_MAX} bytes");
+                self.at_row(&entry, Failure::usage(what, "check --key-column"))
+            }
+            Problem::LongValue(entry) => {
+                let what = format!("the value of {} bytes is too long", entry.value.len());
+                let next = format!("shorten the row; {SIZE_LIMIT}");
+                self.at_row(&entry, Failure::usage(what, next))
+            }
+            Problem::Repeated { entry, first_line } => {
+                let what = format!("the key is repeated from line {first_line}");
+                let next = "remove one of the rows, or choose a --key-column whose cells are all \
+                            different";
+                self.at_row(&entry, Failure::usage(what, next))
+            }
         }
     }
 
-    pub(super) fn require_no_problems(&mut self) -> Result<(), Failure> {
-        self.meter = None;
-        let Some(exit) = self.exit else {
-            return Ok(());
+    /// Converts `error`. If the writing has begun, it adds what the user needs to continue.
+    pub(super) fn explain(&mut self, error: Error) -> Failure {
+        let exit = self.exit.unwrap_or(Exit::Refused);
+        let failure = match error {
+            Error::Problems { count, may_be_more } => {
+                let least = if may_be_more { "at least " } else { "" };
+                let plural = if count == 1 { "" } else { "s" };
+                let what = format!(
+                    "{least}{count} row{plural} cannot be imported, so nothing was written"
+                );
+                Failure::new(exit, what, "")
+            }
+            Error::RejectedAfterTrial => Failure::new(exit, error, ""),
+            Error::Cancelled => Failure::refused(error, ""),
+            Error::Temporary(error) => temporary(error),
+            Error::Batch { .. } => Failure::usage(error, "shorten the longest rows"),
+            Error::Entries(entries::Error::NeedsGenesis) => RequestError::NoGenesis.into(),
+            Error::Entries(error) => {
+                advice::of_entries(error, Some(self.targets), self.args.signing.name())
+            }
+            Error::Client(error) => error.into(),
         };
 
-        if self.mode == Mode::Write {
-            let failure = Failure::new(
-                exit,
-                "a row was rejected although it had passed the check",
-                "",
-            );
-            return Err(self.interrupted(failure));
-        }
-
-        let least = if self.has_enough_problems() {
-            "at least "
-        } else {
-            ""
-        };
-        let plural = if self.problems == 1 { "" } else { "s" };
-        let count = self.problems;
-        let what = format!("{least}{count} row{plural} cannot be imported, so nothing was written");
-        Err(Failure::new(exit, what, ""))
-    }
-
-    /// Adds to a failure in the middle of a pass what the user needs to continue.
-    pub(super) fn interrupted(&self, mut failure: Failure) -> Failure {
-        if self.mode == Mode::Write {
-            let written = self.counts.created + self.counts.replaced;
+        let mut failure = self.own_failure.take().unwrap_or(failure);
+        if let Some(written) = self.written {
             failure.what += &format!(". At least {written} rows have been written");
             if failure.exit == Exit::TimedOut || failure.next.to_string().is_empty() {
                 failure.next = "run the same command again, which writes no row twice".into();
@@ -140,8 +187,18 @@ impl<'a> Report<'a> {
         failure
     }
 
-    pub(super) fn start(&mut self, what: &'static str, total: u64) {
+    fn start(&mut self, step: Step, total: u64) {
         self.meter = None;
+        self.written = (step == Step::Write).then_some(0);
+
+        let what = match step {
+            Step::Read => return,
+            Step::Compare => "comparing",
+            // The printed rows show the progress.
+            Step::Try if self.args.dry_run => return,
+            Step::Try => "checking",
+            Step::Write => "importing",
+        };
         self.meter = if total < LOGGED_ROWS_MIN {
             Meter::on_terminal(self.common, what, total)
         } else {
@@ -149,33 +206,18 @@ impl<'a> Report<'a> {
         };
     }
 
-    pub(super) fn start_pass(&mut self, mode: Mode, total: u64) {
-        assert_eq!(self.problems, 0, "no pass starts after a row has failed");
-
-        self.mode = mode;
-        self.counts = Counts::default();
-
-        match mode {
-            // The printed rows show the progress.
-            Mode::Try if self.args.dry_run => self.meter = None,
-            Mode::Try => self.start("checking", total),
-            Mode::Write => self.start("importing", total),
-        }
-    }
-
-    pub(super) fn advance_to(&mut self, done: u64) {
+    fn advance_to(&mut self, done: u64) {
         if let Some(meter) = &mut self.meter {
             meter.set(done);
         }
     }
 
-    /// Counts the rows of a batch and reports their problems. A dry run also prints them.
-    pub(super) fn rows(&mut self, batch: Vec<Row>) -> Result<(), Failure> {
+    /// Reports the problems in a batch. A dry run also prints its rows.
+    fn rows(&mut self, batch: Vec<(Entry, Verdict)>) -> Result<(), Failure> {
         let output = Output::new(self.common);
         let mut table = Vec::new();
-        for row in batch {
-            let (verdict, problem) = self.count(&row);
-            let entry = &row.entry;
+        for (entry, verdict) in batch {
+            let (verdict, problem) = explain_verdict(verdict);
             let reason = problem.as_ref().map(|failure| &failure.what);
 
             if self.args.dry_run && output.is_json() {
@@ -194,11 +236,10 @@ impl<'a> Report<'a> {
             }
 
             if let Some(problem) = problem {
-                self.problem(self.at_row(entry, problem));
+                self.problem(self.at_row(&entry, problem));
             }
         }
 
-        self.advance_to(self.counts.rows);
         if table.is_empty() {
             return Ok(());
         }
@@ -206,47 +247,20 @@ impl<'a> Report<'a> {
         output.lines(&self.columns.format(&heads, &table))
     }
 
-    fn count(&mut self, row: &Row) -> (&'static str, Option<Failure>) {
-        let counts = &mut self.counts;
-        counts.rows += 1;
+    pub(super) fn finish(mut self, result: Result<Counts, RunError<Error>>) -> Result<(), Failure> {
+        self.meter = None;
+        let counts = result.map_err(|error| procedure::failure(error, |own| self.explain(own)))?;
 
-        let (count, verdict) = match (row.plan, &row.verdict) {
-            (Plan::Write { version: 0 }, Some(Ok(()))) => (&mut counts.created, "create"),
-            (Plan::Write { .. }, Some(Ok(()))) => (&mut counts.replaced, "replace"),
-            (Plan::Write { .. }, Some(Err(failure))) => {
-                return ("rejected", Some(Failure::clone(failure)));
-            }
-            (Plan::Write { .. }, None) => return ("not sent", None),
-            (Plan::Unchanged, _) => (&mut counts.unchanged, "unchanged"),
-            (Plan::Keep, _) => (&mut counts.kept, "keep"),
-            (Plan::Outdated, _) => {
-                let what = "the entry has a newer version than the one in the export";
-                let next = "remove the row from the file, or export again and repeat your edit";
-                return ("conflict", Some(Failure::refused(what, next)));
-            }
-            (Plan::Conflict, _) => {
-                let what = "the key has another value, or was deleted";
-                let next =
-                    "add --existing keep to skip such rows, or --existing replace to write them";
-                return ("conflict", Some(Failure::refused(what, next)));
-            }
-        };
-
-        *count += 1;
-        (verdict, None)
-    }
-
-    pub(super) fn finish(self) -> Result<(), Failure> {
         if self.args.dry_run {
-            let writes = self.counts.created + self.counts.replaced;
-            let rows = self.counts.rows;
+            let writes = counts.written();
+            let rows = counts.rows;
             say(format!(
                 "note: nothing was written. The import would write {writes} of {rows} rows"
             ));
             return Ok(());
         }
 
-        Output::new(self.common).document(&self.counts, |counts| {
+        Output::new(self.common).document(&counts, |counts| {
             pairs(&[
                 ("rows", counts.rows.to_string()),
                 ("created", counts.created.to_string()),
@@ -256,4 +270,49 @@ impl<'a> Report<'a> {
             ])
         })
     }
+}
+
+/// Returns the word for `verdict`, and the failure if it keeps the row from being imported.
+fn explain_verdict(verdict: Verdict) -> (&'static str, Option<Failure>) {
+    match verdict {
+        Verdict::Create => ("create", None),
+        Verdict::Replace => ("replace", None),
+        Verdict::Unchanged => ("unchanged", None),
+        Verdict::Keep => ("keep", None),
+        Verdict::NotSent => ("not sent", None),
+        Verdict::Outdated => {
+            let what = "the entry has a newer version than the one in the export";
+            let next = "remove the row from the file, or export again and repeat your edit";
+            ("conflict", Some(Failure::refused(what, next)))
+        }
+        Verdict::Conflict => {
+            let what = "the key has another value, or was deleted";
+            let next = "add --existing keep to skip such rows, or --existing replace to write them";
+            ("conflict", Some(Failure::refused(what, next)))
+        }
+        Verdict::Rejected {
+            rejection,
+            is_taken,
+        } => {
+            let what = describe(Kind::Transact, &rejection.outcome);
+            let mut failure = Failure::from(*rejection);
+            failure.what = what;
+            if is_taken {
+                failure.next = TAKEN.into();
+            }
+            ("rejected", Some(failure))
+        }
+    }
+}
+
+pub(super) fn unreadable(path: &Path, error: &consortium_sheets::Error) -> Failure {
+    let what = format!("{}: {error}", path.display());
+    Failure::usage(what, error.problem.advice())
+}
+
+pub(super) fn temporary(error: io::Error) -> Failure {
+    Failure::refused(
+        Error::Temporary(error),
+        "set TMPDIR to a directory with room for several times the size of the file",
+    )
 }

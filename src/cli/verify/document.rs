@@ -4,12 +4,12 @@ use std::path::Path;
 
 use bytes::Bytes;
 use consortium_documents::Document;
+use consortium_procedures::documents::describe;
 
 use super::statement::quoted;
 use super::{Found, Report};
 use crate::application::records::{AgreementState, Answer};
 use crate::cli::failure::Failure;
-use crate::cli::file::store::describe;
 use crate::cli::operation_words::KeyUse;
 
 /// A value that a proof shows to have been written.

@@ -30,8 +30,10 @@
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
 pub mod address;
+pub mod documents;
 pub mod handover;
 pub mod identity;
+pub mod import;
 pub mod join;
 pub mod ledger;
 pub mod members;

@@ -2,6 +2,7 @@
 
 mod driver;
 mod ledger;
+mod spaces;
 
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -15,6 +16,7 @@ use consortium_membership::Status;
 
 pub(crate) use self::driver::interrupted;
 pub(crate) use self::ledger::TestLedger;
+pub(crate) use self::spaces::{FORGETTABLE, Owner, PLAIN, SPACES};
 use crate::handover::Handover;
 use crate::ledger::Ledger;
 

@@ -8,17 +8,16 @@ use std::cell::Cell;
 use std::future::ready;
 
 use bytes::Bytes;
+use consortium_api::{Outcome, Wait};
+use consortium_application::records::{Code, Condition, Operation, Transaction};
 use consortium_sheets::{Entry, Spooled};
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 
-use super::report::Report;
-use super::{Existing, Import, Plan, Rows, bytes_in_operation, temporary};
-use crate::api::{Outcome, Wait};
-use crate::application::records::{Code, Condition, Operation, Transaction};
-use crate::cli::dev::Signals;
-use crate::cli::failure::Failure;
-use crate::cli::outcome::{Kind, describe};
-use crate::cli::rejection::rejection;
+use super::plan::Plan;
+use super::rows::{Rows, plain_bytes};
+use super::{Counts, Error, Event, Existing, Importer, State, Step, Verdict};
+use crate::procedure::Reporter;
+use crate::rejection::Rejection;
 
 /// Half of the scattered changes that the bound on one operation's work allows.
 const BATCH_ROWS_MAX: usize = 128;
@@ -26,71 +25,63 @@ const BATCH_ROWS_MAX: usize = 128;
 /// would exceed the pages that one block may touch, and be postponed.
 const TRIALS_MAX: usize = 16;
 const WRITES_MAX: usize = 32;
-/// A value that is both confidential and forgettable is lost if the command stops between its write
-/// and its upload. Only as many are written at once as the client can upload.
-const ERASABLE_ROWS_MAX: usize = 8;
+/// Some values are lost if the process ends between their write and their upload. Only as many of
+/// those are written at once as the client can upload.
+const LOSABLE_ROWS_MAX: usize = 8;
 /// How often the keys of one batch are read again while other writers keep changing them.
 const REFRESHES_MAX: usize = 3;
-/// The advice for a row whose key already exists in a space whose entries never change.
-const TAKEN: &str = "add --existing keep to skip such rows. If a killed import has left this key \
-                     without its value, write the row under another key";
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    Try,
-    Write,
-}
 
 /// A row, and what has become of it in the current pass.
-pub(super) struct Row {
+struct Row {
     offset: u64,
-    pub(super) entry: Entry,
-    pub(super) plan: Plan,
-    /// The verdict on its write, if that was sent.
-    pub(super) verdict: Option<Result<(), Box<Failure>>>,
+    entry: Entry,
+    plan: Plan,
+    /// The result of its write, if that was sent.
+    result: Option<Result<(), Box<Rejection>>>,
 }
 
-impl Import<'_> {
+impl Importer<'_> {
     /// Tries or writes all rows, and reports each of them.
     pub(super) async fn pass(
         &self,
         rows: &Rows,
-        mode: Mode,
-        report: &mut Report<'_>,
-    ) -> Result<(), Failure> {
-        let (rows_max, batches_max) = match mode {
-            _ if rows.is_erasable => (1, ERASABLE_ROWS_MAX),
-            Mode::Try => (BATCH_ROWS_MAX, TRIALS_MAX),
-            Mode::Write => (BATCH_ROWS_MAX, WRITES_MAX),
+        step: Step,
+        state: &mut State,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error> {
+        let (rows_max, batches_max) = if rows.can_lose_values {
+            (1, LOSABLE_ROWS_MAX)
+        } else if step == Step::Write {
+            (BATCH_ROWS_MAX, WRITES_MAX)
+        } else {
+            (BATCH_ROWS_MAX, TRIALS_MAX)
         };
 
         // After a failure, the batches under way still finish, so that their values are uploaded.
         let is_stopped = Cell::new(false);
-        let mut failure = None;
         let mut results = stream::iter(self.batches(rows, rows_max))
-            .take_while(|_| ready(!is_stopped.get()))
-            .map(async |batch| self.settle(rows, batch?, mode).await)
+            .take_while(|_| ready(!is_stopped.get() && !self.is_cancelled.get()))
+            .map(async |batch| self.settle(rows, batch?, step).await)
             .buffered(batches_max);
-        report.start_pass(mode, rows.count);
 
-        // The same applies to a signal, if the next run could not finish those uploads.
-        let must_finish = rows.is_erasable && mode == Mode::Write;
-        let mut signals = must_finish.then(Signals::listen).transpose()?;
-
+        let mut failure = None;
+        state.counts = Counts::default();
         while let Some(batch) = results.next().await {
-            if let Err(error) = batch.and_then(|batch| report.rows(batch)) {
-                failure.get_or_insert(error);
+            match batch {
+                Ok(batch) => {
+                    let rows = Vec::from_iter(batch.into_iter().map(Row::into_verdict));
+                    rows.iter().for_each(|(_, verdict)| state.count(verdict));
+                    let counts = state.counts;
+                    report(Event::Settled { rows, counts });
+                }
+                Err(error) => failure = failure.or(Some(error)),
             }
-            if let Some(signals) = &mut signals
-                && signals.any().now_or_never().is_some()
-            {
-                failure.get_or_insert(Failure::refused("the import was interrupted", ""));
-            }
-            is_stopped.set(failure.is_some() || report.has_enough_problems());
+            is_stopped.set(failure.is_some() || state.has_enough_problems(step));
         }
 
         match failure {
-            Some(failure) => Err(report.interrupted(failure)),
+            Some(error) => Err(error),
+            None if self.is_cancelled.get() => Err(Error::Cancelled),
             None => Ok(()),
         }
     }
@@ -99,7 +90,7 @@ impl Import<'_> {
         &self,
         rows: &Rows,
         rows_max: usize,
-    ) -> impl Iterator<Item = Result<Vec<Row>, Failure>> {
+    ) -> impl Iterator<Item = Result<Vec<Row>, Error>> {
         let mut spooled = rows.spool.iter().peekable();
         // A short forgettable value is replaced with a longer digest, so half is kept free.
         let bytes_max = self.operation_bytes_max / 2;
@@ -110,12 +101,12 @@ impl Import<'_> {
             while let Some(next) = spooled.next_if(|next| {
                 bytes += next
                     .as_ref()
-                    .map_or(0, |row| bytes_in_operation(&row.entry));
+                    .map_or(0, |row| plain_bytes(&row.entry) + rows.overhead_bytes);
                 batch.is_empty() || batch.len() < rows_max && bytes <= bytes_max
             }) {
                 match next {
                     Ok(spooled) => batch.push(Row::of(spooled)),
-                    Err(error) => return Some(Err(temporary(error))),
+                    Err(error) => return Some(Err(error.into())),
                 }
             }
 
@@ -128,8 +119,8 @@ impl Import<'_> {
         &self,
         rows: &Rows,
         mut batch: Vec<Row>,
-        mode: Mode,
-    ) -> Result<Vec<Row>, Failure> {
+        step: Step,
+    ) -> Result<Vec<Row>, Error> {
         let mut ranges = Vec::from_iter(Some(0..batch.len()));
         let mut refreshes = 0;
         while let Some(range) = ranges.pop() {
@@ -137,8 +128,8 @@ impl Import<'_> {
             let Some(operation) = operation_of(part)? else {
                 continue;
             };
-            let Some(outcome) = self.rejection_of(&operation, mode).await? else {
-                part.iter_mut().for_each(|row| row.verdict = Some(Ok(())));
+            let Some(outcome) = self.rejection_of(&operation, step).await? else {
+                part.iter_mut().for_each(|row| row.result = Some(Ok(())));
                 continue;
             };
 
@@ -147,22 +138,15 @@ impl Import<'_> {
                 refreshes += 1;
                 ranges.push(range);
             } else if let [row] = part {
-                let is_taken = outcome.code == Code::Fixed as u16
-                    && matches!(row.plan, Plan::Write { version: 1.. });
-                if is_taken && self.args.existing == Existing::Keep {
+                if is_taken(row.plan, &outcome) && self.options.existing == Existing::Keep {
                     row.plan = Plan::Keep;
-                    let marked = rows.spool.mark(row.offset, row.plan.to_mark());
-                    marked.map_err(temporary)?;
+                    rows.spool.mark(row.offset, row.plan.to_mark())?;
                     continue;
                 }
 
-                let mut failure = rejection(&self.client, &operation, &outcome).await;
-                failure.what = describe(Kind::Transact, &outcome);
-                if is_taken {
-                    failure.next = TAKEN.into();
-                }
-                row.verdict = Some(Err(Box::new(failure)));
-                if mode == Mode::Write {
+                let rejection = Rejection::of(&self.client, &operation, &outcome).await;
+                row.result = Some(Err(Box::new(rejection)));
+                if step == Step::Write {
                     break;
                 }
             } else {
@@ -175,7 +159,7 @@ impl Import<'_> {
     }
 
     /// Plans the rows again from the keys' current versions, and returns whether a plan changed.
-    async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Failure> {
+    async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Error> {
         let mut has_changed = false;
         for row in part
             .iter_mut()
@@ -184,27 +168,22 @@ impl Import<'_> {
             let plan = self.current_plan(&row.entry).await?;
             has_changed |= row.plan != plan;
             row.plan = plan;
-            let marked = rows.spool.mark(row.offset, plan.to_mark());
-            marked.map_err(temporary)?;
+            rows.spool.mark(row.offset, plan.to_mark())?;
         }
 
         Ok(has_changed)
     }
 
     /// Tries or submits `operation`, and returns its result unless it has succeeded.
-    async fn rejection_of(
-        &self,
-        operation: &Bytes,
-        mode: Mode,
-    ) -> Result<Option<Outcome>, Failure> {
+    async fn rejection_of(&self, operation: &Bytes, step: Step) -> Result<Option<Outcome>, Error> {
         let client = self.client.without_lookups();
-        let result = if mode == Mode::Try {
-            let sealed = self.writer.seal_for_dry_run(operation.clone()).await?;
+        let result = if step == Step::Try {
+            let sealed = self.entries.seal_for_dry_run(operation.clone()).await?;
             Some(client.dry_run(&sealed).await?.result)
         } else {
-            let checked = self.writer.check(operation.clone()).await?;
+            let checked = self.entries.check(operation.clone()).await?;
             let checked = checked.with_repeatable_salts();
-            self.writer
+            self.entries
                 .submit(&checked, None, Wait::Durable)
                 .await?
                 .result
@@ -220,13 +199,35 @@ impl Row {
             offset: spooled.offset,
             entry: spooled.entry,
             plan: Plan::from_mark(spooled.mark),
-            verdict: None,
+            result: None,
         }
+    }
+
+    fn into_verdict(self) -> (Entry, Verdict) {
+        let verdict = match (self.plan, self.result) {
+            (Plan::Write { version: 0 }, Some(Ok(()))) => Verdict::Create,
+            (Plan::Write { .. }, Some(Ok(()))) => Verdict::Replace,
+            (Plan::Write { .. }, Some(Err(rejection))) => Verdict::Rejected {
+                is_taken: is_taken(self.plan, &rejection.outcome),
+                rejection,
+            },
+            (Plan::Write { .. }, None) => Verdict::NotSent,
+            (Plan::Unchanged, _) => Verdict::Unchanged,
+            (Plan::Keep, _) => Verdict::Keep,
+            (Plan::Outdated, _) => Verdict::Outdated,
+            (Plan::Conflict, _) => Verdict::Conflict,
+        };
+        (self.entry, verdict)
     }
 }
 
+/// Returns whether a write was rejected because its key exists, and the space allows no change.
+fn is_taken(plan: Plan, outcome: &Outcome) -> bool {
+    outcome.code == Code::Fixed as u16 && matches!(plan, Plan::Write { version: 1.. })
+}
+
 /// Returns the transaction for those of `rows` that must be written, if there are any.
-fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Failure> {
+fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Error> {
     let mut transaction = Transaction::default();
     for Row { entry, plan, .. } in rows {
         if let Plan::Write { version } = *plan {
@@ -242,6 +243,8 @@ fn operation_of(rows: &[Row]) -> Result<Option<Bytes>, Failure> {
     }
 
     let bytes = Operation::Transact(transaction).to_bytes();
-    let bytes = bytes.map_err(|why| Failure::usage(why, "shorten the longest rows"))?;
+    let bytes = bytes.map_err(|why| Error::Batch {
+        reason: why.to_string(),
+    })?;
     Ok(Some(bytes.into()))
 }

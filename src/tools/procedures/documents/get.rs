@@ -1,0 +1,211 @@
+//! Reads a document's value with a proof, fetches and checks its bytes, and saves a proof of it.
+
+use std::convert::Infallible;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::{Moment, Query};
+use consortium_client::Page;
+use consortium_client::entries::{Content, Entries, QueryOptions, Unreadable};
+use consortium_committee::Height;
+use consortium_documents::Document;
+
+use super::{Error, Event, store};
+use crate::procedure::{History, Next, Procedure, Reporter};
+use crate::rights::as_owner;
+
+/// Where the bytes come from, and where they go.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Transfer<'a> {
+    /// The directory or object store that has the bytes.
+    pub store: Option<&'a str>,
+    /// The file to save. Without it, the bytes are only checked.
+    pub out: Option<&'a Path>,
+}
+
+/// The entry that holds a document.
+#[derive(Clone, Debug)]
+pub struct Lookup<'a> {
+    pub entries: &'a Entries,
+    pub key: Bytes,
+    pub at: Option<Moment>,
+    /// The file for a proof, which shows the value even if the ledger has it only in a hidden form.
+    pub proof: Option<&'a Path>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Download,
+    /// Reports that there are bytes, but no store in which to check them.
+    SkipUnchecked,
+    /// Reports that there is a store, but no bytes were uploaded.
+    SkipUnstored,
+    SaveProof,
+}
+
+#[derive(Clone)]
+pub struct Outcome {
+    pub document: Document,
+    /// The height of the block that has recorded or proposed the document.
+    pub height: Height,
+    /// Whether a proof was saved that shows a confidential or forgettable value.
+    pub reveals_secret: bool,
+}
+
+/// The document, and what the user has asked for.
+pub struct State {
+    pub(super) found: Outcome,
+    pub(super) has_store: bool,
+    pub(super) wants_file: bool,
+    pub(super) wants_proof: bool,
+}
+
+pub(super) fn next_step(
+    state: &State,
+    history: &History<Step, Infallible>,
+) -> Next<Step, Infallible, Outcome> {
+    let is_stored = state.found.document.id().is_some();
+    let mut steps = Vec::new();
+
+    if state.has_store && (is_stored || state.wants_file) {
+        steps.push(Step::Download);
+    } else if state.has_store {
+        // The store may come from the environment, and must not fail a request for a proof.
+        steps.push(Step::SkipUnstored);
+    } else if is_stored && !state.wants_proof {
+        steps.push(Step::SkipUnchecked);
+    }
+    if state.wants_proof {
+        steps.push(Step::SaveProof);
+    }
+
+    match steps.into_iter().find(|step| !history.has_taken(step)) {
+        Some(step) => Next::Step(step),
+        None => Next::Done(state.found.clone()),
+    }
+}
+
+/// The fetching of one document.
+pub struct Get<'a> {
+    transfer: Transfer<'a>,
+    found: Outcome,
+    /// The entry and the version that was read, unless the document is only proposed.
+    entry: Option<(Lookup<'a>, Option<u64>)>,
+}
+
+impl<'a> Get<'a> {
+    /// Reads the document in an entry. It is read only once, so that all steps concern one version.
+    /// `on_page` gets the page that it comes from, whose state may be out of date.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other content is not a value either"
+    )]
+    pub async fn of_entry(
+        lookup: Lookup<'a>,
+        transfer: Transfer<'a>,
+        on_page: impl FnOnce(&Page),
+    ) -> Result<Self, Error> {
+        let query = Query::Get(lookup.key.clone(), lookup.at);
+        let listing = lookup.entries.query(query, QueryOptions::default()).await?;
+        on_page(listing.page());
+
+        let entry = listing.page_entries().first().ok_or(Error::Absent)?;
+        let document = match &entry.content {
+            Content::Value(value) => Document::from_json(value).ok_or(Error::NotDocument)?,
+            Content::Absent | Content::Unreadable(Unreadable::NotRetained) => {
+                return Err(Error::Absent);
+            }
+            _ => return Err(Error::Unreadable(Box::new(entry.clone()))),
+        };
+
+        Ok(Self {
+            entry: Some((lookup, entry.version)),
+            ..Self::of_document(document, entry.height.unwrap_or_default(), transfer)
+        })
+    }
+
+    /// Takes a document that the caller has verified, such as one that was proposed at `height`.
+    pub fn of_document(document: Document, height: Height, transfer: Transfer<'a>) -> Self {
+        Self {
+            transfer,
+            found: Outcome {
+                document,
+                height,
+                reveals_secret: false,
+            },
+            entry: None,
+        }
+    }
+
+    fn proof_path(&self) -> Option<&'a Path> {
+        self.entry.as_ref()?.0.proof
+    }
+
+    async fn save_proof(&mut self) -> Result<(), Error> {
+        let path = self.proof_path().expect("a proof was requested");
+        let (lookup, version) = self.entry.as_ref().expect("only an entry has a proof");
+        let entries = match lookup.at {
+            Some(moment) => lookup.entries.at(moment),
+            None => lookup.entries.clone(),
+        };
+
+        let proved = entries.prove(&lookup.key).await?;
+        if proved.entry.version != *version {
+            return Err(Error::Replaced);
+        }
+
+        let written = as_owner(path, || fs::write(path, &proved.file))?;
+        written.map_err(|source| Error::file(path, source))?;
+        self.found.reveals_secret = proved.reveals_secret;
+        Ok(())
+    }
+}
+
+impl Procedure for Get<'_> {
+    type State = State;
+    type Step = Step;
+    type Wait = Infallible;
+    type Event = Event;
+    type Outcome = Outcome;
+    type Error = Error;
+
+    async fn observe(
+        &mut self,
+        _: &History<Step, Infallible>,
+        _: Reporter<'_, Event>,
+    ) -> Result<State, Error> {
+        Ok(State {
+            found: self.found.clone(),
+            has_store: self.transfer.store.is_some(),
+            wants_file: self.transfer.out.is_some(),
+            wants_proof: self.proof_path().is_some(),
+        })
+    }
+
+    fn next_step(
+        state: &State,
+        history: &History<Step, Infallible>,
+    ) -> Result<Next<Step, Infallible, Outcome>, Error> {
+        Ok(next_step(state, history))
+    }
+
+    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
+        match step {
+            Step::Download => {
+                let url = self.transfer.store.expect("a store was named");
+                store::download(&self.found.document, url, self.transfer.out, report)?;
+            }
+            Step::SkipUnchecked => report(Event::NotChecked),
+            Step::SkipUnstored => report(Event::OnlyDigest),
+            Step::SaveProof => self.save_proof().await?,
+        }
+        Ok(())
+    }
+
+    /// Every step has had its effect when it returns.
+    fn timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+}

@@ -1,0 +1,186 @@
+//! Finds repeated keys, and decides what to do with the rows whose keys are already on the ledger.
+//!
+//! The sorted keys are merged with the ledger's verified listing, so an import into an empty space
+//! needs one request, and neither side has to fit into memory. The listing is read as it is
+//! stored, so that only the values under the file's own keys are fetched and decrypted.
+
+use bytes::Bytes;
+use consortium_application::records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
+use consortium_client::entries::{Content, StoredForm, Unreadable};
+use consortium_sheets::{Entry, Spool, is_same_value};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::plan::{Found, Plan};
+use super::rows::Rows;
+use super::{Error, Event, Existing, Importer, Problem};
+use crate::procedure::Reporter;
+
+/// The size of a page after one that had none of the file's keys.
+const PAGE_ENTRIES_MIN: usize = 16;
+/// How many forgettable values are fetched at once.
+const FETCHES_MAX: usize = 8;
+
+/// A row whose key is on the ledger.
+struct Match {
+    offset: u64,
+    stored_key: Bytes,
+    version: Version,
+}
+
+impl Importer<'_> {
+    /// Reports repeated keys, and marks each row whose key is on the ledger with its plan.
+    pub(super) async fn compare(
+        &self,
+        rows: &mut Rows,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error> {
+        let mut page = Answer::default();
+        let mut matches = Vec::new();
+        page.next = Some(Next::Key(Bytes::new()));
+        let mut previous: Option<(Vec<u8>, u64)> = None;
+
+        for (done, item) in (1..).zip(rows.keys.sorted()?) {
+            let (key, offset) = item?;
+
+            if let Some((_, first)) = previous.as_ref().filter(|(earlier, _)| *earlier == key) {
+                let first = rows.spool.get(*first)?;
+                let again = rows.spool.get(offset)?;
+                report(Event::Problem(Problem::Repeated {
+                    entry: again.entry,
+                    first_line: first.entry.line,
+                }));
+                continue;
+            }
+
+            if matches!(&page.next, Some(Next::Key(next)) if next[..] <= key[..]) {
+                let limit = (4 * matches.len()).clamp(PAGE_ENTRIES_MIN, LIMIT_MAX.into());
+                self.mark(&rows.spool, std::mem::take(&mut matches)).await?;
+                let range = Range {
+                    prefix: Bytes::copy_from_slice(&rows.stored_prefix),
+                    from: Bytes::copy_from_slice(&key),
+                    limit: limit as u16,
+                };
+                page = self.client.query(Query::List(range, None)).await?.answer;
+                report(Event::Compared { rows: done });
+            }
+
+            if let Ok(index) = page
+                .entries
+                .binary_search_by(|entry| entry.key[..].cmp(&key))
+            {
+                let entry = &mut page.entries[index];
+                matches.extend(entry.version.take().map(|version| Match {
+                    offset,
+                    stored_key: entry.key.clone(),
+                    version,
+                }));
+            }
+            previous = Some((key, offset));
+        }
+
+        self.mark(&rows.spool, matches).await
+    }
+
+    async fn mark(&self, spool: &Spool, matches: Vec<Match>) -> Result<(), Error> {
+        let mark = async |found: Match| {
+            let entry = spool.get(found.offset)?.entry;
+            let plan = self.plan(&entry, &found.stored_key, &found.version).await?;
+            Ok(spool.mark(found.offset, plan.to_mark())?)
+        };
+
+        let marked = stream::iter(matches).map(mark);
+        marked.buffer_unordered(FETCHES_MAX).try_collect().await
+    }
+
+    /// Reads one key again. Unlike a listing, this also shows that the key was deleted.
+    pub(super) async fn current_plan(&self, entry: &Entry) -> Result<Plan, Error> {
+        let stored_key = self.entries.placement(&entry.key).await?.stored_key;
+        let mut page = self
+            .client
+            .query(Query::Get(stored_key.clone(), None))
+            .await?;
+        match page.answer.entries.pop().and_then(|entry| entry.version) {
+            Some(version) => self.plan(entry, &stored_key, &version).await,
+            None => Ok(Plan::Write { version: 0 }),
+        }
+    }
+
+    async fn plan(&self, entry: &Entry, stored_key: &Bytes, now: &Version) -> Result<Plan, Error> {
+        let existing = self.options.existing;
+        let mut found = self.find(entry, stored_key, now).await?;
+
+        // An export of the current version cannot have anything that was forgotten before it.
+        let is_current = entry.exported_version == Some(now.number);
+        if found == Found::Other
+            && existing != Existing::Keep
+            && !is_current
+            && self.was_ever_forgotten(stored_key, now).await?
+        {
+            found = Found::Forgotten;
+        }
+
+        Ok(Plan::of(
+            found,
+            now.number,
+            entry.exported_version,
+            existing,
+        ))
+    }
+
+    /// Compares a row with the version `now`. If an earlier run has stopped between writing that
+    /// version and uploading its value, this uploads it.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other content is not the row's value"
+    )]
+    async fn find(&self, entry: &Entry, stored_key: &Bytes, now: &Version) -> Result<Found, Error> {
+        let is_dry_run = self.options.is_dry_run;
+        let opened = self
+            .entries
+            .open_resuming(stored_key, now, &entry.value, is_dry_run);
+
+        Ok(match opened.await? {
+            Content::Value(value) if is_same_value(&entry.value, &value) => Found::Same,
+            Content::Forgotten => Found::Forgotten,
+            Content::Unreadable(Unreadable::Undelivered)
+                if now.client == self.client.public()
+                    && self.entries.placement(&entry.key).await?.can_lose_value =>
+            {
+                Found::Lost
+            }
+            _ => Found::Other,
+        })
+    }
+
+    /// Returns whether a version before `now` was forgotten.
+    async fn was_ever_forgotten(&self, stored_key: &[u8], now: &Version) -> Result<bool, Error> {
+        let is_ordinary = |version: &Version| {
+            version
+                .value
+                .as_ref()
+                .is_some_and(|value| StoredForm::of(stored_key, value) != StoredForm::Digest)
+        };
+
+        let history = Query::History {
+            key: Bytes::copy_from_slice(stored_key),
+            from: None,
+            limit: LIMIT_MAX,
+        };
+        let mut next = (now.number > 1 && !is_ordinary(now)).then_some(history);
+        while let Some(query) = next {
+            let answer = self.client.query(query.clone()).await?.answer;
+            let mut versions = answer
+                .entries
+                .iter()
+                .filter_map(|entry| entry.version.as_ref());
+            if let Some(decisive) =
+                versions.find(|version| version.is_forgotten || is_ordinary(version))
+            {
+                return Ok(decisive.is_forgotten);
+            }
+            next = query.after(&answer);
+        }
+
+        Ok(false)
+    }
+}

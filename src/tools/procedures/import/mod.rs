@@ -1,0 +1,317 @@
+//! Writes one entry for each row of a file. See `docs/use/export.md`.
+//!
+//! An import reads the file into a temporary spool (`rows`), compares the sorted keys with the
+//! ledger (`compare`), has the members try every write, and only then writes (`batches`). It saves
+//! nothing between runs, because the ledger itself shows which rows an interrupted run has written.
+//! [`Entries`] stores each value as its space requires.
+//!
+//! Invariants:
+//! - No write is signed unless every row has passed the checks. Enforced by `next_step`. Tested by
+//!   `nothing_is_written_unless_every_row_passes`.
+//! - Each write is conditional on the key's version, so it cannot take effect twice, even if an
+//!   earlier run's transaction is still under way. Enforced by `operation_of`. Tested by
+//!   `an_interrupted_import_writes_each_row_once_in_every_kind_of_space`.
+
+mod batches;
+mod compare;
+mod plan;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::fs::File;
+use std::io;
+use std::time::Duration;
+
+use consortium_blocks::Parameters;
+use consortium_client::entries::{self, Entries};
+use consortium_client::{Client, ClientError, Keystore};
+use consortium_sheets::{Entry, Reader};
+
+use self::rows::Rows;
+use crate::ledger::Ledger;
+use crate::procedure::{History, Next, Procedure, Reporter};
+use crate::rejection::Rejection;
+
+/// The number of problems after which the trial stops, because a mistake in an option tends to
+/// affect every row.
+pub const PROBLEMS_MAX: u64 = 20;
+
+/// What to do if a key has another value, or was deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Existing {
+    #[default]
+    Stop,
+    Keep,
+    Replace,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    pub existing: Existing,
+    /// Tries every row, and writes nothing.
+    pub is_dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Read,
+    /// Also finishes the uploads of an interrupted run.
+    Compare,
+    Try,
+    Write,
+}
+
+/// What the steps of this run have found.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct State {
+    is_dry_run: bool,
+    problems: u64,
+    counts: Counts,
+}
+
+/// How many rows have had each verdict in the latest trial or writing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Counts {
+    pub rows: u64,
+    pub created: u64,
+    pub replaced: u64,
+    pub unchanged: u64,
+    pub kept: u64,
+}
+
+/// What has become of a row, or would become of it.
+#[derive(Debug)]
+pub enum Verdict {
+    Create,
+    Replace,
+    Unchanged,
+    Keep,
+    /// An earlier row of its batch was rejected.
+    NotSent,
+    /// The key has another value, and the user has not said what to do.
+    Conflict,
+    /// The key has another value, which is newer than the export that the row comes from.
+    Outdated,
+    /// `is_taken` says that the key already exists in a space whose entries never change.
+    Rejected {
+        rejection: Box<Rejection>,
+        is_taken: bool,
+    },
+}
+
+/// Why a row cannot even be tried.
+#[derive(Debug)]
+pub enum Problem {
+    Unreadable(consortium_sheets::Error),
+    LongKey(Entry),
+    LongValue(Entry),
+    Repeated { entry: Entry, first_line: u64 },
+}
+
+#[derive(Debug)]
+pub enum Event {
+    /// A step begins to work through `rows` rows. If it `can_lose_values`, the process should not
+    /// end abruptly, but cancel the import and let it finish the writes under way.
+    Started {
+        step: Step,
+        rows: u64,
+        can_lose_values: bool,
+    },
+    Compared {
+        rows: u64,
+    },
+    Problem(Problem),
+    /// The verdicts on the next rows of the file, and the counts that include them.
+    Settled {
+        rows: Vec<(Entry, Verdict)>,
+        counts: Counts,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Each problem has been reported as an event. If `may_be_more`, some rows may be unchecked.
+    #[error("{count} rows cannot be imported, so nothing was written")]
+    Problems { count: u64, may_be_more: bool },
+    #[error("a row was rejected although it had passed the check")]
+    RejectedAfterTrial,
+    #[error("the import was interrupted")]
+    Cancelled,
+    #[error("cannot use a temporary file: {0}")]
+    Temporary(#[from] io::Error),
+    /// The rows of a batch do not make a valid transaction.
+    #[error("{reason}")]
+    Batch { reason: String },
+    #[error(transparent)]
+    Entries(#[from] entries::Error),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+impl Counts {
+    pub fn written(&self) -> u64 {
+        self.created + self.replaced
+    }
+}
+
+impl State {
+    fn count(&mut self, verdict: &Verdict) {
+        self.counts.rows += 1;
+        match verdict {
+            Verdict::Create => self.counts.created += 1,
+            Verdict::Replace => self.counts.replaced += 1,
+            Verdict::Unchanged => self.counts.unchanged += 1,
+            Verdict::Keep => self.counts.kept += 1,
+            Verdict::NotSent => {}
+            Verdict::Conflict | Verdict::Outdated | Verdict::Rejected { .. } => self.problems += 1,
+        }
+    }
+
+    /// Returns whether `step` should stop early. A dry run shows every row.
+    fn has_enough_problems(&self, step: Step) -> bool {
+        if step == Step::Write {
+            return self.problems > 0;
+        }
+        self.problems >= PROBLEMS_MAX && !self.is_dry_run
+    }
+}
+
+fn next_step(
+    state: &State,
+    history: &History<Step, Infallible>,
+) -> Result<Next<Step, Infallible, Counts>, Error> {
+    if state.problems > 0 && history.has_taken(&Step::Write) {
+        return Err(Error::RejectedAfterTrial);
+    }
+    if state.problems > 0 {
+        return Err(Error::Problems {
+            count: state.problems,
+            may_be_more: state.has_enough_problems(Step::Try),
+        });
+    }
+
+    let mut steps = [Step::Read, Step::Compare, Step::Try, Step::Write].into_iter();
+    Ok(match steps.find(|step| !history.has_taken(step)) {
+        Some(Step::Write) if state.is_dry_run => Next::Done(state.counts),
+        Some(step) => Next::Step(step),
+        None => Next::Done(state.counts),
+    })
+}
+
+/// The connection to the ledger, and the options that apply to every row.
+struct Importer<'a> {
+    client: Client,
+    entries: Entries,
+    options: Options,
+    operation_bytes_max: usize,
+    is_cancelled: &'a Cell<bool>,
+}
+
+/// The import of one file.
+pub struct Import<'a> {
+    importer: Importer<'a>,
+    reader: Reader<File>,
+    rows: Rows,
+    state: State,
+    timeout: Duration,
+}
+
+impl<'a> Import<'a> {
+    /// Prepares the import of the rows in `reader`, which `client` signs.
+    ///
+    /// Once `is_cancelled` is set, no further batch is begun, and the run fails as soon as those
+    /// under way are complete.
+    pub fn new(
+        ledger: &Ledger,
+        client: Client,
+        keystore: Option<Keystore>,
+        reader: Reader<File>,
+        options: Options,
+        is_cancelled: &'a Cell<bool>,
+    ) -> Result<Self, Error> {
+        // Each batch is checked before it is passed on, so signing need not check it again.
+        let mut entries = client.without_lookups().entries();
+        if let Some(keystore) = keystore {
+            entries = entries.with_keystore(keystore);
+        }
+
+        let bytes_max = match &ledger.genesis {
+            Some(genesis) => genesis.parameters.transaction_bytes_max,
+            None => Parameters::default().transaction_bytes_max,
+        };
+        Ok(Self {
+            importer: Importer {
+                client,
+                entries,
+                options,
+                operation_bytes_max: bytes_max as usize,
+                is_cancelled,
+            },
+            reader,
+            rows: Rows::new()?,
+            state: State {
+                is_dry_run: options.is_dry_run,
+                ..State::default()
+            },
+            timeout: ledger.limit,
+        })
+    }
+}
+
+impl Procedure for Import<'_> {
+    type State = State;
+    type Step = Step;
+    type Wait = Infallible;
+    type Event = Event;
+    type Outcome = Counts;
+    type Error = Error;
+
+    async fn observe(
+        &mut self,
+        _: &History<Step, Infallible>,
+        _: Reporter<'_, Event>,
+    ) -> Result<State, Error> {
+        Ok(self.state)
+    }
+
+    fn next_step(
+        state: &State,
+        history: &History<Step, Infallible>,
+    ) -> Result<Next<Step, Infallible, Counts>, Error> {
+        next_step(state, history)
+    }
+
+    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
+        let importer = &self.importer;
+        let rows = &mut self.rows;
+        let state = &mut self.state;
+        assert_eq!(state.problems, 0, "no step starts after a row has failed");
+
+        if *step != Step::Read {
+            report(Event::Started {
+                step: *step,
+                rows: rows.count,
+                can_lose_values: rows.can_lose_values && *step == Step::Write,
+            });
+        }
+
+        let mut counted = |event: Event| {
+            if matches!(event, Event::Problem(_)) {
+                state.problems += 1;
+            }
+            report(event);
+        };
+        match step {
+            Step::Read => importer.read(&mut self.reader, rows, &mut counted).await,
+            Step::Compare => importer.compare(rows, &mut counted).await,
+            Step::Try | Step::Write => importer.pass(rows, *step, state, report).await,
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.timeout
+    }
+}

@@ -1,0 +1,70 @@
+//! Decides what to do with a row, given what its key holds.
+
+use super::Existing;
+
+/// How a key's newest version relates to a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Found {
+    Same,
+    Other,
+    /// This version or an earlier one was erased.
+    Forgotten,
+    /// The importer's key has written this version, but its value was lost before the upload.
+    Lost,
+}
+
+/// The action that the import takes for a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Plan {
+    /// Write it, if the key still has this version. A key that was never written has version 0.
+    Write { version: u64 },
+    /// The key already has the row's value.
+    Unchanged,
+    /// The key has another value that must stay, or its value was forgotten.
+    Keep,
+    /// The key has another value, and the user has not said what to do.
+    Conflict,
+    /// The key has another value, which is newer than the export that the row comes from.
+    Outdated,
+}
+
+impl Plan {
+    /// These are stored in the spool as the highest numbers, which no version reaches.
+    const WITHOUT_VERSION: [Self; 4] =
+        [Self::Unchanged, Self::Keep, Self::Conflict, Self::Outdated];
+
+    /// Returns the plan for a row whose key has `version`. If the row comes from an export,
+    /// `exported` is the version that the key had then.
+    pub(super) fn of(
+        found: Found,
+        version: u64,
+        exported: Option<u64>,
+        existing: Existing,
+    ) -> Self {
+        let is_newer = exported.is_some_and(|exported| version > exported);
+        match (found, existing) {
+            (Found::Same, _) => Self::Unchanged,
+            // An old file must not bring back what somebody has had erased.
+            (Found::Forgotten, _) | (Found::Other, Existing::Keep) => Self::Keep,
+            (Found::Other, _) if is_newer => Self::Outdated,
+            (Found::Lost, _) | (Found::Other, Existing::Replace) => Self::Write { version },
+            (Found::Other, Existing::Stop) => Self::Conflict,
+        }
+    }
+
+    pub(super) fn to_mark(self) -> u64 {
+        match self {
+            Self::Write { version } => version,
+            Self::Unchanged => u64::MAX,
+            Self::Keep => u64::MAX - 1,
+            Self::Conflict => u64::MAX - 2,
+            Self::Outdated => u64::MAX - 3,
+        }
+    }
+
+    pub(super) fn from_mark(mark: u64) -> Self {
+        let mut others = Self::WITHOUT_VERSION.into_iter();
+        let found = others.find(|plan| plan.to_mark() == mark);
+        found.unwrap_or(Self::Write { version: mark })
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads a file into temporary files, so that its size is not limited by memory.
+
+use std::fs::File;
+use std::io;
+
+use consortium_application::kv::KEY_BYTES_MAX;
+use consortium_sheets::{Entry, Reader, Sorter, Spool};
+
+use super::{Error, Event, Importer, Problem};
+use crate::procedure::Reporter;
+
+/// What a row adds to an operation besides its key and value.
+const ROW_BYTES: usize = 32;
+
+/// The valid rows of the file.
+pub(super) struct Rows {
+    pub(super) spool: Spool,
+    /// The stored key of each row, with its offset in the spool.
+    pub(super) keys: Sorter,
+    pub(super) count: u64,
+    /// The prefix that all keys share in the form in which the ledger stores them.
+    pub(super) stored_prefix: Vec<u8>,
+    /// The most that encryption adds to any row.
+    pub(super) overhead_bytes: usize,
+    /// Whether some row has a value whose upload no later run could finish.
+    pub(super) can_lose_values: bool,
+}
+
+impl Rows {
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self {
+            spool: Spool::new()?,
+            keys: Sorter::new()?,
+            count: 0,
+            stored_prefix: Vec::new(),
+            overhead_bytes: 0,
+            can_lose_values: false,
+        })
+    }
+
+    fn push(&mut self, entry: &Entry, stored_key: Vec<u8>) -> io::Result<()> {
+        if self.count == 0 {
+            self.stored_prefix.clone_from(&stored_key);
+        }
+        let pairs = self.stored_prefix.iter().zip(&stored_key);
+        let shared = pairs.take_while(|(one, other)| one == other).count();
+        self.stored_prefix.truncate(shared);
+
+        let offset = self.spool.push(entry)?;
+        self.count += 1;
+        self.keys.push(stored_key, offset)
+    }
+}
+
+impl Importer<'_> {
+    /// Adds the valid rows of `reader` to `rows`, and reports the others.
+    pub(super) async fn read(
+        &self,
+        reader: &mut Reader<File>,
+        rows: &mut Rows,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error> {
+        for entry in reader {
+            let entry = match entry {
+                Ok(entry) => entry,
+                Err(error) => {
+                    report(Event::Problem(Problem::Unreadable(error)));
+                    continue;
+                }
+            };
+            if entry.key.len() > KEY_BYTES_MAX {
+                report(Event::Problem(Problem::LongKey(entry)));
+                continue;
+            }
+
+            let placement = self.entries.placement(&entry.key).await?;
+            if plain_bytes(&entry) + placement.overhead_bytes > self.operation_bytes_max {
+                report(Event::Problem(Problem::LongValue(entry)));
+                continue;
+            }
+
+            rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
+            rows.can_lose_values |= placement.can_lose_value;
+            rows.push(&entry, placement.stored_key.into())?;
+        }
+
+        Ok(rows.spool.flush()?)
+    }
+}
+
+/// Returns an upper bound on the bytes of the condition and the change for `entry`, before any
+/// encryption.
+pub(super) fn plain_bytes(entry: &Entry) -> usize {
+    ROW_BYTES + 2 * entry.key.len() + entry.value.len()
+}
