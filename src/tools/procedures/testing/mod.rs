@@ -2,6 +2,7 @@
 
 mod driver;
 mod ledger;
+mod owner;
 pub(crate) mod spaces;
 
 use std::fmt::Debug;
@@ -14,6 +15,7 @@ use consortium_membership::Status;
 
 pub(crate) use self::driver::interrupted;
 pub(crate) use self::ledger::TestLedger;
+pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};
 
 /// The height of every sample [`list`].
 pub(crate) const HEIGHT: Height = Height(7);
