@@ -11,6 +11,7 @@ import { bytes, hex, startsWith, unhex } from "./bytes.js";
 import { ReadingSecret } from "./confidential.js";
 import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
 import { need } from "./errors.js";
+import { searchEntries } from "./key-search.js";
 import { transact } from "./operations.js";
 import { changed } from "./pins.js";
 import { Signatures } from "./signatures.js";
@@ -107,32 +108,43 @@ export class Keyring {
    * @param {Uint8Array} key @param {boolean} [isPrefix]
    */
   async find(key, isPrefix = false) {
+    const wasKnown = Boolean(this.cached(key));
+    const { view, isListed } = await this.place(key, isPrefix);
+    if (view || isListed || (this.#ledger.verifier.hasOlderData && !wasKnown)) return view;
+    throw noSpace(key);
+  }
+
+  /**
+   * Like `find`, but a key without a space is not an error. Only its first `publicBytes` may then
+   * be sent. `isListed` says that the list of spaces was enough to place it.
+   * @param {Uint8Array} key @param {boolean} isPrefix
+   * @returns {Promise<{view: View | null, publicBytes: number, isListed: boolean}>}
+   */
+  async place(key, isPrefix) {
+    const listed = { publicBytes: key.length, isListed: true };
     const known = this.cached(key)?.space;
     const again = known && !known.isRemoved && (await this.load(known.prefix, known.epoch));
-    if (again && !again.space.isRemoved) return again;
+    if (again && !again.space.isRemoved) return { ...listed, view: again };
     const base = memberPrefix(key);
-    let [isPublic, isConfirmed] = [isPrefix && key.length <= base.length, true];
+    let isPublic = isPrefix && key.length <= base.length;
     const query = { prefix: base, limit: PAGE_SPACES };
     /** @type {Uint8Array | null} */
     let from = bytes("");
     while (from) {
       const page = await this.#ledger.page({ name: "spaces", ...query, from });
       const covering = page.spaces.find(({ prefix }) => startsWith(key, prefix));
-      if (covering) return this.load(covering.prefix, 0);
+      if (covering) return { ...listed, view: await this.load(covering.prefix, 0) };
       isPublic ||= isPrefix && page.spaces.some(({ prefix }) => startsWith(prefix, key));
       isPublic ||= isPrefix && page.next instanceof Uint8Array && startsWith(page.next, key);
-      isConfirmed &&= this.#isConfirmed(page);
       from = resume(key, page.next);
     }
-    if (isPublic) return null;
-    // The entries of a removed space stay readable. An old state would deny the space and so get
-    // a part of the name, which is why only a confirmed one leads here.
-    for (let end = base.length; isConfirmed && end > 0; end = key.indexOf(SLASH, end) + 1) {
-      const removed = await this.load(key.subarray(0, end), 0);
-      if (removed) return removed;
-    }
-    if (this.#ledger.verifier.hasOlderData && !known) return null;
-    throw noSpace(key);
+    if (isPublic) return { ...listed, view: null };
+
+    // The entries of a removed space stay readable. If it has none, only a prefix that is public
+    // already can lead to it.
+    const found = await searchEntries(this.#ledger, key, base, (stored) => this.load(stored, 0));
+    const view = found.view ?? (await this.load(known?.prefix ?? base, 0));
+    return { ...found, view, isListed: false };
   }
 
   /**
