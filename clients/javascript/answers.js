@@ -52,6 +52,7 @@ import { readVersion, wasThereAt } from "./records.js";
  * @property {Uint8Array} prefix
  * @property {Stamp} closedBy
  * @property {"sealing" | "copying" | "dropping" | "closed"} phase
+ * @property {boolean} forgettable
  * @property {{member: string, location: string | null}[]} copies
  */
 /**
@@ -270,7 +271,7 @@ function readClosing(prefix, body) {
   const [phase, closedBy] = [PHASES[reader.uint(8)], readStamp(reader)];
   need(phase, "a closing has an unknown phase");
   reader.part(8); // The account that pays.
-  reader.flag(); // Whether the values are forgettable.
+  const forgettable = reader.flag();
   reader.take((reader.flag() ? 32 : 0) + 24); // The content digest, and three counters.
   reader.take(reader.flag() ? 8 : 0); // The start of the waiting time.
   const copies = reader.list(16, () => {
@@ -279,7 +280,7 @@ function readClosing(prefix, body) {
     return { member, location: reader.text(8) || null };
   });
   // The rest says how far the members' work has come.
-  return { prefix, closedBy, phase, copies };
+  return { prefix, closedBy, phase, forgettable, copies };
 }
 
 /** @param {Uint8Array} body @returns {AnnouncedKey} */

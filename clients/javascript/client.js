@@ -12,6 +12,7 @@ import { followChanges } from "./changes.js";
 import { closingOf, endOf, isClosed } from "./closed.js";
 import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
+import { entriesOf } from "./entry-calls.js";
 import { NotHeld } from "./erasable.js";
 import { LedgerError, need, printable } from "./errors.js";
 import { follow } from "./events.js";
@@ -72,6 +73,7 @@ export class Client {
   #opener;
   #sealer;
   #puts;
+  #entries;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
   constructor(members, verifier, key, pins = new Map(), allowNearMiss = false, grouping) {
@@ -89,6 +91,8 @@ export class Client {
       ownKey: () => this.#ownKey(),
       page: (query) => this.#page(query),
       pages: (query, skipsClosed) => this.#pages(query, skipsClosed),
+      storedValue: (key) => this.#storedValue(key),
+      isWanted: (key, digest) => this.#isWanted(key, digest),
       agreed: (question) => this.#agreed(question),
       newestBlock: async () => (await this.get("\0")).certified,
       events: (following) => this.#events(following),
@@ -125,6 +129,7 @@ export class Client {
     this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
     this.agreements = new Agreements(ledger, this.#sealer, this.#opener, this.#keyring);
     this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
+    this.#entries = entriesOf(ledger, this.#keyring, this.#opener, this.#sealer, this.confidential);
   }
 
   /**
@@ -175,6 +180,12 @@ export class Client {
     const key = this.#ownKey();
     const said = statement("client", this.verifier.genesis.chain, [part(member), part(name)]);
     return `${key.public}:${hex(await key.sign(said))}`;
+  }
+
+  /** Returns the calls that write and read entries in every kind of space. */
+  entries(...surplus) {
+    checkNoSurplus("entries()", surplus);
+    return this.#entries;
   }
 
   /** @param {Data} key @param {Data} value @param {Once} [once] */
@@ -631,16 +642,19 @@ export class Client {
         if (!canLookBack || (error.code !== "pruned" && !isClosed(error))) throw error;
         return this.#page(lookingBack(next, first));
       });
-    yield page;
-    while (page.next !== null) {
-      const next = /** @type {Query} */ ({ ...page.query, from: page.next });
-      page = await resume(next).catch(async (error) => {
+    // One closed prefix can begin exactly where another one ends.
+    const skipping = (/** @type {Query} */ next) =>
+      resume(next).catch(async (error) => {
         if (!skipsClosed) throw error;
         const { closing } = await closingOf((it) => this.#page(it), next, error);
         const from = endOf(closing);
         if (!from) throw error;
-        return { ...(await resume({ ...next, from })), closed: [closing] };
+        const after = await skipping({ ...next, from });
+        return { ...after, closed: [closing, ...(after.closed ?? [])] };
       });
+    yield page;
+    while (page.next !== null) {
+      page = await skipping(/** @type {Query} */ ({ ...page.query, from: page.next }));
       const entries = [...page.entries, ...page.differences.map(({ after }) => after)];
       if (page.certified.height > first.height && entries.some((it) => it?.state === "not_kept")) {
         const message = `the state at height ${first.height} is no longer retained`;

@@ -4,6 +4,7 @@
 import { AccessError } from "./access.js";
 import { bytes, compare, join, startsWith } from "./bytes.js";
 import { LedgerError } from "./errors.js";
+import { isRefusal } from "./members.js";
 
 /** @import { Closing } from "./answers.js" */
 /** @import { ProvedPage } from "./proofs.js" */
@@ -23,20 +24,39 @@ function firstKey(/** @type {Query} */ query) {
 }
 
 /**
- * Returns the closing in which `query` starts and the time of its proof, or throws `error`.
+ * Returns the closing in which `query` starts and the state that proves it, or throws `error`.
  * @param {(query: Query) => Promise<ProvedPage>} read @param {Query} query @param {unknown} error
  */
 export async function closingOf(read, query, error) {
   const key = firstKey(query);
   if (!isClosed(error) || !key) throw error;
-  const range = { prefix: key.subarray(0, KEY_BYTES_MAX), from: bytes(""), limit: 1 };
-  const page = await read({ name: "closings", ...range }).catch((other) => {
+  const found = await readClosing(read, key).catch((other) => {
     throw other instanceof AccessError ? error : other;
   });
-  const [closing] = page.closings ?? [];
+  if (!found) throw error;
+  return found;
+}
+
+/**
+ * Returns the closing that contains `key`, if the members have begun to drop its keys. A ledger
+ * that cannot be asked about closings counts as having none.
+ * @param {(query: Query) => Promise<ProvedPage>} read @param {Uint8Array} key
+ */
+export async function closingAt(read, key) {
+  const found = await readClosing(read, key).catch((error) => {
+    if (!(error instanceof AccessError) && !isRefusal(error)) throw error;
+  });
+  return found?.closing ?? null;
+}
+
+/** @param {(query: Query) => Promise<ProvedPage>} read @param {Uint8Array} key */
+async function readClosing(read, key) {
+  const range = { prefix: key.subarray(0, KEY_BYTES_MAX), from: bytes(""), limit: 1 };
+  const { closings, certified } = await read({ name: "closings", ...range });
+  const [closing] = closings ?? [];
   const isDropped = closing?.phase === "dropping" || closing?.phase === "closed";
-  if (isDropped && startsWith(key, closing.prefix)) return { closing, time: page.certified.time };
-  throw error;
+  if (!isDropped || !startsWith(key, closing.prefix)) return null;
+  return { closing, time: certified.time, sequence: certified.sequence };
 }
 
 /** Returns the first key after all those of `closing`, or null. @param {Closing} closing */

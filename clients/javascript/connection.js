@@ -16,6 +16,10 @@
  * @property {() => Key} ownKey Throws if the client has no key.
  * @property {(query: Query) => Promise<ProvedPage>} page
  * @property {(query: Query, skipsClosed?: boolean) => AsyncGenerator<ProvedPage>} pages
+ * @property {(key: Uint8Array) => Promise<{value: Uint8Array | null, certified: {height: number} |
+ *   null, proof: string | null, stale?: string}>} storedValue Also works with a narrow token.
+ * @property {(key: Uint8Array, digest: Uint8Array) => Promise<boolean>} isWanted Returns whether
+ *   the members still need the value behind a salted digest.
  * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed
  * @property {() => Promise<{sequence: number, height: number, time: string} | null>} newestBlock
  * @property {(following: Following) => AsyncGenerator<Event>} events

@@ -8,7 +8,7 @@
 import { bytes, hex, join, same, unhex } from "./bytes.js";
 import { ConfidentialError, ENVELOPE_SALT, shown, standInOf } from "./disclosure.js";
 import { need } from "./errors.js";
-import { fetchValue, handOver } from "./forgettable.js";
+import { fetchSalted, fetchValue, handOver } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { randomBytes } from "./key.js";
 import { pause } from "./members.js";
@@ -16,6 +16,7 @@ import { digestIn, readOperation, SIZE_CLASSES_KIB, standIn, transact } from "./
 import { fileOf } from "./pins.js";
 
 /** @import { Connection } from "./connection.js" */
+/** @import { Ask } from "./members.js" */
 /** @import { Pins } from "./pins.js" */
 
 /** The start of the names under which nonces are kept. */
@@ -51,10 +52,18 @@ export const sealedStandIn = (key, envelope, epoch) =>
  * @param {Uint8Array} sealed @param {number} longestBytes
  */
 export function sized(sealed, longestBytes) {
-  const kib = longestBytes > 0 && SIZE_CLASSES_KIB.find((it) => longestBytes <= it * 1024);
-  const [name, steps] = kib ? [readOperation(sealed)?.name, stepsOf(sealed)] : [];
-  if (!name || !steps || steps.if.length + steps.do.length >= KEYS_MAX) return sealed;
-  if (steps.do.some(({ value }) => value && digestIn(value))) return sealed;
+  const hasStandIn = stepsOf(sealed)?.do.some(({ value }) => value && digestIn(value));
+  return longestBytes > 0 && !hasStandIn ? withSizeClass(sealed, longestBytes) : sealed;
+}
+
+/**
+ * Declares the size class of a write's forgettable values, if they have one. This needs format 4.
+ * @param {Uint8Array} operation @param {number} longestBytes
+ */
+export function withSizeClass(operation, longestBytes) {
+  const kib = SIZE_CLASSES_KIB.find((it) => longestBytes <= it * 1024);
+  const [name, steps] = kib ? [readOperation(operation)?.name, stepsOf(operation)] : [];
+  if (!name || !steps || steps.if.length + steps.do.length >= KEYS_MAX) return operation;
   const declaration = { key: `_size/${kib}k${name === "transact" ? "" : "/kv"}`, value: null };
   return transact(/** @type {any} */ ({ if: [...steps.if, declaration], do: steps.do }));
 }
@@ -100,18 +109,29 @@ export class Fetcher {
    * Returns the envelope behind the stand-in `held`, and waits briefly if it is missing.
    * @param {Uint8Array} key @param {Uint8Array} held
    */
-  async fetch(key, held) {
-    const [stored, start] = [standInOf(held) ?? held, performance.now()];
+  fetch(key, held) {
+    const stored = standInOf(held) ?? held;
+    return this.#patiently(key, async (ask) => {
+      const envelope = await fetchValue(ask, key, stored);
+      need(same(standIn(key, ENVELOPE_SALT, envelope), stored), "the envelope has another salt");
+      return envelope;
+    });
+  }
+
+  /**
+   * Like `fetch`, for a value that is not confidential. It also returns the salt.
+   * @param {Uint8Array} key @param {Uint8Array} held
+   */
+  fetchSalted(key, held) {
+    return this.#patiently(key, (ask) => fetchSalted(ask, key, held));
+  }
+
+  /** @template T @param {Uint8Array} key @param {(ask: Ask) => Promise<T>} attempt */
+  async #patiently(key, attempt) {
+    const start = performance.now();
     for (; ; await pause(PAUSE_MS)) {
       try {
-        return await this.#ledger.members.any(async (ask) => {
-          const envelope = await fetchValue(ask, key, stored);
-          need(
-            same(standIn(key, ENVELOPE_SALT, envelope), stored),
-            "the envelope has another salt",
-          );
-          return envelope;
-        });
+        return await this.#ledger.members.any(attempt);
       } catch (error) {
         const { code } = /** @type {{code: string}} */ (error);
         if (!["forgotten", "not_found", "absent"].includes(code)) throw error;

@@ -18,9 +18,12 @@ import { hasKeys } from "./operations.js";
 
 const POSITION = /^(\d{1,15})(?:\.(\d{1,9})(r?)@([0-9a-f]{8}))?$/;
 
-/** @param {Connection} ledger @param {Opener} opener @param {FeedOptions} options */
-export function feed(ledger, opener, { from = 0, prefix = "", signal }) {
-  const follower = new Follower(ledger, opener, Uint8Array.from(bytes(prefix)), from);
+/**
+ * @param {Connection} ledger @param {Opener} opener @param {FeedOptions} options
+ * @param {boolean} [showsStored] Adds `storedValue`, which is the value before it was decrypted.
+ */
+export function feed(ledger, opener, { from = 0, prefix = "", signal }, showsStored = false) {
+  const follower = new Follower(ledger, opener, Uint8Array.from(bytes(prefix)), from, showsStored);
   const get = () => follower.position;
   return /** @type {Feed} */ (Object.defineProperty(follower.follow(signal), "position", { get }));
 }
@@ -29,6 +32,7 @@ class Follower {
   #ledger;
   #opener;
   #prefix;
+  #showsStored;
   /** The start of the chain id, because a restored ledger numbers its transactions from 0 again. */
   #chain;
   /**
@@ -41,14 +45,15 @@ class Follower {
 
   /**
    * @param {Connection} ledger @param {Opener} opener @param {Uint8Array} prefix
-   * @param {number | string} from
+   * @param {number | string} from @param {boolean} showsStored
    */
-  constructor(ledger, opener, prefix, from) {
+  constructor(ledger, opener, prefix, from, showsStored) {
     const { application, chain } = ledger.verifier.genesis;
     if (!hasKeys(application)) throw new TypeError("only records and kv have a feed of changes");
     this.#ledger = ledger;
     this.#opener = opener;
     this.#prefix = prefix;
+    this.#showsStored = showsStored;
     this.#chain = chain.slice(0, 8);
     const found = POSITION.exec(String(from).trim());
     if (!found) throw new RangeError("from must be a sequence number, or the position of a change");
@@ -106,7 +111,8 @@ class Follower {
       const change = stored.cause
         ? { ...stored, height: Math.max(stored.height, this.#removalsHeight) }
         : index >= before.index && (await this.#select(stored));
-      if (change) ready.push({ change, index: index + 1 });
+      const shown = this.#showsStored && { storedValue: stored.value };
+      if (change) ready.push({ change: { ...change, ...shown }, index: index + 1 });
     }
     for (const item of ready) {
       const isLast = item === ready.at(-1);

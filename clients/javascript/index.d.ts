@@ -312,7 +312,7 @@ export interface ProvedPage extends Proved {
   /** Members have not verified them. A subject is a signing key or the id of a space. */
   signatures?: { subject: string; signer: string; signature: Uint8Array }[];
   closings?: Closing[];
-  /** With `skipClosed`: the closed prefix just before this page. Its keys still exist. */
+  /** With `skipClosed`: the closed prefixes just before this page. Their keys still exist. */
   closed?: Closing[];
 }
 
@@ -322,6 +322,7 @@ export interface Closing {
   closedBy: Stamp;
   /** Members have all entries in the first two phases. */
   phase: "sealing" | "copying" | "dropping" | "closed";
+  forgettable: boolean;
   /** The members that have agreed, each with the location of its copy if it has one. */
   copies: { member: string; location: string | null }[];
 }
@@ -616,6 +617,114 @@ export interface Confidential {
   disclose(key: Data, options?: { version?: number }): Promise<ProvedDisclosure>;
 }
 
+// --- Entries ---
+
+/** What a key holds. A `value` is never ciphertext or a salted digest. */
+export type Content = "value" | "absent" | "forgotten" | "unreadable" | "closed" | "withheld";
+
+/**
+ * A key with its content. The facts about its write are null if no write is known, and also with
+ * the application `kv` or a token that may read only a prefix.
+ */
+export interface PlainEntry {
+  /** The key as its writer gave it, or the stored key if that is a name that does not open. */
+  readonly key: Uint8Array;
+  /** The key as the ledger stores it, which differs in a space that hides names. */
+  readonly storedKey: Uint8Array;
+  /** In a listing, one `closed` entry stands for all keys that begin with its key. */
+  readonly content: Content;
+  /** Why the content is `unreadable`. */
+  readonly problem: string | null;
+  /** The number for a condition, or 0 if the key was never written. A follower gets null. */
+  readonly version: number | null;
+  readonly height: number | null;
+  /** The time of the write's block, in microseconds since the Unix epoch. */
+  readonly timeUs: number | null;
+  /** The key that signed the write, which is the proposer's if an agreement made it. */
+  readonly client: string | null;
+  /** The names of all who signed the write. A key without a name is not listed. */
+  readonly signers: string[];
+  /** If the read may be out of date, a message that gives its age. */
+  readonly stale: string | null;
+  /** Returns null if the key is absent. Other content without a value is thrown as the `code`. */
+  value(): Uint8Array | null;
+  /** Like `value`, and throws the code `not_text` unless the value is UTF-8. */
+  text(): string | null;
+  /** Like `text`, and throws `not_json` unless it is JSON whose integers are within 2^53. */
+  json(): any;
+}
+
+/** Tells a follower to drop the keys under `prefix` from its copy, and to list them again. */
+export class Reload {
+  constructor(prefix: Uint8Array);
+  readonly prefix: Uint8Array;
+}
+
+/** A write that has succeeded and is durable. */
+export interface Written {
+  /** It is null if an earlier attempt with the same id succeeded, and its result is pruned. */
+  height: number | null;
+  /** The transaction with its proof. It is null in the same case. */
+  proved: ProvedTransaction | null;
+  /** Whether `forget` could not check that a closed key exists, because no member serves it. */
+  isKeyUnchecked: boolean;
+}
+
+/** Entries from one state of the ledger, which are fetched while you iterate. */
+export interface Listing extends AsyncGenerator<PlainEntry> {
+  /** Where `follow` continues. It throws until the iteration has begun. */
+  readonly position: string;
+}
+
+export interface Follower extends AsyncGenerator<PlainEntry | Reload> {
+  /** The position after the last change that was returned. Save it with your copy. */
+  readonly position: string;
+}
+
+export interface FollowOptions {
+  /**
+   * Fetches forgettable values too. `forget` cannot reach your copy, so you must erase every value
+   * that you have kept of a key that becomes `forgotten`, or is under the prefix of a `Reload`.
+   */
+  reveal?: boolean;
+  /** Ends the iteration after the current transaction. */
+  signal?: AbortSignal;
+}
+
+export interface EntryProof {
+  entry: PlainEntry;
+  /** The text of a file for `consortium verify --proof`. It contains the plain value. */
+  file: string;
+  /** Whether that value is confidential or forgettable, so that the file must be protected. */
+  revealsSecret: boolean;
+}
+
+/** Takes and returns plain keys and values, and encrypts, salts and uploads as each space needs. */
+export interface Entries {
+  write(key: Data, value: Data, options?: WriteOptions): Promise<Written>;
+  /** Throws `TypeError` for what JSON would drop or change, such as `undefined` or a `Date`. */
+  writeJson(key: Data, value: unknown, options?: WriteOptions): Promise<Written>;
+  /** Removes the value, and keeps the history. Throws the code `absent` if there is no value. */
+  delete(key: Data, options?: WriteOptions): Promise<Written>;
+  /** Erases all past and current values of a key in a forgettable space (owner only). */
+  forget(key: Data, options?: WriteOptions): Promise<Written>;
+  /** Makes all changes, in any kinds of space, or throws `unmet` if a condition is false. */
+  transact(transaction: Transaction, options?: WriteOptions): Promise<Written>;
+  read(key: Data): Promise<PlainEntry>;
+  /** Yields the entries under `prefix` that are not absent. Only hidden names are not sorted. */
+  list(prefix: Data): Listing;
+  /** Yields the retained versions of `key`, newest first. A deletion is `absent`. */
+  history(key: Data): Listing;
+  /** Yields the changes under `prefix`. A forgettable value is `withheld` without `reveal`. */
+  follow(prefix: Data, position: string | number, options?: FollowOptions): Follower;
+  /** Proves the value of `key`, or that it is absent or forgotten. */
+  prove(key: Data): Promise<EntryProof>;
+  /** Returns entries whose `read`, `list`, `history` and `prove` show a past height or time. */
+  at(moment: When): Entries;
+  /** Returns entries whose reads give `withheld` instead of fetching a forgettable value. */
+  withholding(): Entries;
+}
+
 // --- The client ---
 
 /** Writes to a ledger, reads from it and follows its events, and verifies every response. */
@@ -629,6 +738,8 @@ export class Client {
   readonly agreements: Agreements;
   readonly confidential: Confidential;
 
+  /** Returns the calls that write and read entries in every kind of space. */
+  entries(): Entries;
   /** Returns the text that `member` needs for `consortium client add NAME TEXT`. */
   consent(member: string, name: string): Promise<string>;
   put(key: Data, value: Data, options?: WriteOptions): Promise<ProvedTransaction>;

@@ -5,6 +5,7 @@ export { hex, text, unhex } from "./bytes.js";
 export { Client } from "./client.js";
 export { Credentials } from "./credentials.js";
 export { ConfidentialError } from "./disclosure.js";
+export { Reload } from "./entry.js";
 export { LedgerError, printable, ProofError } from "./errors.js";
 export { Key } from "./key.js";
 export { Verifier } from "./proofs.js";

@@ -68,9 +68,9 @@ function isSizeClass({ key }) {
 /**
  * Returns the salt of `held`, or nothing if it is gone. Throws unless it can hide the given value.
  * @param {Connection} ledger @param {FirstAttempt} first @param {Uint8Array} held
- * @param {Given} given @param {boolean} isDerived
+ * @param {Pick<Given, "key" | "value">} given @param {boolean} isDerived
  */
-async function downloadSalt(ledger, first, held, { key, value }, isDerived) {
+export async function downloadSalt(ledger, first, held, { key, value }, isDerived) {
   const answers = await poll(ledger, (ask) =>
     fetchSalted(ask, key, held).catch((error) => {
       if (!isRefusal(error)) throw error;

@@ -55,6 +55,13 @@ fn it_uses_rules_agreements_and_confidential_spaces() {
 }
 
 #[test]
+fn it_uses_the_same_calls_for_entries_in_every_kind_of_space() {
+    if has_node("entries in the JavaScript client") {
+        run(&[], "clients/javascript/test/entries.js");
+    }
+}
+
+#[test]
 fn it_writes_plain_values_under_private_only_before_format_3() {
     if has_node("an upgrade in the JavaScript client") {
         run(&[], "clients/javascript/test/upgrade.js");

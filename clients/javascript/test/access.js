@@ -407,6 +407,24 @@ test("a prefix token reads the closed keys that enough members serve", async () 
   }
 });
 
+test("a prefix token writes and reads entries, also closed ones", async () => {
+  await owner.createSpace("mine/staff/", { writers: ["everybody"], forgettable: true });
+  const entries = (await connect(credentials("narrow"))).entries();
+  for (const key of ["mine/entry", "mine/staff/1"]) {
+    assert.equal((await entries.read(key)).content, "absent");
+    await entries.write(key, "1");
+    const change = { if: [{ key, value: "1" }], do: [{ key, value: "2" }] };
+    const { height } = await entries.transact(change, { id: key });
+    assert.equal((await entries.transact(change, { id: key })).height, height);
+    const { entry, revealsSecret } = await entries.prove(key);
+    assert.deepEqual([entry.text(), entry.version], ["2", null]);
+    assert.equal(revealsSecret, key === "mine/staff/1");
+  }
+  assert.equal((await entries.read("mine/old/1")).text(), "paid");
+  assert.equal((await entries.read("mine/old/2")).content, "absent");
+  await assert.rejects(entries.read("theirs/a"), { code: "forbidden" });
+});
+
 test("one member cannot mislead a prefix token", async () => {
   let old;
   const proxy = await front(async ({ url }, forward) => {

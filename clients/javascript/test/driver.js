@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
 import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } from "../index.js";
-import { printable, Verifier } from "../index.js";
+import { printable, Reload, Verifier } from "../index.js";
 import { connect, pinFiles } from "../node-tls.js";
 
 const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
@@ -21,6 +21,55 @@ function transaction(call) {
 function kindOf(error) {
   if (!EXPECTED_ERRORS.some((kind) => error instanceof kind)) throw error;
   return error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
+}
+
+function shownEntry(entry) {
+  if (entry instanceof Reload) return { key: text(entry.prefix), content: "reload", value: null };
+  const { content, version, height, signers } = entry;
+  const value = content === "value" ? entry.text() : null;
+  return { key: text(entry.key), content, value, version, height, signers };
+}
+
+async function shownEntries(entries, count = Infinity) {
+  const shown = [];
+  for await (const entry of entries) if (shown.push(shownEntry(entry)) === count) break;
+  return shown;
+}
+
+const ENTRY_CALLS = {
+  delete: async (entries, call) => void (await entries.delete(call.key, options(call))),
+  async follow(entries, { key = "", from, count, reveal }) {
+    const follower = entries.follow(key, from, { reveal, signal: AbortSignal.timeout(90000) });
+    return { entries: await shownEntries(follower, count), position: follower.position };
+  },
+  forget: async (entries, call) => void (await entries.forget(call.key, options(call))),
+  history: async (entries, { key }) => ({ entries: await shownEntries(entries.history(key)) }),
+  async list(entries, { key = "" }) {
+    const listing = entries.list(key);
+    return { entries: await shownEntries(listing), position: listing.position };
+  },
+  async prove(entries, { key }) {
+    const { entry, file, revealsSecret } = await entries.prove(key);
+    return { entry: shownEntry(entry), file, reveals_secret: revealsSecret };
+  },
+  read: async (entries, { key }) => shownEntry(await entries.read(key)),
+  read_json: async (entries, { key }) => (await entries.read(key)).json(),
+  async transact(entries, call) {
+    await entries.transact(transaction(call), options(call));
+  },
+  write: async (entries, call) => void (await entries.write(call.key, call.value, options(call))),
+  async write_json(entries, call) {
+    await entries.writeJson(call.key, call.json, options(call));
+  },
+};
+
+function perform(call) {
+  if (!call.call.startsWith("entries.")) return CALLS[call.call](call);
+
+  let entries = client.entries();
+  if ("at" in call) entries = entries.at(call.at);
+  if (call.withholding) entries = entries.withholding();
+  return ENTRY_CALLS[call.call.slice("entries.".length)](entries, call);
 }
 
 const CALLS = {
@@ -113,7 +162,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   const call = JSON.parse(line);
   let reply;
   try {
-    reply = { ok: (await CALLS[call.call](call)) ?? null };
+    reply = { ok: (await perform(call)) ?? null };
   } catch (error) {
     reply = { error: kindOf(error), message: error.message };
   }

@@ -11,6 +11,7 @@ import {
   LedgerError,
   printable,
   ProofError,
+  Reload,
   text,
   unhex,
   Verifier,
@@ -101,6 +102,22 @@ const { entry: deal } = await client.record(`${deals}17`);
 if (deal?.error instanceof ConfidentialError) console.log(deal.error.code, deal.signer);
 const { proof } = await client.confidential.disclose(`${deals}17`, { version: 1 });
 console.log(text(client.verifier.disclosure(proof).value));
+
+const entries = client.entries();
+const written = await entries.write("a", "1", { id: "write" });
+await entries.writeJson("b", { height: written.height, proof: written.proved?.proof ?? null });
+const counter = await entries.at(3).read("a");
+await entries.transact({ if: [{ key: counter.key, version: counter.version ?? 0 }], do: [] });
+await entries.delete("a");
+console.log((await entries.forget("people/1")).isKeyUnchecked, counter.json() + 1);
+const listing = entries.withholding().list("people/");
+for await (const { content, problem, timeUs } of listing) console.log(content, problem, timeUs);
+for await (const version of entries.history("a")) console.log(version.text(), version.signers);
+for await (const next of entries.follow("people/", listing.position, { reveal: true })) {
+  console.log(next instanceof Reload ? next.prefix : next.value());
+}
+const { file, revealsSecret } = await entries.prove("a");
+console.log(file.length, revealsSecret);
 
 // @ts-expect-error The client must be told which ledger to trust.
 await Client.connect({ members: "https://alice.example" });

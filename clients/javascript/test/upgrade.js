@@ -33,6 +33,19 @@ test("_private/ is ordinary until the upgrade, although a member denies that", a
   await shop.putForgettable(PERSON, "erasable");
   assert.equal(text(await shop.reveal((await shop.record(PERSON)).entry)), "erasable");
 
+  const entries = shop.entries();
+  const digest = `forgettable:${"a".repeat(64)}`;
+  for (const [name, value] of [
+    [PERSON, "replaced"],
+    ["_private/notes/2", "plain"],
+    ["alike", digest],
+  ]) {
+    await entries.write(name, value);
+    assert.equal((await entries.read(name)).text(), value);
+  }
+  assert.equal((await entries.read("_private/notes/merger")).content, "absent");
+  assert.ok(!front.seen.some(({ url }) => url.includes(hex(bytes("merger")))));
+
   const old = new Map();
   front.meddle = async (path, forward) => {
     if (path.startsWith("/v1/transactions")) return forward();
