@@ -83,13 +83,13 @@ pub use self::connect::discovery::Discovery;
 #[doc(hidden)]
 pub use self::connect::discovery::KEYS_DISABLED_CODE;
 pub use self::connect::event_stream::EventStream;
-use self::connect::link::Link;
 pub use self::connect::member_api::Api;
 #[doc(hidden)]
 pub use self::connect::member_api::{StatusDetails, Surroundings};
 pub use self::connect::members::Members;
 pub use self::connect::roots::Roots;
 pub use self::connect::transport::{Asked, HttpTransport, Transport};
+pub use self::connect::views::walk_views;
 pub use self::error::{AskError, ClientError};
 #[doc(hidden)]
 pub use self::invisible::is_invisible;
@@ -110,13 +110,13 @@ pub use self::read::tail::{OTHER_LEDGER_CODE, other_ledger};
 pub use self::verify::event_check;
 pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
-pub use self::verify::views::walk_views;
 pub use self::write::agreements::{AgreementEvent, AgreementStep};
 use self::write::block_pace::BlockPace;
 pub use self::write::failed_key::failed_key_of;
 pub use self::write::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::write::guard::{NEAR_MISS_CODE, new_forgettable_space};
+use self::write::link::Link;
 pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use self::write::result_quorum::{ResultQuorum, TransactionResult};
 use self::write::route::{Submission, route};
@@ -191,7 +191,7 @@ pub(crate) struct Shared {
     expiry_step_blocks: u64,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<Mutex<BlockPace>>,
-    last_probe: confidential::LastProbe,
+    last_probe: write::reservation::LastProbe,
     guard: guard::Guard,
     former_keys: former_keys::Cache,
 }

@@ -36,7 +36,6 @@ mod prepared;
 mod readers;
 #[cfg(feature = "confidential")]
 mod repair;
-mod reservation;
 #[cfg(feature = "confidential")]
 mod retry;
 #[cfg(feature = "confidential")]
@@ -54,7 +53,6 @@ pub use self::disclosure::{Disclosed, DisclosureFile};
 pub use self::error::ConfidentialError;
 pub(crate) use self::opening::Name;
 pub(crate) use self::place::Place;
-pub(crate) use self::reservation::LastProbe;
 #[cfg(feature = "confidential")]
 pub use self::{
     error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,

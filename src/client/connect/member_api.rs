@@ -487,7 +487,7 @@ impl Api {
             return Err(problem(status, &body));
         }
 
-        crate::write::submit_response::parse(&body).map_err(malformed)
+        crate::connect::submit_response::parse(&body).map_err(malformed)
     }
 
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).

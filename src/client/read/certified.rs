@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use super::freshness::{Proved, Read, State, read};
 use super::prover::Prover;
-use crate::connect::link::Link;
 use crate::error::{malformed, timed_out, unproved};
 use crate::verify::trust_root::{Shown, TrustRoot};
+use crate::write::link::Link;
 use crate::{AskError, Client, ClientError, Members};
 
 /// The value of a key at a certified height, verified against the genesis file.

@@ -5,9 +5,9 @@
 
 pub(crate) mod certified;
 pub(crate) mod closed;
+pub(crate) mod event_verifier;
 #[doc(hidden)]
 pub mod freshness;
-pub(crate) mod prove;
 pub(crate) mod prover;
 pub(crate) mod records;
 pub(crate) mod tail;

@@ -16,9 +16,9 @@ use consortium_committee::ViewId;
 use consortium_crypto::PublicKey;
 use tokio::time::{Instant, timeout_at};
 
+use crate::connect::views::reach;
 use crate::error::malformed;
 use crate::verify::known_views::Goal;
-use crate::verify::views::reach;
 use crate::{Api, AskError, HttpTransport, Members, Transport, TrustRoot};
 
 /// The number of steps that are verified without a pause, which is as many as a page has.

@@ -6,9 +6,7 @@
 pub(crate) mod checked;
 #[doc(hidden)]
 pub mod event_check;
-pub(crate) mod event_verifier;
 pub(crate) mod known_views;
 pub(crate) mod proof_file;
 pub(crate) mod trust_root;
 pub(crate) mod view_file;
-pub(crate) mod views;

@@ -13,13 +13,13 @@ use consortium_api::Status;
 use consortium_committee::{Height, Sizes};
 use tokio::time::{Instant, sleep};
 
+use super::link::Link;
 use super::liveness::is_healthy;
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
-use crate::connect::link::Link;
 use crate::connect::member_api::RATE_LIMITED;
+use crate::connect::views;
 use crate::error::timed_out;
-use crate::verify::views;
 use crate::{AskError, CertifiedValue, ClientError, Shared};
 
 /// How long a member may take to prove its height. It cannot do so while the ledger is stalled.

@@ -32,10 +32,10 @@ use super::resend_timer::ResendTimer;
 use super::result_quorum::{Assessment, ResultQuorum, TransactionResult};
 use crate::ClientError;
 use crate::connect::denial::Denials;
+use crate::connect::views::{follow, is_ahead};
 use crate::error::timed_out;
 use crate::lock;
 use crate::verify::trust_root::TrustRoot;
-use crate::verify::views::{follow, is_ahead};
 use crate::{AskError, Transport};
 
 /// The minimum pause before a member that has responded is asked again.

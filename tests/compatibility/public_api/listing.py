@@ -25,7 +25,7 @@ KEYWORDS = {
 # A program cannot notice that a type without a public name has moved. Such a type keeps its first
 # path in the list, so that a removed line always means a broken promise.
 FIRST_PATHS = {
-    "consortium_client::verify::event_verifier::CheckedBlock": (
+    "consortium_client::read::event_verifier::CheckedBlock": (
         "consortium_client::event_verifier::CheckedBlock"
     ),
     "consortium_datadir::store::proofs::LookupError": "consortium_node::store::proofs::LookupError",

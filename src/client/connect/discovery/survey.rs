@@ -16,9 +16,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Discovery;
 use super::session::{REQUEST_LIMIT, Session};
+use crate::connect::views::approach;
 use crate::error::malformed;
 use crate::verify::known_views::Goal;
-use crate::verify::views::approach;
 use crate::{AskError, HttpTransport, TrustRoot, lock};
 
 /// How long a new client that has enough confirmations still waits for its listed addresses. A

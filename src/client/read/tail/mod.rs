@@ -29,7 +29,7 @@ use crate::TrustRoot;
 use crate::connect::denial::is_denial;
 use crate::connect::event_stream::EventStream;
 use crate::connect::hedge::Hedge;
-use crate::verify::event_verifier::{EventVerifier, Rejected};
+use crate::read::event_verifier::{EventVerifier, Rejected};
 use crate::{Api, AskError, Asked};
 
 /// After this long without an event, a member is asked whether it has newer events, in case the

@@ -11,10 +11,10 @@ use consortium_blocks::{Step, ViewChain};
 use consortium_committee::ViewId;
 use consortium_crypto::Verifier;
 
-use super::known_views::Goal;
-use super::trust_root::TrustRoot;
-use crate::connect::denial::is_denial;
+use super::denial::is_denial;
 use crate::error::malformed;
+use crate::verify::known_views::Goal;
+use crate::verify::trust_root::TrustRoot;
 use crate::{AskError, Transport};
 
 /// Extends `chain`, the verified history of committees, to the newest one that `member` can prove.

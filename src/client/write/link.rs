@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use consortium_crypto::PublicKey;
 
-use super::hedge::Hedge;
+use super::route::MemberStats;
+use crate::connect::hedge::Hedge;
 use crate::read::prover::Prover;
-use crate::write::route::MemberStats;
 use crate::{Shared, Transport, TrustRoot, lock};
 
 pub(crate) struct Link {

@@ -24,16 +24,16 @@ use consortium_blocks::receipts::Receipt;
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
-use super::event_check::{CheckedEvent, EventChecker, Fact};
-use super::known_views::Goal;
+use super::freshness::first_proof;
+use super::prover::Prover;
+use super::witnesses::{Tally, Vote, contains, events_of, poll};
 use crate::connect::denial::{PROOF_WITHHELD, is_denial};
 use crate::connect::hedge::Hedge;
+use crate::connect::views;
 use crate::error::malformed;
 use crate::lock;
-use crate::read::freshness::first_proof;
-use crate::read::prover::Prover;
-use crate::read::witnesses::{Tally, Vote, contains, events_of, poll};
-use crate::verify::views;
+use crate::verify::event_check::{CheckedEvent, EventChecker, Fact};
+use crate::verify::known_views::Goal;
 use crate::{Api, AskError, ClientError, Members, Shown, TrustRoot};
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.

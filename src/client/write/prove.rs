@@ -12,11 +12,11 @@ use consortium_application::records::{Code, private_key_with_value};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::{Proof, Proved};
 
-use super::prover::Prover;
+use super::link::Link;
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
-use crate::connect::link::Link;
 use crate::error::{malformed, timed_out, unproved};
+use crate::read::prover::Prover;
 use crate::verify::trust_root::{Shown, TrustRoot};
 use crate::{AskError, Client, ClientError};
 

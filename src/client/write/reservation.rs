@@ -25,7 +25,7 @@ use memchr::memmem::Finder;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::{PRIVATE, is_possible};
+use crate::confidential::{PRIVATE, is_possible};
 use crate::error::invalid;
 use crate::keystore::random_bytes;
 use crate::{Client, ClientError};
