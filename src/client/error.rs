@@ -140,13 +140,6 @@ pub enum AskError {
 }
 
 impl AskError {
-    /// Returns whether this is a rejection, as opposed to a temporary failure or a denial of
-    /// access. A lagging member may wrongly reject a request for something that it does not have.
-    pub(crate) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Problem(problem) if problem.status >= 400 && !problem.passes())
-            && !self.is_access_denied()
-    }
-
     /// Returns whether the member responded with the error `code`.
     pub(crate) fn has_code(&self, code: &str) -> bool {
         matches!(self, Self::Problem(problem) if problem.code == code)
@@ -165,4 +158,20 @@ impl AskError {
 
 pub(crate) fn malformed(reason: impl ToString) -> AskError {
     AskError::Malformed(reason.to_string())
+}
+
+/// The [`Problem::code`] with which a client reports that a member serves another ledger.
+#[doc(hidden)]
+pub const OTHER_LEDGER_CODE: &str = "other_ledger";
+
+/// Returns the error for a member that serves another ledger, with the status Misdirected Request.
+#[doc(hidden)]
+pub fn other_ledger() -> AskError {
+    AskError::Problem(Problem::new(
+        421,
+        OTHER_LEDGER_CODE,
+        "the member at that address serves another ledger",
+        "check that --genesis, --api and --dir belong to the same ledger; a restored ledger has a \
+         new genesis file and numbers its events from 0",
+    ))
 }

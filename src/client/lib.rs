@@ -42,6 +42,27 @@
 //!
 //! `docs/use/write-a-client.md` and `docs/use/entries.md` are the full guide.
 
+// A module imports only from the modules above it in this table, and this file only names their
+// items. `tests/tidy` checks that. A layer may add methods to the types of an earlier one.
+//
+// | Module | Subject |
+// |---|---|
+// | `error` | The errors of an operation, and of one request |
+// | `invisible` | Making the text of other users safe to print |
+// | `mutex` | Locking shared values |
+// | `private_prefix` | Which keys and ledgers can be confidential |
+// | `keystore` | The files with keys, and with the transactions that have an id |
+// | `verify` | `TrustRoot`, and checking certificates and proofs without any request |
+// | `connect` | `Api` and `Members`, which find the members and send requests |
+// | `read` | Verified reads and events, which need no key |
+// | `write` | `Client` and its shared state, and checking, signing and submitting |
+// | `client_reads` | The reads of a `Client`, which also use what its writes have learned |
+// | `confidential` | Encrypting, decrypting, and changing the readers of a space |
+// | `feed` | The changes of keys that events stand for |
+// | `entries` | One set of calls for every kind of space |
+// | `compat` | Old names |
+
+mod client_reads;
 mod compat;
 pub mod confidential;
 mod connect;
@@ -50,6 +71,8 @@ mod error;
 pub mod feed;
 mod invisible;
 mod keystore;
+mod mutex;
+mod private_prefix;
 mod read;
 mod verify;
 mod write;
@@ -57,18 +80,8 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-
 #[doc(no_inline)]
 pub use bytes::Bytes;
-use consortium_api::{Submitted, Wait};
-use consortium_blocks::{Bounds, Parameters, SignedGroup, codec};
-use consortium_committee::Height;
-use consortium_crypto::{PublicKey, SecretKey};
-use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
 #[doc(no_inline)]
 pub use {
     consortium_api as api, consortium_application as application, consortium_blocks as blocks,
@@ -92,38 +105,35 @@ pub use self::connect::transport::{Asked, HttpTransport, Transport};
 pub use self::connect::views::walk_views;
 pub use self::error::{AskError, ClientError};
 #[doc(hidden)]
+pub use self::error::{OTHER_LEDGER_CODE, other_ledger};
+#[doc(hidden)]
 pub use self::invisible::is_invisible;
 pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
+use self::mutex::lock;
 pub use self::read::certified::CertifiedValue;
 #[doc(hidden)]
 pub use self::read::closed::{closing_query, dropped_at};
+pub use self::read::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::read::freshness;
 #[doc(hidden)]
 pub use self::read::freshness::Proved;
-pub use self::read::records::Page;
 pub use self::read::tail::Tail;
 #[doc(hidden)]
-pub use self::read::tail::{OTHER_LEDGER_CODE, other_ledger};
-#[doc(hidden)]
 pub use self::verify::event_check;
+pub use self::verify::page::Page;
 pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
 pub use self::write::agreements::{AgreementEvent, AgreementStep};
-use self::write::block_pace::BlockPace;
+use self::write::client::Shared;
+pub use self::write::client::{Client, EXPIRY_BLOCKS, Options, QUEUE_MAX};
 pub use self::write::failed_key::failed_key_of;
-pub use self::write::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::write::guard::{NEAR_MISS_CODE, new_forgettable_space};
-use self::write::link::Link;
 pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-use self::write::result_quorum::{ResultQuorum, TransactionResult};
-use self::write::route::{Submission, route};
 #[doc(hidden)]
 pub use self::write::salting::{ForgettableSpace, needs_salt};
-use self::write::session::{Job, Session};
-use self::write::{forgettable, former_keys, guard, ids};
 
 /// Digests, keys and signatures.
 pub mod crypto {
@@ -133,316 +143,4 @@ pub mod crypto {
         Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
         SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
     };
-}
-
-/// The default number of blocks after which a transaction expires.
-///
-/// Once a client has measured the block rate, it lowers this to the number of blocks produced in
-/// about a minute, but not below 3,000. A transaction with an id always gets the full number, and
-/// its expiry is rounded up to a multiple of 1,000.
-pub const EXPIRY_BLOCKS: u64 = 5_000;
-/// The capacity of a client's submission queue. When it is full, further submissions wait for room.
-pub const QUEUE_MAX: usize = 16_384;
-/// How long the known height is used before the members are asked again.
-const HEIGHT_AGE: Duration = Duration::from_secs(2);
-
-/// The settings of a [`Client`].
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The maximum number of transactions under one signature. The default is the ledger's limit.
-    pub group_transactions_max: usize,
-    /// The maximum number of submission requests in flight, each with a signed group of
-    /// transactions. The default of 1 keeps submissions in order. A higher value increases
-    /// throughput, but requests may then overtake each other.
-    pub groups_under_way_max: usize,
-    /// The timeout of a submission or a read. The default is 30 seconds.
-    pub limit: Duration,
-    /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
-    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate. With an id, use
-    /// 1,000 to 9,000 blocks, or the id is not fully protected for 24 hours.
-    pub expiry_blocks: u64,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            group_transactions_max: consortium_blocks::GROUP_TRANSACTIONS_MAX,
-            groups_under_way_max: 1,
-            limit: Duration::from_secs(30),
-            expiry_blocks: EXPIRY_BLOCKS,
-        }
-    }
-}
-
-/// The state that a client's clones and its background task share.
-pub(crate) struct Shared {
-    link: Mutex<Arc<Link>>,
-    rules: TrustRoot,
-    secret: SecretKey,
-    /// One permit for each forgettable value that is being uploaded.
-    uploads: Semaphore,
-    bounds: Bounds,
-    options: Options,
-    height: AtomicU64,
-    height_at: Mutex<Option<Instant>>,
-    /// When [`Shared::ask_current_height`] last began to ask. It is locked until the answer.
-    surveyed_at: tokio::sync::Mutex<Option<Instant>>,
-    /// The expiry of a transaction with an id is a multiple of this.
-    expiry_step_blocks: u64,
-    /// The block rate estimate, or `None` if the caller chose a fixed expiry.
-    pace: Option<Mutex<BlockPace>>,
-    last_probe: write::reservation::LastProbe,
-    guard: guard::Guard,
-    former_keys: former_keys::Cache,
-}
-
-/// A client that signs transactions with one key, and verifies results and reads.
-///
-/// Clones are cheap and share one submission queue, so concurrent submissions are batched.
-#[derive(Clone)]
-pub struct Client {
-    shared: Arc<Shared>,
-    queue: mpsc::Sender<Job>,
-    /// Whether `_private/` has just been proved to be an ordinary prefix.
-    is_unreserved: bool,
-    policy: guard::Policy,
-}
-
-impl Client {
-    /// Creates a client that signs with `secret` for the ledger that `rules` describes.
-    /// `parameters` must come from that ledger's genesis file.
-    ///
-    /// # Panics
-    ///
-    /// Panics outside a Tokio runtime, because it spawns a background task.
-    pub fn new(
-        transport: Arc<dyn Transport>,
-        rules: TrustRoot,
-        parameters: &Parameters,
-        secret: SecretKey,
-        mut options: Options,
-    ) -> Self {
-        let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
-
-        // Stay 10% below the ledger's maximum expiry. The member that accepts the transaction may
-        // lag behind the one that reported the height, and would find the expiry too far ahead.
-        let ahead_max = u64::from(parameters.expiry_blocks_max);
-        options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
-
-        let shared = Arc::new(Shared {
-            link: Mutex::new(Link::new(transport, &rules, &secret.public())),
-            rules,
-            secret,
-            uploads: Semaphore::new(forgettable::UPLOADS_MAX),
-            bounds: parameters.bounds(),
-            options,
-            height: AtomicU64::new(0),
-            height_at: Mutex::new(None),
-            surveyed_at: Default::default(),
-            expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
-            pace,
-            last_probe: Default::default(),
-            guard: Default::default(),
-            former_keys: Default::default(),
-        });
-
-        let (queue, jobs) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
-        Self {
-            shared,
-            queue,
-            is_unreserved: false,
-            policy: Default::default(),
-        }
-    }
-
-    /// Returns the public key that identifies this client on the ledger.
-    pub fn public(&self) -> PublicKey {
-        self.shared.secret.public()
-    }
-
-    /// Submits `operation`, and waits until it has reached the stage `wait`.
-    ///
-    /// Concurrent submissions are batched. An operation that the application rejects during
-    /// execution still returns `Ok`, so check the code in [`Submitted::result`].
-    ///
-    /// An operation that would publish a secret is refused (see `docs/use/safeguards.md`). Unlike
-    /// [`Client::put`], it can miss a space that another client created in the last second.
-    ///
-    /// # Errors
-    ///
-    /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
-    /// execute. Use [`Client::submit_named`] if you need to retry safely.
-    pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
-        let receiver = self.enqueue(operation, wait).await?;
-        let submitted = receiver.await.map_err(|_| ClientError::Closed)??;
-        Ok(*submitted)
-    }
-
-    /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
-    /// operations execute in queue order unless one of them times out.
-    #[doc(hidden)]
-    pub async fn enqueue(
-        &self,
-        operation: Bytes,
-        wait: Wait,
-    ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
-        self.shared.check_length(&operation)?;
-        let check = self.begin_check(&operation).await?;
-
-        let (reply, receiver) = oneshot::channel();
-        let job = Job {
-            operation,
-            check,
-            wait,
-            reply,
-        };
-        self.queue
-            .send(job)
-            .await
-            .map_err(|_| ClientError::Closed)?;
-        Ok(receiver)
-    }
-
-    /// Submits `operation` with the idempotency key `id`.
-    ///
-    /// A repeated call executes nothing new, and returns the first result. From format 4 this holds
-    /// for 24 hours, even if the key has been replaced in the meantime. A later call fails if it
-    /// uses the same key and `keystore`, where the signed transaction is saved, but may otherwise
-    /// execute again. `docs/use/clients.md` has the details, and the guarantee of earlier formats.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
-    /// for a different operation. If the members have pruned the first result, the error is
-    /// [`ClientError::Refused`] with the code `already_executed` if the write has succeeded, or
-    /// `already_rejected` if it has failed. The code `id_in_use` means that a write with `id` has
-    /// executed which may be this one, so do not repeat it with another id.
-    pub async fn submit_named(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-        operation: Bytes,
-        wait: Wait,
-    ) -> Result<Submitted, ClientError> {
-        let shared = &self.shared;
-        let start = Instant::now();
-        shared.check_length(&operation)?;
-        self.check(&operation).await?;
-
-        shared
-            .send_with_id(keystore, id, operation, wait, start)
-            .await
-    }
-}
-
-impl Shared {
-    fn check_length(&self, operation: &Bytes) -> Result<(), ClientError> {
-        let bytes = operation.len();
-        let most = self.bounds.transaction_bytes_max;
-        if bytes == 0 || bytes > most {
-            let what = "an operation";
-            return Err(ClientError::TooLong { what, bytes, most });
-        }
-        Ok(())
-    }
-
-    /// Returns the highest height that this client has seen.
-    fn known_height(&self) -> Height {
-        Height(self.height.load(Ordering::Relaxed))
-    }
-
-    /// Records that the chain has reached `height`.
-    fn note_height(&self, height: Height) {
-        self.height.fetch_max(height.0, Ordering::Relaxed);
-
-        let now = Instant::now();
-        *lock(&self.height_at) = Some(now);
-        if let Some(pace) = &self.pace {
-            lock(pace).note_height(self.known_height(), now);
-        }
-    }
-
-    /// Returns the lifetime of a new transaction in blocks.
-    fn expiry_blocks(&self) -> u64 {
-        let most = self.options.expiry_blocks;
-        self.pace
-            .as_ref()
-            .map_or(most, |pace| lock(pace).expiry_blocks(most))
-    }
-
-    /// Asks the members for the height, unless the known height is recent.
-    async fn refresh_height(&self) -> Result<(), ClientError> {
-        let seen = *lock(&self.height_at);
-        if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
-            self.ask_height(Instant::now()).await
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Returns the time that remains for a call that began at `start`.
-    fn time_left(&self, start: Instant) -> Duration {
-        self.options.limit.saturating_sub(start.elapsed())
-    }
-
-    /// Prepares `group` for [`Shared::send`]. The timeout counts from `start`.
-    fn submission(&self, group: SignedGroup, wait: Wait, start: Instant) -> Submission {
-        // The key, the length and the signature surround the transactions.
-        let size_bytes = 32 + 8 + group.bytes.len() + 64;
-        Submission {
-            bytes: Bytes::from(codec::encode_sized(&group, size_bytes)),
-            group,
-            bounds: self.bounds,
-            wait,
-            limit: self.time_left(start),
-            id_expiry: None,
-        }
-    }
-
-    /// Sends the signed transactions in `submission`, and returns one result for each.
-    async fn send(
-        &self,
-        submission: &Submission,
-        sequences: impl IntoIterator<Item = u64>,
-    ) -> Vec<TransactionResult> {
-        let link = self.link();
-        let count = link.stats.member_order().len();
-        let sequences = sequences.into_iter();
-        let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
-        let results = route(
-            &*link.prover.transport,
-            &link.stats,
-            submission,
-            result_quorum,
-        )
-        .await;
-
-        let Some(height) = results
-            .iter()
-            .flatten()
-            .map(|submitted| submitted.height)
-            .max()
-        else {
-            return results;
-        };
-
-        if submission.wait == Wait::Ordered {
-            // This height is one member's word, so it can only prompt us to ask the others.
-            if height > self.known_height().plus(self.expiry_blocks() / 4) {
-                *lock(&self.height_at) = None;
-            }
-        } else if submission.id_expiry.is_some() {
-            // The result may be that of a much earlier attempt, so the height is not current.
-            self.height.fetch_max(height.0, Ordering::Relaxed);
-        } else {
-            self.note_height(height);
-        }
-        results
-    }
-}
-
-/// Locks `mutex`. The client's shared values stay usable even if another thread has panicked.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

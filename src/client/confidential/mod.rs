@@ -10,6 +10,8 @@
 //!
 //! [`Client`]: crate::Client
 
+#[cfg(feature = "confidential")]
+mod agreements;
 mod disclosure;
 #[cfg(feature = "confidential")]
 mod erasable;
@@ -44,8 +46,6 @@ mod sealing;
 mod signatures;
 
 use bytes::Bytes;
-use consortium_application::{Service, offers};
-use consortium_blocks::Genesis;
 #[doc(inline)]
 pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 
@@ -70,22 +70,9 @@ pub(crate) use self::{
     opener::{Fetched, Opener, Pages, Verified},
 };
 
-/// Returns whether `key` lies under [`PRIVATE`].
-pub fn is_private(key: &[u8]) -> bool {
-    key.starts_with(PRIVATE.as_bytes())
-}
-
-/// Returns whether a ledger with this genesis file can have confidential spaces. Only the file can
-/// rule that out, because a member could lie.
 #[doc(hidden)]
-pub fn is_possible(genesis: Option<&Genesis>) -> bool {
-    genesis.is_none_or(|genesis| {
-        offers(
-            genesis.parameters.application_name(),
-            Service::ConfidentialSpaces,
-        )
-    })
-}
+pub use crate::private_prefix::is_possible;
+pub use crate::private_prefix::is_private;
 
 /// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.
 #[doc(hidden)]

@@ -41,6 +41,13 @@ impl AskError {
         matches!(self, Self::Problem(problem) if is_denial(problem))
     }
 
+    /// Returns whether this is a rejection, as opposed to a temporary failure or a denial of
+    /// access. A lagging member may wrongly reject a request for something that it does not have.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Problem(problem) if problem.status >= 400 && !problem.passes())
+            && !self.is_access_denied()
+    }
+
     /// Returns whether enough members withheld a proof because the token may not read every key.
     #[doc(hidden)]
     pub fn is_proof_withheld(&self) -> bool {

@@ -7,15 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consortium_api::EventFilter;
 use consortium_committee::Sizes;
-use consortium_crypto::Digest;
 
 use super::discovery;
-use super::event_stream::EventStream;
 use super::hedge::Hedge;
-use crate::read::tail::{EventSource, Tail};
-use crate::{Api, AskError, Asked, lock};
+use crate::{Api, AskError, lock};
 
 /// A read-only client for several members of one ledger, with automatic failover.
 ///
@@ -143,18 +139,6 @@ impl Members {
         hedge.until(enough, self.limit, asked).await
     }
 
-    /// Follows all past and future executed transactions from the sequence `from`, and switches to
-    /// another member when one fails. The events are not verified unless you call
-    /// [`Tail::verified`].
-    pub fn events(&self, from: u64) -> Tail {
-        Tail::new(
-            Arc::new(self.clone()),
-            Arc::clone(&self.hedge),
-            from,
-            self.limit,
-        )
-    }
-
     /// Returns the answer with the (f + 1)-th greatest `height`, or the lowest if there are fewer
     /// answers.
     ///
@@ -171,27 +155,5 @@ impl Members {
         let liars = Sizes::of(self.current().apis.len().max(1)).f;
         let place = liars.min(answers.len().checked_sub(1)?);
         Some(answers.swap_remove(place))
-    }
-}
-
-impl EventSource for Members {
-    fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
-        Box::pin(async move { self.apis[member].chosen_events(from, &filter).await })
-    }
-
-    fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64> {
-        Box::pin(async move { Ok(self.apis[member].status(limit).await?.tip.sequence) })
-    }
-
-    fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest> {
-        Box::pin(async move { Ok(self.apis[member].status(limit).await?.member.chain) })
-    }
-
-    fn apis(&self) -> &[Api] {
-        &self.apis
-    }
-
-    fn successor(&self) -> Option<Members> {
-        Some(self.current()).filter(|current| !Arc::ptr_eq(&current.apis, &self.apis))
     }
 }

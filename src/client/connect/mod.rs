@@ -1,7 +1,7 @@
 //! Reaches the members: finds them, presents credentials, and sends requests.
 //!
-//! `member_api` calls one member, and `members` treats several as one reliable server. Nothing
-//! here verifies what a response says about the ledger.
+//! `member_api` calls one member, and `members` treats several as one reliable server. Of what a
+//! response says about the ledger, only the changes of its committee are verified here (`views`).
 
 pub(crate) mod credentials;
 pub(crate) mod denial;
@@ -16,3 +16,8 @@ pub(crate) mod roots;
 pub(crate) mod submit_response;
 pub(crate) mod transport;
 pub(crate) mod views;
+
+use std::time::Duration;
+
+/// The default timeout of a discovery, a submission or a read.
+pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);

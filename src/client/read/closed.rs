@@ -27,7 +27,7 @@ use super::withheld::since;
 use crate::connect::gather::{self, Patience, Plan, Response, gather};
 use crate::connect::hedge::Hedge;
 use crate::error::malformed;
-use crate::{Api, AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot};
+use crate::{Api, AskError, CertifiedValue, ClientError, Members, Page, Proved, TrustRoot};
 
 impl ClientError {
     /// Returns whether the members no longer have the key, because its prefix is closed.
@@ -114,7 +114,7 @@ impl CertifiedValue {
 
     /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
     /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
-    fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
+    pub(crate) fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
         let value = page
             .answer
             .entries
@@ -149,96 +149,6 @@ impl TrustRoot {
     }
 }
 
-impl Client {
-    /// Returns the first page of the closings that overlap `prefix`.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn closings(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
-        self.query(Query::Closings(Range::of(prefix))).await
-    }
-
-    /// Like [`Client::next_page`], but continues after a closed prefix that no member serves, and
-    /// adds its closing to `skipped`. The keys under that prefix still exist.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn next_open_page(
-        &self,
-        page: &Page,
-        skipped: &mut Vec<Closing>,
-    ) -> Result<Option<Page>, ClientError> {
-        let error = match self.next_page(page).await {
-            Err(error) if error.is_closed_key() => error,
-            next => return next,
-        };
-
-        let next = page.query.after(&page.answer);
-        let Some((query, next)) = next.as_ref().and_then(closing_query).zip(next) else {
-            return Err(error);
-        };
-
-        let closings = self.query(query).await?;
-        let skip = dropped_at(&next, &closings)
-            .and_then(|closing| Some((closing, page.skipping(closing)?)));
-        let (closing, before) = skip.ok_or(error)?;
-
-        skipped.push(closing.clone());
-        self.next_page(&before).await
-    }
-
-    /// Returns the value of `key` on which enough members agree, or else the error `closed`.
-    pub(crate) async fn closed_value(
-        &self,
-        key: &[u8],
-        closed: ClientError,
-    ) -> Result<Option<Bytes>, ClientError> {
-        let Ok(members) = self.members() else {
-            return Err(closed);
-        };
-        let shared = &self.shared;
-        let agreed = members.agreed_closed_value(key, &shared.rules, shared.known_height());
-        let Some(agreed) = agreed.await else {
-            return Err(closed);
-        };
-
-        match agreed.value {
-            Some(text) => Ok(Some(agreed.encoding.read(&text).ok_or(closed)?.into())),
-            None => Ok(None),
-        }
-    }
-
-    /// Reads `key` through the ordered tree, if the map calls it absent or closed.
-    pub(crate) async fn confirmed(
-        &self,
-        key: &[u8],
-        found: Result<CertifiedValue, ClientError>,
-    ) -> Result<CertifiedValue, ClientError> {
-        let is_unsure = match &found {
-            Ok(value) => value.may_be_closed(&self.shared.rules),
-            Err(error) => error.is_closed_key(),
-        };
-        if !is_unsure {
-            return found;
-        }
-
-        let query = Query::Get(Bytes::copy_from_slice(key), None);
-        match self.query(query).await {
-            Ok(page) => Ok(CertifiedValue::of_page(
-                page,
-                found.ok(),
-                &self.shared.rules,
-            )),
-            Err(error) if error.is_closed_key() => Err(error),
-            // A custom transport need not support queries.
-            Err(_) if self.shared.link().transport.doors().is_empty() => found,
-            Err(error) => Err(found.err().unwrap_or(error)),
-        }
-    }
-}
-
 impl Page {
     /// Returns this page of a list or diff, changed so that the next one starts after `closing`.
     #[doc(hidden)]
@@ -250,7 +160,7 @@ impl Page {
 }
 
 impl Members {
-    /// Like [`Client::confirmed`].
+    /// Reads `key` through the ordered tree, if the map calls it absent or closed.
     pub(crate) async fn confirmed(
         &self,
         key: &[u8],

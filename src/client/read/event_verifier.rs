@@ -555,7 +555,7 @@ impl Members {
         let fetch = |member: usize, limit| async move {
             let block = apis[member].whole_block(height, limit).await?;
             if block.header.chain != *rules.chain() {
-                return Err(crate::read::tail::other_ledger());
+                return Err(crate::other_ledger());
             }
             let is_verified = verifier.block(member, &block).await?;
             Ok(CheckedBlock { block, is_verified })

@@ -7,15 +7,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use consortium_api::Value;
 use consortium_committee::{Height, Sizes};
 use tokio::time::{Instant, sleep};
 
-use crate::connect::denial::{Denials, PROOF_WITHHELD};
+use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::malformed;
-use crate::{Api, AskError, Client, ClientError, Members};
+use crate::{Api, AskError, Members};
 
 /// For how long, and at what interval, members are asked again if they lag or disagree. They
 /// execute a block at slightly different times.
@@ -107,35 +106,6 @@ impl Members {
         let agreed = self.agreed(faults, question, is_same).await?;
         let oldest = agreed.into_iter().min_by_key(|response| response.height);
         Ok(oldest.filter(|response| response.value.is_none()))
-    }
-}
-
-impl Client {
-    /// Returns the value of `key`, or `None` if the key does not exist.
-    ///
-    /// This is [`Client::get`] for a token that may read only a prefix. The value of an open key
-    /// is always proved. But the members withhold from such a token the proof that a key is absent,
-    /// and absence is then accepted if f + 1 members report it, or all members if the client knows
-    /// fewer. A closed key has no proof either, and f + 1 members must serve the same value.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn get_value(&self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
-        match self.get(key).await {
-            Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
-            Err(error) if error.is_closed_key() => return self.closed_value(key, error).await,
-            found => return Ok(found?.value),
-        }
-
-        let members = self.members()?;
-        let shared = &self.shared;
-        let absence = members.agreed_absence(key, shared.rules.faults(), shared.known_height());
-        match absence.await.map_err(|error| self.failed(error))? {
-            Some(_) => Ok(None),
-            // The key has just been written, so it has a proof now.
-            None => Ok(self.get(key).await?.value),
-        }
     }
 }
 

@@ -12,19 +12,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{
     Answers, MemberName, Order, Outcome, Problem, ProvedAnswers, Refused, Reply, Role, Settled,
-    Status, Tip, ViewEntry, Views, reply_statement,
+    Status, Submitted, Tip, ViewEntry, Views, Wait, reply_statement,
 };
 use consortium_blocks::proof::{Proof, TransactionProof};
 use consortium_blocks::receipts::{GroupProof, MemoryNodes, Receipt, ReceiptTree, leaf_hash};
 use consortium_blocks::testing::Builder;
-use consortium_blocks::{Founder, Genesis, Header, ReceiptRoot, Step, Transaction, ViewChain};
-use consortium_committee::{Ballot, Certificate, KeyProof, Kind, MemberId, Regency, Seat, ViewId};
-use consortium_crypto::{Digest, Domain};
+use consortium_blocks::{
+    Founder, Genesis, Header, Parameters, ReceiptRoot, SignedGroup, Step, Transaction, ViewChain,
+    codec,
+};
+use consortium_committee::{
+    Ballot, Certificate, Height, KeyProof, Kind, MemberId, Regency, Seat, ViewId,
+};
+use consortium_crypto::{Digest, Domain, PublicKey, SecretKey};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::write::resend_timer::{ResendTimer, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use crate::write::route::Submission;
 use crate::write::session::{GroupBounds, Job, take_group};
 
 /// Ready `ms` milliseconds later by the tests' own clock, which is paused and jumps.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::write::missing_proofs::AnswersWithProofs;
+use crate::write::result_quorum::ResultQuorum;
 
 const CORRECT: [Acts; 4] = [Acts::After(5); 4];
 

@@ -14,8 +14,8 @@ use consortium_application::records::Query;
 use consortium_application::{Registry, Service};
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
+use consortium_blocks::{Bounds, Genesis, Header, SignedGroup, Step, ViewChain, codec};
 use consortium_blocks::{Feature, OUTCOME_BYTES_MAX};
-use consortium_blocks::{Genesis, Header, Step, ViewChain, codec};
 use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, View, ViewId};
 use consortium_crypto::{Digest, Domain, Verifier};
 
@@ -24,7 +24,6 @@ use super::known_views::{Goal, KnownViews};
 use super::view_file::{KEPT_STEPS, ViewFile};
 use crate::error::{malformed, unproved};
 use crate::lock;
-use crate::write::route::Submission;
 use crate::{AskError, ClientError, Keystore, Page};
 
 /// A client's root of trust: the genesis file, and the later committees (views) that have been
@@ -370,12 +369,13 @@ impl TrustRoot {
         header.state.ok_or_else(|| unproved(ProofError::NoState))
     }
 
-    /// Checks that `proof` is for one of the transactions that this client sent (`submission`), and
-    /// that it matches the member's `response`. Returns that response with the proved result.
+    /// Checks that `proof` is for one of the transactions that this client has `sent`, and that
+    /// it matches the member's `response`. Returns that response with the proved result.
     pub(crate) fn check_transaction(
         &self,
         proof: &TransactionProof,
-        submission: &Submission,
+        sent: &SignedGroup,
+        bounds: &Bounds,
         response: &Submitted,
     ) -> Result<Submitted, ClientError> {
         let header = &proof.header;
@@ -397,14 +397,8 @@ impl TrustRoot {
             ));
         }
 
-        let theirs = proof
-            .group
-            .transactions(&submission.bounds)
-            .map_err(unproved)?;
-        let ours = submission
-            .group
-            .transactions(&submission.bounds)
-            .map_err(unproved)?;
+        let theirs = proof.group.transactions(bounds).map_err(unproved)?;
+        let ours = sent.transactions(bounds).map_err(unproved)?;
         let index = usize::try_from(receipt.index).unwrap_or(usize::MAX);
         let ours = ours.iter().find(|one| one.sequence == response.sequence);
         // The transaction may have executed from an earlier submission with a different expiry, so
@@ -413,11 +407,7 @@ impl TrustRoot {
             theirs.sequence == ours.sequence && theirs.operation == ours.operation
         });
         let names = (receipt.client, receipt.client_sequence, receipt.height);
-        let expected = (
-            submission.group.client,
-            response.sequence,
-            response.height.0,
-        );
+        let expected = (sent.client, response.sequence, response.height.0);
         if !is_ours
             || names != expected
             || receipt.group != proof.group.digest()

@@ -5,10 +5,8 @@ use consortium_api::{Event, Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Transaction};
 use consortium_crypto::{Digest, PublicKey};
 
-use crate::confidential::is_private;
-#[cfg(feature = "confidential")]
-use crate::confidential::{ConfidentialError, Keyring};
 use crate::error::invalid;
+use crate::private_prefix::is_private;
 use crate::{Client, ClientError};
 
 /// A successful step of an agreement, as an event of the `records` application shows it.
@@ -133,39 +131,12 @@ impl Client {
         self.submit(operation.into(), Wait::Durable).await
     }
 
-    async fn accept_unopened(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
+    pub(crate) async fn accept_unopened(
+        &self,
+        agreement: &Agreement,
+    ) -> Result<Submitted, ClientError> {
         let operation = Operation::Accept(agreement.id, agreement.transaction.clone());
         let operation = operation.to_bytes().map_err(invalid)?;
         self.submit(operation.into(), Wait::Durable).await
-    }
-}
-
-#[cfg(feature = "confidential")]
-impl Keyring {
-    /// Like [`Client::propose`], but encrypts the values under `_private/`.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Keyring::submit`].
-    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ConfidentialError> {
-        let operation = Operation::Propose(proposal).to_bytes();
-        let operation = operation.map_err(|why| ConfidentialError::Client(invalid(why)))?;
-        self.submit(operation.into(), None, Wait::Durable).await
-    }
-
-    /// Like [`Client::accept`], but also accepts confidential values. Use
-    /// [`Keyring::open_transaction`] with the proposer's key to inspect them first.
-    ///
-    /// # Errors
-    ///
-    /// Fails before anything is signed if one of the values or hidden names does not open.
-    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
-        let proposer = &agreement.proposer.client;
-        let opened = self.open_transaction(&agreement.transaction, proposer);
-        self.check_spaces(&opened.await?).await?;
-        self.secure_values(agreement).await?;
-
-        let submitted = self.client().accept_unopened(agreement).await;
-        submitted.map_err(ConfidentialError::Client)
     }
 }

@@ -1,21 +1,19 @@
-//! Writes, reads and erases forgettable values (see `docs/use/forgetting.md`).
+//! Writes and erases forgettable values (see `docs/use/forgetting.md`).
 //!
 //! The ledger stores only a salted digest of such a value, which the code calls its *stand-in*. A
-//! write first commits the digest, and then uploads the value to the members. A read downloads the
-//! value and checks it against the digest.
+//! write first commits the digest, and then uploads the value to the members.
 //!
 //! Invariants:
 //! - A write succeeds only after f + 1 members have stored the value. If the client knows fewer
 //!   members, all of them must store it. The exception is a value that the ledger no longer needs,
 //!   for example because it was erased or its prefix is closed. Enforced by `upload`.
-//! - A read never returns bytes that do not match the digest. Enforced by `forgettable_with_salt`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, ForgettableValue, Submitted, Wait};
+use consortium_api::{CLOSED_CODE, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in, stand_in};
+use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use hyper::Method;
@@ -26,8 +24,9 @@ use tokio::time::{sleep, timeout};
 use super::first_attempt::Execution;
 use super::salting::{Salted, Salting};
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
-use crate::error::{invalid, malformed, timed_out};
-use crate::{Api, AskError, Client, ClientError, Keystore, Members};
+use crate::error::{invalid, timed_out};
+use crate::read::forgettable::path;
+use crate::{Api, AskError, Client, ClientError, Keystore};
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(crate) const UPLOADS_MAX: usize = 8;
@@ -36,65 +35,6 @@ const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration
 /// How long the remaining uploads may continue once enough members have the value. Members that
 /// miss it fetch it from the others later.
 const GRACE: Duration = Duration::from_millis(200);
-
-/// The result of reading a key in a forgettable space, which is a prefix with erasable values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Forgettable {
-    /// The value, which matches the salted digest on the ledger.
-    Value(Bytes),
-    /// The ledger still has the salted digest, but the value was erased at its owner's request.
-    Forgotten,
-    /// The key does not exist.
-    Absent,
-}
-
-impl Members {
-    /// Downloads the forgettable value of `key`. `stored` is the salted digest that the ledger
-    /// has in its place, as a query or an event shows it. Returns `None` if the value was erased.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `stored` is not a salted
-    /// digest or the members return bytes that do not match it.
-    pub async fn forgettable(&self, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>, AskError> {
-        let salted = self.forgettable_with_salt(key, stored).await?;
-        Ok(salted.map(|(_, value)| value))
-    }
-
-    /// Like [`Members::forgettable`], but also returns the salt, with which others can check it.
-    #[doc(hidden)]
-    pub async fn forgettable_with_salt(
-        &self,
-        key: &[u8],
-        stored: &[u8],
-    ) -> Result<Option<([u8; 32], Bytes)>, AskError> {
-        let digest = digest_in(stored).ok_or_else(|| {
-            malformed(
-                "the value is not a salted digest, which the ledger should hold in place of a \
-                 forgettable (erasable) value",
-            )
-        })?;
-
-        let path = &format!("{}&digest={digest}", path(key));
-        let asked = self.ask(|api, limit| async move {
-            let given: ForgettableValue = api.get(path, limit).await?;
-            let salt = hex::decode(&given.salt).ok();
-            let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
-            let both = salt.zip(given.encoding.read(&given.value));
-            let both = both.filter(|(salt, value)| stand_in(key, salt, value) == stored);
-            both.ok_or_else(|| {
-                malformed("the value does not match its salted digest on the ledger")
-            })
-        });
-
-        match asked.await {
-            Ok((salt, value)) => Ok(Some((salt, value.into()))),
-            Err(error) if error.has_code("forgotten") => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-}
 
 impl Client {
     /// Writes `value` under `key` in a forgettable space, so that it can be erased later. It first
@@ -136,29 +76,6 @@ impl Client {
         value: &[u8],
     ) -> Result<Submitted, ClientError> {
         self.put_salted(Some((keystore, id)), key, value).await
-    }
-
-    /// Reads `key` in a forgettable space. The salted digest on the ledger is verified as in
-    /// [`Client::get`], and the downloaded value is checked against that digest.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`], and with [`ClientError::Refused`] if no member has the value or
-    /// the key is not in a forgettable space.
-    pub async fn get_forgettable(&self, key: &[u8]) -> Result<Forgettable, ClientError> {
-        let page = self.query(Query::Get(Bytes::copy_from_slice(key), None));
-        let entry = page.await?.answer.entries.pop();
-        let version = entry.and_then(|entry| entry.version);
-        let stored = match version.map(|version| (version.value, version.is_forgotten)) {
-            Some((Some(_), true)) => return Ok(Forgettable::Forgotten),
-            Some((Some(stored), false)) if digest_in(&stored).is_some() => stored,
-            Some((Some(_), false)) => return Err(invalid(NO_SPACE)),
-            Some((None, _)) | None => return Ok(Forgettable::Absent),
-        };
-
-        let value = self.members()?.forgettable(key, &stored).await;
-        let value = value.map_err(|error| self.failed(error))?;
-        Ok(value.map_or(Forgettable::Forgotten, Forgettable::Value))
     }
 
     /// Tells the members to erase all past and current values of `key`, and waits until that
@@ -324,26 +241,9 @@ impl Client {
             is_whole,
         ))
     }
-
-    pub(crate) fn members(&self) -> Result<Members, ClientError> {
-        let apis = self.shared.link().transport.doors().to_vec();
-        let reason =
-            "this transport does not support forgettable values (values that can be erased \
-             later)"
-                .into();
-        if apis.is_empty() {
-            Err(ClientError::Unreachable { reason })
-        } else {
-            Ok(Members::new(apis, self.shared.options.limit))
-        }
-    }
-
-    pub(crate) fn failed(&self, error: AskError) -> ClientError {
-        error.into_client_error(self.shared.options.limit)
-    }
 }
 
-const NO_SPACE: &str = "the key is not in a forgettable space";
+pub(crate) const NO_SPACE: &str = "the key is not in a forgettable space";
 
 /// Retries the upload to one member until it succeeds, the member denies access, `limit` has
 /// passed, or enough other members have the value.
@@ -394,8 +294,4 @@ async fn is_closed_or_held(api: &Api, salted: &Salted, limit: Duration) -> bool 
         Ok(IgnoredAny) => true,
         Err(error) => error.has_code(CLOSED_CODE),
     }
-}
-
-fn path(key: &[u8]) -> String {
-    format!("/v1/forgettable?key={}&encoding=hex", hex::encode(key))
 }

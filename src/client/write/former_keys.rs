@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep};
 use super::first_attempt::{ProvedAttempt, id_in_use};
 use super::ids::{ATTEMPTS_MAX, id_of_attempt};
 use super::link::Link;
-use crate::confidential::is_possible;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::timed_out;
+use crate::private_prefix::is_possible;
 use crate::{AskError, ClientError, Shared};
 
 /// How long the list of a named key is cached. It can grow only if the key loses its name to

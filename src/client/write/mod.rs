@@ -1,11 +1,13 @@
 //! Checks, signs and submits operations, and waits until their outcome is known.
 //!
+//! `client` defines the client and its state, to which the other modules add their steps.
 //! An operation passes `guard`, joins a signed group in `session`, and is sent by `route` until
 //! `result_quorum` accepts its result. `ids` makes a retry safe, with the help of `former_keys`
 //! after a change of keys, and of `first_attempt` if the retry has other bytes.
 
 pub(crate) mod agreements;
 pub(crate) mod block_pace;
+pub(crate) mod client;
 pub(crate) mod dry_run;
 pub(crate) mod failed_key;
 pub(crate) mod first_attempt;

@@ -2,6 +2,7 @@
 
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv::Operation;
+use consortium_application::records::{self, Transaction};
 
 use crate::error::invalid;
 use crate::{Client, ClientError};
@@ -33,6 +34,18 @@ impl Client {
         new: &[u8],
     ) -> Result<Submitted, ClientError> {
         let operation = Operation::CompareAndSet { key, old, new }.to_bytes();
+        self.write(operation.map_err(invalid)?).await
+    }
+
+    /// Applies all changes of `transaction` atomically, and waits until the result is durable. The
+    /// result code is 0 if the changes were applied.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
+    /// is signed, if the transaction contains a plain value for a forgettable space.
+    pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
+        let operation = records::Operation::Transact(transaction).to_bytes();
         self.write(operation.map_err(invalid)?).await
     }
 

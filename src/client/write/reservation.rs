@@ -21,13 +21,14 @@ use consortium_application::records::{
     Code, Condition, Operation, Transaction, plain_private_key, private_key_with_value,
 };
 use consortium_blocks::{Feature, LedgerRules, SignedGroup};
+use consortium_confidential::PRIVATE;
 use memchr::memmem::Finder;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::confidential::{PRIVATE, is_possible};
 use crate::error::invalid;
 use crate::keystore::random_bytes;
+use crate::private_prefix::is_possible;
 use crate::{Client, ClientError};
 
 /// When the last probe began, and whether it executed. The lock is fair, so concurrent writes share

@@ -376,10 +376,12 @@ impl<'a> ResultQuorum<'a> {
         if let Some(proof) = answer.proof
             && self.rules.is_checked()
         {
-            return match self
-                .rules
-                .check_transaction(proof, self.submission, submitted)
-            {
+            return match self.rules.check_transaction(
+                proof,
+                &self.submission.group,
+                &self.submission.bounds,
+                submitted,
+            ) {
                 Ok(proved) => {
                     let expiry = self.expiry_in(proof, proved.sequence);
                     self.accept(index, answer.member, proved, expiry)

@@ -20,12 +20,9 @@ use self::session::{FALSE_GREETING, REQUEST_LIMIT, Session};
 pub(crate) use self::slots::{Slot, successors};
 use self::survey::{Extent, Survey, Surveyor};
 use super::http::parse_address;
-use crate::connect::denial;
+use crate::connect::{DEFAULT_LIMIT, denial};
 use crate::error::{timed_out, unproved};
-use crate::{
-    Api, AskError, Client, ClientError, HttpTransport, OTHER_LEDGER_CODE, Options, Roots,
-    TrustRoot, lock,
-};
+use crate::{Api, AskError, ClientError, OTHER_LEDGER_CODE, Roots, TrustRoot, lock};
 
 /// The error code if no listed address offers access with the ledger's keys.
 pub const KEYS_DISABLED_CODE: &str = "keys_disabled";
@@ -42,7 +39,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Finds the members of a ledger, and authenticates to them with a key that the ledger knows.
 ///
 /// The members must have `api_ledger_keys = true`, and the key needs scopes from
-/// `consortium client add --may`. [`Client::connect`] is a shortcut for the usual case.
+/// `consortium client add --may`. [`Client::connect`](crate::Client::connect) is a shortcut for the
+/// usual case.
 ///
 /// ```no_run
 /// # use consortium_client::{Discovery, Keystore, Members, blocks::Genesis};
@@ -72,7 +70,7 @@ impl Discovery {
             roots: None,
             trust: None,
             is_only_listed: false,
-            limit: Options::default().limit,
+            limit: DEFAULT_LIMIT,
         }
     }
 
@@ -109,8 +107,9 @@ impl Discovery {
     /// Returns a client for each member of the committee that accepts keys. One of `urls` must
     /// respond. The clients renew their tokens, and follow new certificates, addresses and members.
     ///
-    /// Pass the whole list to an [`HttpTransport`] or to [`Members`](crate::Members), which then
-    /// also use more or fewer members when the ledger grows or shrinks.
+    /// Pass the whole list to an [`HttpTransport`](crate::HttpTransport) or to
+    /// [`Members`](crate::Members), which then also use more or fewer members when the ledger grows
+    /// or shrinks.
     ///
     /// # Errors
     ///
@@ -266,25 +265,4 @@ fn failure(survey: &Survey) -> ClientError {
     };
 
     ClientError::Refused { problem }
-}
-
-impl Client {
-    /// Creates a client that finds the members through one of `urls`, and that uses `key` both to
-    /// sign and to authenticate. It needs no token and no certificate.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Discovery::connect`].
-    pub async fn connect(
-        urls: &[impl AsRef<str>],
-        genesis: &Genesis,
-        key: SecretKey,
-        options: Options,
-    ) -> Result<Self, ClientError> {
-        let trust = TrustRoot::of(genesis)?;
-        let discovery = Discovery::new(genesis, key.clone()).with_limit(options.limit);
-        let discovery = discovery.with_trust(trust.clone());
-        let members = Arc::new(HttpTransport(discovery.connect(urls).await?));
-        Ok(Self::new(members, trust, &genesis.parameters, key, options))
-    }
 }

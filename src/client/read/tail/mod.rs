@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use consortium_api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MAX};
+use consortium_api::{BOOTSTRAPPING, Chosen, Event, EventFilter, RECEIPTS_MAX};
 use consortium_committee::Sizes;
 use consortium_crypto::Digest;
 use consortium_util::Backoff;
@@ -30,7 +30,7 @@ use crate::connect::denial::is_denial;
 use crate::connect::event_stream::EventStream;
 use crate::connect::hedge::Hedge;
 use crate::read::event_verifier::{EventVerifier, Rejected};
-use crate::{Api, AskError, Asked};
+use crate::{Api, AskError, Asked, Members, other_ledger};
 
 /// After this long without an event, a member is asked whether it has newer events, in case the
 /// current stream is stuck.
@@ -52,10 +52,6 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 /// The maximum number of stream bytes that are collected into one batch of events.
 const BATCH_BYTES_MAX: u64 = 4 << 20;
 
-/// The [`Problem::code`] with which a client reports that a member serves another ledger.
-#[doc(hidden)]
-pub const OTHER_LEDGER_CODE: &str = "other_ledger";
-
 /// The members that stream events. Tests replace them.
 pub(crate) trait EventSource: Send + Sync {
     /// Opens the stream of `member` at sequence `from`.
@@ -71,12 +67,48 @@ pub(crate) trait EventSource: Send + Sync {
     fn apis(&self) -> &[Api];
 
     /// Returns the members to use from now on, if they have changed.
-    fn successor(&self) -> Option<crate::Members> {
+    fn successor(&self) -> Option<Members> {
         None
     }
 }
 
-/// Executed transactions in ledger order, see [`Members::events`](crate::Members::events).
+impl EventSource for Members {
+    fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
+        Box::pin(async move { self.apis[member].chosen_events(from, &filter).await })
+    }
+
+    fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64> {
+        Box::pin(async move { Ok(self.apis[member].status(limit).await?.tip.sequence) })
+    }
+
+    fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest> {
+        Box::pin(async move { Ok(self.apis[member].status(limit).await?.member.chain) })
+    }
+
+    fn apis(&self) -> &[Api] {
+        &self.apis
+    }
+
+    fn successor(&self) -> Option<Members> {
+        Some(self.current()).filter(|current| !Arc::ptr_eq(&current.apis, &self.apis))
+    }
+}
+
+impl Members {
+    /// Follows all past and future executed transactions from the sequence `from`, and switches to
+    /// another member when one fails. The events are not verified unless you call
+    /// [`Tail::verified`].
+    pub fn events(&self, from: u64) -> Tail {
+        Tail::new(
+            Arc::new(self.clone()),
+            Arc::clone(&self.hedge),
+            from,
+            self.limit,
+        )
+    }
+}
+
+/// Executed transactions in ledger order, see [`Members::events`].
 pub struct Tail {
     source: Arc<dyn EventSource>,
     hedge: Arc<Hedge>,
@@ -495,18 +527,6 @@ impl Opener<'_> {
         let stream = self.source.open(member, self.from, self.filter.clone());
         Ok((chain, stream.await?))
     }
-}
-
-/// Returns the error for a member that serves another ledger, with the status Misdirected Request.
-#[doc(hidden)]
-pub fn other_ledger() -> AskError {
-    AskError::Problem(Problem::new(
-        421,
-        OTHER_LEDGER_CODE,
-        "the member at that address serves another ledger",
-        "check that --genesis, --api and --dir belong to the same ledger; a restored ledger has a \
-         new genesis file and numbers its events from 0",
-    ))
 }
 
 impl Current {

@@ -6,7 +6,7 @@ use consortium_blocks::Feature;
 use super::checks::Checker;
 use super::quoted;
 use crate::AskError;
-use crate::confidential::is_private;
+use crate::private_prefix::is_private;
 
 impl Checker<'_> {
     pub(super) async fn agreement(&mut self, operation: &Operation) -> Result<(), AskError> {

@@ -18,7 +18,7 @@ use super::near_miss::{Match, NEAR_MISS_CODE, as_private, looks_private, matches
 use super::source::MemberAnswers;
 use super::spaces::{Space, Spaces};
 use super::{Check, quoted};
-use crate::confidential::is_private;
+use crate::private_prefix::is_private;
 use crate::{AskError, ForgettableSpace, Shared};
 
 /// How long a client expects a space that it has asked for. Evicting the keys under a prefix can

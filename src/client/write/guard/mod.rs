@@ -37,8 +37,8 @@ use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
 use super::session::Job;
-use crate::confidential::is_possible;
 use crate::error::invalid;
+use crate::private_prefix::is_possible;
 use crate::{Client, ClientError, ForgettableSpace, Members, Shared, lock, printable};
 
 /// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use super::{Check, SPACES_AGE};
-use crate::confidential::{is_possible, is_private};
 use crate::error::malformed;
+use crate::private_prefix::{is_possible, is_private};
 use crate::read::withheld::since;
 use crate::{Api, AskError, ForgettableSpace, Members, TrustRoot};
 

@@ -1,0 +1,230 @@
+//! The queries of the `records` application (see `docs/use/records.md`).
+
+use bytes::Bytes;
+use consortium_application::records::{Closing, LIMIT, LIMIT_MAX, Moment, Query, Range};
+use consortium_crypto::{Digest, PublicKey};
+
+use crate::read::closed::frozen_page;
+use crate::read::records::PageRequest;
+use crate::{AskError, Client, ClientError, Page, closing_query, dropped_at};
+
+impl Client {
+    /// Returns the first page of the entries whose keys begin with `prefix`. The proof also shows
+    /// that no entry was left out.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn list(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
+        self.query(Query::List(Range::of(prefix), None)).await
+    }
+
+    /// Returns the first page of the versions of `key`, newest first.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn history(&self, key: impl Into<Bytes>) -> Result<Page, ClientError> {
+        let query = Query::History {
+            key: key.into(),
+            from: None,
+            limit: LIMIT,
+        };
+        self.query(query).await
+    }
+
+    /// Returns the business rules that the space with exactly this prefix has now, or had `at` an
+    /// earlier point, in [`Answer::rules`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn space_rules(
+        &self,
+        prefix: impl Into<Bytes>,
+        at: Option<Moment>,
+    ) -> Result<Page, ClientError> {
+        self.query(Query::Rules(prefix.into(), at)).await
+    }
+
+    /// Returns one version of `key` (by default the newest) with its signers, its space, and the
+    /// business rules that it had to satisfy.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn provenance(
+        &self,
+        key: impl Into<Bytes>,
+        version: Option<u64>,
+    ) -> Result<Page, ClientError> {
+        let key = key.into();
+        self.query(Query::Provenance { key, version }).await
+    }
+
+    /// Returns the confidential space that contains `key`, and the first page of the grants of
+    /// `reader`. The members see `key`, so pass the prefix if the space hides its names.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn confidential_space(
+        &self,
+        key: impl Into<Bytes>,
+        reader: Option<PublicKey>,
+    ) -> Result<Page, ClientError> {
+        let query = Query::Confidential {
+            key: key.into(),
+            reader,
+            from: 0,
+            limit: LIMIT_MAX,
+        };
+        self.query(query).await
+    }
+
+    /// Returns the reading keys that have been announced for 1 to 32 signing keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn reading_keys(&self, keys: Vec<PublicKey>) -> Result<Page, ClientError> {
+        self.query(Query::ReadingKeys(keys)).await
+    }
+
+    /// Returns the agreement with this id, if there is one, in [`Answer::agreements`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn agreement(&self, id: Digest) -> Result<Page, ClientError> {
+        self.query(Query::Agreement(id)).await
+    }
+
+    /// Returns the first page of the open agreements in which `member` or one of its clients is a
+    /// party or the proposer.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn agreements(&self, member: impl Into<String>) -> Result<Page, ClientError> {
+        let query = Query::Agreements {
+            member: member.into(),
+            from: Bytes::new(),
+            limit: LIMIT,
+        };
+        self.query(query).await
+    }
+
+    /// Runs `query` and returns its first page, with the same freshness as [`Client::get`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn query(&self, query: Query) -> Result<Page, ClientError> {
+        self.page(&PageRequest::newest(query)).await
+    }
+
+    /// Returns the page after `page` from the same state, or `None` after the last page.
+    ///
+    /// If no member retains that state any longer, the page is read from the keys' history. If a
+    /// key's history no longer contains the required version, its entry says so.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn next_page(&self, page: &Page) -> Result<Option<Page>, ClientError> {
+        let Some([pinned, later]) = page.after() else {
+            return Ok(None);
+        };
+        match self.page(&pinned).await {
+            Ok(next) => Ok(Some(next)),
+            Err(_) => self.page(&later).await.map(Some),
+        }
+    }
+
+    /// Returns the first page of the closings that overlap `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn closings(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
+        self.query(Query::Closings(Range::of(prefix))).await
+    }
+
+    /// Like [`Client::next_page`], but continues after a closed prefix that no member serves, and
+    /// adds its closing to `skipped`. The keys under that prefix still exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn next_open_page(
+        &self,
+        page: &Page,
+        skipped: &mut Vec<Closing>,
+    ) -> Result<Option<Page>, ClientError> {
+        let error = match self.next_page(page).await {
+            Err(error) if error.is_closed_key() => error,
+            next => return next,
+        };
+
+        let next = page.query.after(&page.answer);
+        let Some((query, next)) = next.as_ref().and_then(closing_query).zip(next) else {
+            return Err(error);
+        };
+
+        let closings = self.query(query).await?;
+        let skip = dropped_at(&next, &closings)
+            .and_then(|closing| Some((closing, page.skipping(closing)?)));
+        let (closing, before) = skip.ok_or(error)?;
+
+        skipped.push(closing.clone());
+        self.next_page(&before).await
+    }
+
+    async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
+        let link = &self.shared.link();
+        let known = self.shared.known_height();
+        let prove = |member, limit| link.prover.page(member, request, limit);
+        let unknown = &std::sync::OnceLock::new();
+        let noting = |member, limit| async move {
+            let page: Result<Page, AskError> = prove(member, limit).await;
+            if let Err(AskError::Problem(problem)) = &page
+                && problem.code == "unknown_path"
+            {
+                unknown.get_or_init(|| problem.clone());
+            }
+            page
+        };
+        let found = self.read_from(link, request.state(known), noting).await;
+
+        // A client may list fewer than f + 1 members, all of which run a release without
+        // signatures. It then treats everything as unsigned, which never passes in silence.
+        if found.is_err()
+            && matches!(request.query, Query::Signatures(_))
+            && let Some(problem) = unknown.get()
+        {
+            let problem = problem.clone();
+            return Err(ClientError::Refused { problem });
+        }
+
+        if !found.as_ref().is_err_and(ClientError::is_closed_key) {
+            return found;
+        }
+        let Some(asked) = &request.for_closing() else {
+            return found;
+        };
+
+        let prove_closing = |member, limit| link.prover.page(member, asked, limit);
+        let closings = self
+            .read_from(link, asked.state(known), prove_closing)
+            .await
+            .ok();
+        let Some(since_us) = closings.and_then(|page| request.current_since_us(&page)) else {
+            return found;
+        };
+        let limit = self.shared.options.limit;
+        frozen_page(since_us, &link.hedge, limit, prove)
+            .await
+            .map_or(found, Ok)
+    }
+}

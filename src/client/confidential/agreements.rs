@@ -1,0 +1,37 @@
+//! Proposes and accepts agreements that have confidential keys.
+
+use consortium_api::{Submitted, Wait};
+use consortium_application::records::{Agreement, Operation, Proposal};
+
+use super::{ConfidentialError, Keyring};
+use crate::error::invalid;
+
+impl Keyring {
+    /// Like [`Client::propose`](crate::Client::propose), but encrypts the values under
+    /// `_private/`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::submit`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ConfidentialError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        let operation = operation.map_err(|why| ConfidentialError::Client(invalid(why)))?;
+        self.submit(operation.into(), None, Wait::Durable).await
+    }
+
+    /// Like [`Client::accept`](crate::Client::accept), but also accepts confidential values. Use
+    /// [`Keyring::open_transaction`] with the proposer's key to inspect them first.
+    ///
+    /// # Errors
+    ///
+    /// Fails before anything is signed if one of the values or hidden names does not open.
+    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
+        let proposer = &agreement.proposer.client;
+        let opened = self.open_transaction(&agreement.transaction, proposer);
+        self.check_spaces(&opened.await?).await?;
+        self.secure_values(agreement).await?;
+
+        let submitted = self.client().accept_unopened(agreement).await;
+        submitted.map_err(ConfidentialError::Client)
+    }
+}
