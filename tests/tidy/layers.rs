@@ -1,11 +1,14 @@
-//! Keeps the files of `records` in layers, and keeps its name out of the code that hosts it.
+//! Keeps `records` and the client in layers, and the name of `records` out of its hosts.
 
 use std::collections::BTreeMap;
 
 use crate::source::{Source, module_of};
-use crate::{SOURCES, at, check, fail, on_cycles};
+use crate::{SOURCES, at, check, fail, on_cycles, top_level_imports};
 
 const RECORDS: &str = "src/apps/application/records/";
+
+/// The file with the table of the client's layers.
+const CLIENT_ROOT: &str = "src/client/lib.rs";
 
 /// The directories of `records`, from the lowest layer. Its `mod.rs` is above them all.
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
@@ -17,6 +20,11 @@ pub(crate) const HOSTS: [&str; 4] = ["node", "datadir", "api", "offline"];
 fn the_files_of_records_import_in_one_direction() {
     assert!(SOURCES.iter().any(|s| s.path.starts_with(RECORDS)));
     fail(misplaced_imports(&SOURCES).into_iter());
+}
+
+#[test]
+fn the_modules_of_the_client_import_only_from_earlier_layers() {
+    fail(imports_against_table(&SOURCES).into_iter());
 }
 
 #[test]
@@ -54,6 +62,27 @@ fn misplaced_imports(sources: &[Source]) -> Vec<String> {
         }
     }
     found.extend(on_cycles(imports));
+    found
+}
+
+/// Reports the imports that the client's table does not allow. That includes any item which
+/// `lib.rs` defines itself, because it could connect two layers in both directions.
+fn imports_against_table(sources: &[Source]) -> Vec<String> {
+    let root = sources.iter().find(|s| s.path == CLIENT_ROOT);
+    let lines = root.expect("the client has a root").text.lines();
+    let layers: Vec<&str> = lines
+        .filter_map(|line| line.strip_prefix("// | `")?.split('`').next())
+        .collect();
+    let layer = |module: &str| layers.iter().position(|layer| *layer == module);
+
+    let mut found = Vec::new();
+    for ((from, to), place) in top_level_imports("client", sources) {
+        if layer(&to).is_none() || layer(&to) > layer(&from) {
+            found.push(format!(
+                "{place}: {CLIENT_ROOT} does not list {to} above {from}"
+            ));
+        }
+    }
     found
 }
 
@@ -96,6 +125,24 @@ fn upward_imports_cycles_and_stray_files_are_found() {
         let found = misplaced_imports(&sources).join("\n");
         let is_expected = expected.map_or(found.is_empty(), |it| found.contains(it));
         assert!(is_expected, "{file} with {text}: {found}");
+    }
+}
+
+#[test]
+fn an_import_from_a_later_layer_or_from_the_root_is_found_in_the_client() {
+    let root = "// | `read` | |\n// | `write` | |\npub use self::write::Client; struct Shared;";
+    for (file, text, faults) in [
+        ("write.rs", "use crate::read::Page;", 0),
+        ("read.rs", "use crate::Client;", 1),
+        ("write.rs", "use crate::Shared;", 1),
+        ("stray.rs", "use crate::read::Page;", 1),
+    ] {
+        let sources = [
+            Source::new(CLIENT_ROOT, root),
+            Source::new(&format!("src/client/{file}"), text),
+        ];
+        let found = imports_against_table(&sources);
+        assert_eq!(found.len(), faults, "{file} with {text}: {found:?}");
     }
 }
 

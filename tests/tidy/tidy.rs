@@ -37,7 +37,7 @@ const DETERMINISTIC: &[&str] = &[
 ];
 
 /// The crates whose top-level modules may not import each other in a cycle.
-const ACYCLIC: [&str; 3] = ["node", "datadir", "procedures"];
+const ACYCLIC: [&str; 4] = ["node", "datadir", "procedures", "client"];
 
 const COLUMNS_MAX: usize = 100;
 
@@ -207,7 +207,7 @@ const VOTE_TAGS: &[&str] = &[
 // The rules
 
 #[test]
-fn the_modules_of_node_and_datadir_do_not_import_each_other_in_a_circle() {
+fn top_level_modules_do_not_import_each_other_in_a_cycle() {
     for home in ACYCLIC {
         fail(import_cycle(home, &SOURCES).into_iter());
     }
@@ -306,20 +306,44 @@ fn nothing_names_a_workplace_or_a_registry_host() {
 
 /// Returns the imports that lie on or between cycles among the top-level modules of a crate.
 fn import_cycle(home: &str, sources: &[Source]) -> Vec<String> {
-    let mut imports = BTreeMap::new();
+    on_cycles(top_level_imports(home, sources))
+}
+
+/// Maps each pair of a top-level module and one that it imports to the first such import. A name
+/// that `lib.rs` has taken from a module counts as that module.
+fn top_level_imports(home: &str, sources: &[Source]) -> BTreeMap<(String, String), String> {
+    let mut roots = Vec::new();
+    let mut files = Vec::new();
     for s in sources.iter().filter(|s| s.home() == Some(home)) {
-        let Some(from) = module_of(&s.path).into_iter().next() else {
-            continue;
-        };
+        match module_of(&s.path).into_iter().next() {
+            Some(module) => files.push((module, s)),
+            None => roots.push(s),
+        }
+    }
+
+    let mut origins = BTreeMap::new();
+    for path in roots.iter().flat_map(|s| s.crate_paths()) {
+        if let [module, .., name] = &path.names[..]
+            && !files.iter().any(|(other, _)| other == name)
+        {
+            origins.insert(name.clone(), module.clone());
+        }
+    }
+
+    let mut imports = BTreeMap::new();
+    for (from, s) in &files {
         for path in s.crate_paths() {
-            let to = path.names.first().filter(|to| **to != from);
-            if let Some(to) = to.filter(|_| !s.is_test(path.line)) {
+            let Some(name) = path.names.first() else {
+                continue;
+            };
+            let to = origins.get(name).unwrap_or(name);
+            if to != from && !s.is_test(path.line) {
                 let place = format!("{}:{}", s.path, path.line);
                 imports.entry((from.clone(), to.clone())).or_insert(place);
             }
         }
     }
-    on_cycles(imports)
+    imports
 }
 
 /// Reports the `imports` that lie on or between cycles. Each pair of modules maps to its place.
