@@ -10,8 +10,10 @@ use consortium_crypto::PublicKey;
 
 use super::listing::PAGE_ITEMS;
 use super::reader::{Reader, Stored};
-use super::source::Origin;
-use super::{Content, Entries, Entry, Error, Listing, QueryOptions, SaltedValue, Unreadable};
+use super::source::{ClosedValue, Live, Origin};
+use super::{
+    Content, Entries, Entry, Error, Listing, QueryOptions, SaltedValue, StoredForm, Unreadable,
+};
 use crate::confidential::{ConfidentialError, DisclosureFile, Place};
 
 /// An entry, with a file that proves its content to anyone who has the genesis file.
@@ -50,8 +52,8 @@ impl Found {
 impl Entries {
     /// Returns the entry of `key`, verified against the genesis file.
     ///
-    /// A token that may read only a prefix gets no proof that a key is absent. Absence is then
-    /// accepted if f + 1 members report it.
+    /// A token that may read only a prefix gets no proof that a key is absent or closed, or of
+    /// the value of a closed key. These answers are then accepted if f + 1 members give them.
     ///
     /// # Errors
     ///
@@ -289,6 +291,14 @@ impl Entries {
             value = origin.value(key).await;
         }
 
+        if let Origin::Members(live) = origin
+            && self.reader.has_spaces()
+            && value.as_ref().is_err_and(Error::claims_closed)
+            && let Some(entry) = Box::pin(self.look_up_closed(live, key)).await?
+        {
+            return Ok(Found::unproved(entry));
+        }
+
         let value = value?;
         let mut entry = match &value.value {
             Some(stored) => self.open(key, stored, None, value.height).await?,
@@ -302,6 +312,26 @@ impl Entries {
             stored_value: value.value,
             is_confidential: false,
         })
+    }
+
+    /// Reads a closed key without a proof. Returns `None` if too few members say that it is closed.
+    async fn look_up_closed(&self, live: &Live, key: &Bytes) -> Result<Option<Entry>, Error> {
+        let Some(ClosedValue { stored, height }) = live.closed_value(key).await else {
+            let is_closed = live.agrees_on_closing(key).await?;
+            return Ok(is_closed.then(|| Entry::new(key.clone(), Content::Closed)));
+        };
+        let Some(stored) = stored else {
+            return Ok(Some(Entry::new(key.clone(), Content::Absent)));
+        };
+
+        // Closed entries outlast their space, and then only the closing shows whether a value that
+        // looks like a salted digest is one. The token may not read that, so assume that it is.
+        let mut entry = self.open(key, &stored, None, height).await?;
+        let is_digest = self.reader.form(key, &stored) == StoredForm::Digest;
+        if is_digest && entry.content == Content::Value(stored.clone()) {
+            entry.content = self.reader.download(key, &stored, self.fetching).await?;
+        }
+        Ok(Some(entry))
     }
 
     async fn proof_file(&self, found: &Found) -> Result<String, Error> {

@@ -234,11 +234,21 @@ impl Reader {
             }
             return Ok(Content::Value(stored.value.clone()));
         }
-        if fetching == Fetching::Nothing {
+        self.download(key, stored.value, fetching).await
+    }
+
+    /// Returns the content behind the salted digest `stand_in`, whose value is not encrypted.
+    pub(super) async fn download(
+        &self,
+        key: &[u8],
+        stand_in: &[u8],
+        fetching: Fetching,
+    ) -> Result<Content, Error> {
+        if fetching != Fetching::All {
             return Ok(Content::Withheld);
         }
 
-        let fetched = self.opener.fetch(key, stored.value).await;
+        let fetched = self.opener.fetch(key, stand_in).await;
         Ok(match fetched.map_err(Error::of_confidential)? {
             Fetched::Envelope(value) if StoredForm::of(key, &value) == StoredForm::Envelope => {
                 self.without_space(key)

@@ -70,6 +70,13 @@ pub(super) struct Live {
     executed: AtomicU64,
 }
 
+/// What the ledger stores for a closed key, according to f + 1 members.
+pub(super) struct ClosedValue {
+    /// `None` if the key is absent.
+    pub(super) stored: Option<Bytes>,
+    pub(super) height: Height,
+}
+
 impl Live {
     /// Returns the members, or fails if the client's transport has no addresses for them.
     pub(super) fn members(&self) -> Result<&Members, Error> {
@@ -81,11 +88,17 @@ impl Live {
         Ok(&self.pages.members)
     }
 
+    /// Returns the greatest height that these entries or their client have seen.
+    fn known_height(&self) -> Height {
+        let client = self.client.as_ref();
+        let known = client.map_or(Height(0), |client| client.shared.known_height());
+        known.max(self.pages.floor())
+    }
+
     async fn page(&self, query: Query) -> Result<Page, Error> {
         let members = self.members()?;
         let rules = &self.pages.rules;
-        let known = self.client.as_ref();
-        let known = known.map_or(Height(0), |client| client.shared.known_height());
+        let known = self.known_height();
         let executed = self.executed.load(Ordering::Relaxed);
 
         let start = Instant::now();
@@ -111,8 +124,29 @@ impl Live {
         let faults = self.pages.rules.faults();
         let absence = self
             .members()?
-            .agreed_absence(key, faults, self.pages.floor());
+            .agreed_absence(key, faults, self.known_height());
         Ok(Box::pin(absence).await?.is_some())
+    }
+
+    /// Returns what enough members store for the closed `key`, for a token that gets no proof.
+    /// Returns `None` if too few of them serve it.
+    pub(super) async fn closed_value(&self, key: &[u8]) -> Option<ClosedValue> {
+        let members = self.members().ok()?;
+        let agreed = members.agreed_closed_value(key, &self.pages.rules, self.known_height());
+        let agreed = Box::pin(agreed).await?;
+
+        let stored = match &agreed.value {
+            Some(text) => Some(agreed.encoding.read(text)?.into()),
+            None => None,
+        };
+        let height = agreed.height;
+        Some(ClosedValue { stored, height })
+    }
+
+    /// Returns whether enough members say that `key` is closed, for a token that gets no proof.
+    pub(super) async fn agrees_on_closing(&self, key: &[u8]) -> Result<bool, Error> {
+        let faults = self.pages.rules.faults();
+        Ok(Box::pin(self.members()?.agree_on_closing(key, faults)).await)
     }
 
     async fn forgettable(&self, key: &[u8], stand_in: &[u8]) -> Result<SaltedValue, Error> {

@@ -10,6 +10,7 @@ use consortium_committee::Height;
 use serde::Serialize;
 
 use super::reader::Fetching;
+use super::source::Origin;
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
 use crate::ClientError;
 
@@ -47,8 +48,9 @@ pub struct Written {
     /// The transaction, for [`Client::prove`](crate::Client::prove). It is `None` in the same case.
     pub submitted: Option<Submitted>,
     /// Whether this is the erasure of a key that could not be looked up first. That happens if the
-    /// key is closed and no member serves its book. The ledger accepts the erasure of any closed
-    /// key, so check in an archive that it was not mistyped.
+    /// key is closed and no member serves its book, or if a token for a prefix finds no value for
+    /// it. The ledger accepts the erasure of any closed key, so check in an archive that it was not
+    /// mistyped.
     pub is_key_unchecked: bool,
 }
 
@@ -114,7 +116,14 @@ impl Entries {
             Ok(_) => return Ok((checked, false)),
             Err(Error::Read(error)) if error.is_proof_withheld() => {
                 let value = origin.value(&stored_key).await;
-                return Ok((checked, value.is_err_and(|error| error.claims_closed())));
+                if let Origin::Members(live) = origin
+                    && value.is_err_and(|error| error.claims_closed())
+                {
+                    // An absent key may have been deleted, and still have values to erase.
+                    let closed = live.closed_value(&stored_key).await;
+                    return Ok((checked, closed.is_none_or(|closed| closed.stored.is_none())));
+                }
+                return Ok((checked, false));
             }
             Err(error) => {
                 let is_closed = error.claims_closed() || origin.closing_at(&query).await.is_some();

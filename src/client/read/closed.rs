@@ -223,6 +223,21 @@ impl Members {
         agreed
     }
 
+    /// Returns whether enough members say that `key` is closed. A credential for a prefix may not
+    /// ask for the closings, which would prove that.
+    pub(crate) async fn agree_on_closing(&self, key: &[u8], faults: usize) -> bool {
+        let limit = self.limit;
+        let question = |api: Api| async move {
+            match api.value(key, true, limit).await {
+                Err(error) if error.has_code(CLOSED_CODE) => Ok(true),
+                value => value.map(|_| false),
+            }
+        };
+
+        let agreed = self.agreed(faults, question, bool::eq).await;
+        agreed.is_ok_and(|answers| answers.contains(&true))
+    }
+
     /// Requests the anchor of the closed `prefix`, and returns the first one that `check` accepts.
     #[doc(hidden)]
     pub async fn anchor<T>(

@@ -1,7 +1,10 @@
 //! The clients against members that use TLS and require tokens.
 
 use consortium::api::{EventFilter, Problem};
+use consortium::application::records::{Code, Condition, Transaction};
 use consortium::client::CredentialsFile;
+use consortium::client::entries::{Content, Entries, Error};
+use consortium_datadir::keys;
 use serde_json::json;
 
 use super::*;
@@ -87,6 +90,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let runtime = Runtime::new().expect("a runtime");
     runtime.block_on(a_prefix_token_works_in_rust(&place));
     a_prefix_token_reads_the_closed_keys_that_enough_members_serve(&place, &runtime);
+    runtime.block_on(a_prefix_token_reads_and_forgets_closed_entries(&place));
     runtime.block_on(a_stream_survives_a_new_token_and_ends_with_a_revoked_one(
         &place,
     ));
@@ -159,6 +163,48 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
             assert!(error.is_closed_key(), "{error}");
         }
     });
+}
+
+/// Returns the entries that the owner of the spaces reaches through `apis`.
+fn entries_of_owner(place: &Place, apis: &[Api]) -> Entries {
+    let genesis = genesis(place);
+    let members = Arc::new(Doors(apis.to_vec()));
+    let trust = Rules::of(&genesis).expect("valid rules");
+    let key = keys::identity(&place.path(MEMBERS[0])).expect("a key");
+    let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
+    let keystore = Keystore::at(place.path("ids"));
+    client.entries().with_keystore(keystore)
+}
+
+async fn content(entries: &Entries, key: &str) -> Content {
+    entries.read(key).await.expect("an answer").content
+}
+
+async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
+    const ERASABLE: &str = "bills/private/old/1";
+    let all = apis(place, "billing.json");
+    let entries = entries_of_owner(place, &all);
+    for (key, expected) in [
+        ("bills/old/a/1", Content::Value("paid".into())),
+        ("bills/old/a/2", Content::Absent),
+        ("bills/old/b/1", Content::Closed),
+        (ERASABLE, Content::Value("erasable".into())),
+    ] {
+        assert_eq!(content(&entries, key).await, expected, "{key}");
+    }
+    let withheld = content(&entries.withholding(), ERASABLE).await;
+    assert_eq!(withheld, Content::Withheld);
+
+    for too_few in [&all[..3], &all[3..]] {
+        let entries = entries_of_owner(place, too_few);
+        assert_eq!(content(&entries, "bills/old/a/1").await, Content::Closed);
+    }
+
+    let mistyped = entries.forget("bills/private/old/2").await;
+    assert!(mistyped.expect("any closed key passes").is_key_unchecked);
+    let erased = entries.forget(ERASABLE).await;
+    assert!(!erased.expect("the owner may").is_key_unchecked);
+    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
