@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::kv;
-use consortium_application::records::{Condition, Version, without_epoch};
+use consortium_application::records::{Condition, LIMIT_MAX, Query, Version, without_epoch};
 
 use super::sealing::{Earlier, Write};
 use super::{ConfidentialError, Keyring, PRIVATE, forms, is_private};
@@ -102,11 +102,18 @@ impl Keyring {
         };
 
         // The key may be closed, or the credentials may not read its history.
-        let Ok((versions, _)) = client.versions(&key, client.shared.known_height()).await else {
+        let history = Query::History {
+            key: key.clone(),
+            from: None,
+            limit: LIMIT_MAX,
+        };
+        let Ok(page) = client.query(history).await else {
             return Vec::new();
         };
-        versions
-            .iter()
+
+        let entries = page.answer.entries.iter();
+        entries
+            .filter_map(|entry| entry.version.as_ref())
             .filter(|version| version.client == client.public())
             .filter_map(|version| with_version(sealed, &key, version))
             .take(GUESSES_MAX)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in};
+use consortium_application::records::{Operation, digest_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use hyper::Method;
@@ -25,7 +25,7 @@ use super::first_attempt::Execution;
 use super::salting::{Salted, Salting};
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::{invalid, timed_out};
-use crate::read::forgettable::path;
+use crate::read::forgettable::{History, path};
 use crate::{Api, AskError, Client, ClientError, Keystore};
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
@@ -212,34 +212,21 @@ impl Client {
     /// in the key's history and the owner has not erased the value. Also returns true if we could
     /// read only part of the history.
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
-        let (versions, is_whole) = self.versions(&salted.key, height).await?;
+        let History { versions, is_whole } = self.stored_history(&salted.key, height).await?;
         let mut versions = versions.iter();
         let found = versions.find(|version| version.value.as_ref() == Some(&salted.stand_in));
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 
-    /// Returns the newest versions of `key`, and whether that list is complete. It is complete if
-    /// it holds the key's whole history and was read at the height `known` or later.
-    pub(crate) async fn versions(
+    /// Returns the newest versions of `key` at the height `known` or later.
+    pub(super) async fn stored_history(
         &self,
         key: &Bytes,
         known: Height,
-    ) -> Result<(Vec<Version>, bool), ClientError> {
+    ) -> Result<History, ClientError> {
         let members = self.members()?;
-        let query = Query::History {
-            key: key.clone(),
-            from: None,
-            limit: LIMIT_MAX,
-        };
-        let page = members.query_since(known, query, &self.shared.rules).await;
-        let page = page.map_err(|error| self.failed(error))?;
-
-        let is_whole = page.answer.next.is_none() && page.height >= known;
-        let entries = page.answer.entries.into_iter();
-        Ok((
-            entries.filter_map(|entry| entry.version).collect(),
-            is_whole,
-        ))
+        let history = members.stored_history(key, known, &self.shared.rules).await;
+        history.map_err(|error| self.failed(error))
     }
 }
 

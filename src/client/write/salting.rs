@@ -308,7 +308,8 @@ impl<'a> Salting<'a> {
         };
 
         self.has_read_state = true;
-        let (versions, _) = client.versions(&key, client.shared.known_height()).await?;
+        let known = client.shared.known_height();
+        let versions = client.stored_history(&key, known).await?.versions;
         // A retry with the same id must produce the same operation. If the first attempt has
         // already overwritten the key, evaluate the condition against the value that the key had
         // before that write.

@@ -91,6 +91,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     runtime.block_on(a_prefix_token_works_in_rust(&place));
     a_prefix_token_reads_the_closed_keys_that_enough_members_serve(&place, &runtime);
     runtime.block_on(a_prefix_token_reads_and_forgets_closed_entries(&place));
+    runtime.block_on(a_prefix_token_writes_plain_and_forgettable_entries(&place));
     runtime.block_on(a_stream_survives_a_new_token_and_ends_with_a_revoked_one(
         &place,
     ));
@@ -205,6 +206,42 @@ async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
     let erased = entries.forget(ERASABLE).await;
     assert!(!erased.expect("the owner may").is_key_unchecked);
     assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+}
+
+async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
+    const ERASABLE: &str = "bills/private/5";
+    let entries = entries_of_owner(place, &apis(place, "billing.json"));
+    for key in ["bills/5", ERASABLE] {
+        let write = entries.write(key, "open").with_id(key);
+        write.await.expect("it is written");
+
+        let pay = || {
+            let is_open = Condition::Value("open".into());
+            entries.transact(
+                Transaction::default()
+                    .only_if(key, is_open)
+                    .put(key, "paid"),
+            )
+        };
+        pay().await.expect("the condition holds");
+        assert_eq!(content(&entries, key).await, Content::Value("paid".into()));
+
+        let error = pay().await.expect_err("it is no longer open");
+        let is_unmet = matches!(error, Error::Rejected { code, .. } if code == Code::Unmet as u16);
+        assert!(is_unmet, "{error}");
+    }
+
+    let erased = entries.forget(ERASABLE).await.expect("the owner may");
+    assert!(!erased.is_key_unchecked);
+    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+
+    // The members reject the upload of an erased value, so the retry must not insist on it.
+    let retry = entries.write(ERASABLE, "open").with_id(ERASABLE);
+    retry.await.expect("it has executed");
+    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+
+    entries.delete("bills/5").await.expect("it exists");
+    assert_eq!(content(&entries, "bills/5").await, Content::Absent);
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
