@@ -120,7 +120,7 @@ impl Pages for ClientPages {
 
     async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, ClientError> {
         let members = self.client.members()?;
-        let fetched = Fetched::ask(&members, key, stand_in).await;
+        let fetched = Fetched::confirmed(&members, key, stand_in, &self.client.shared.rules).await;
         fetched.map_err(|error| self.client.failed(error))
     }
 }

@@ -84,7 +84,24 @@ pub enum Fetched {
 impl Fetched {
     /// Asks `members`.
     pub async fn ask(members: &Members, key: &[u8], stand_in: &[u8]) -> Result<Self, AskError> {
-        match members.forgettable(key, stand_in).await {
+        Self::of(members.forgettable(key, stand_in).await)
+    }
+
+    /// Like [`Fetched::ask`], but believes only f + 1 members that the envelope is gone.
+    pub(super) async fn confirmed(
+        members: &Members,
+        key: &[u8],
+        stand_in: &[u8],
+        rules: &TrustRoot,
+    ) -> Result<Self, AskError> {
+        let found = members
+            .confirmed_forgettable(key, stand_in, rules.faults())
+            .await;
+        Self::of(found.map(|salted| salted.map(|(_, envelope)| envelope)))
+    }
+
+    fn of(found: Result<Option<Bytes>, AskError>) -> Result<Self, AskError> {
+        match found {
             Ok(envelope) => Ok(envelope.map_or(Self::Forgotten, Self::Envelope)),
             Err(error) if error.has_code("not_found") => Ok(Self::Lacking),
             Err(error) if error.has_code("absent") => Ok(Self::Absent),
@@ -157,7 +174,7 @@ impl Pages for Verified {
     }
 
     async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, AskError> {
-        Fetched::ask(&self.members, key, stand_in).await
+        Fetched::confirmed(&self.members, key, stand_in, &self.rules).await
     }
 }
 

@@ -150,7 +150,9 @@ impl Live {
     }
 
     async fn forgettable(&self, key: &[u8], stand_in: &[u8]) -> Result<SaltedValue, Error> {
-        match self.members()?.forgettable_with_salt(key, stand_in).await {
+        let faults = self.pages.rules.faults();
+        let found = self.members()?.confirmed_forgettable(key, stand_in, faults);
+        match found.await {
             Ok(Some((salt, value))) => Ok(SaltedValue::Found(salt, value)),
             Ok(None) => Ok(SaltedValue::Forgotten),
             Err(AskError::Problem(problem)) if problem.status == 404 => Ok(SaltedValue::Missing),

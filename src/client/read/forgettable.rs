@@ -1,14 +1,16 @@
 //! Downloads forgettable values, of which the ledger stores only a salted digest (the *stand-in*).
 //!
 //! Invariants:
-//! - A read never returns bytes that do not match the digest. Enforced by `forgettable_with_salt`.
+//! - A read never returns bytes that do not match the digest. Enforced by `download`.
+//! - One faulty member cannot make an entry seem forgotten. Tested by
+//!   `one_member_cannot_call_a_value_forgotten`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Encoding, ForgettableValue};
+use consortium_api::{CLOSED_CODE, Encoding, ForgettableValue};
 use consortium_application::records::{LIMIT_MAX, Query, digest_in, stand_in};
-use consortium_committee::Height;
+use consortium_committee::{Height, Sizes};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -27,6 +29,9 @@ pub enum Forgettable {
     /// The key does not exist.
     Absent,
 }
+
+type SaltAndValue = ([u8; 32], Bytes);
+type Downloaded = Result<SaltAndValue, AskError>;
 
 /// The newest versions of a key, as far as a writer of forgettable values needs them.
 #[derive(Default, PartialEq, Eq)]
@@ -79,30 +84,39 @@ impl Members {
         key: &[u8],
         stored: &[u8],
     ) -> Result<Option<([u8; 32], Bytes)>, AskError> {
-        let digest = digest_in(stored).ok_or_else(|| {
-            malformed(
-                "the value is not a salted digest, which the ledger should hold in place of a \
-                 forgettable (erasable) value",
-            )
-        })?;
+        let path = &download_path(key, stored)?;
+        let asked = self.ask(|api, limit| download(api, path, key, stored, limit));
+        none_if_forgotten(asked.await)
+    }
 
-        let path = &format!("{}&digest={digest}", path(key));
-        let asked = self.ask(|api, limit| async move {
-            let given: ForgettableValue = api.get(path, limit).await?;
-            let salt = hex::decode(&given.salt).ok();
-            let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
-            let both = salt.zip(given.encoding.read(&given.value));
-            let both = both.filter(|(salt, value)| stand_in(key, salt, value) == stored);
-            both.ok_or_else(|| {
-                malformed("the value does not match its salted digest on the ledger")
-            })
-        });
-
-        match asked.await {
-            Ok((salt, value)) => Ok(Some((salt, value.into()))),
-            Err(error) if error.has_code("forgotten") => Ok(None),
-            Err(error) => Err(error),
+    /// Like [`Members::forgettable_with_salt`], but the answer that the value is gone needs f + 1
+    /// members. It has no proof, and callers stop waiting for such a value or skip its upload.
+    pub(crate) async fn confirmed_forgettable(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+        faults: usize,
+    ) -> Result<Option<SaltAndValue>, AskError> {
+        let found = self.forgettable_with_salt(key, stored).await;
+        let is_gone = match &found {
+            Ok(value) => value.is_none(),
+            Err(error) => error.has_code("absent") || error.has_code(CLOSED_CODE),
+        };
+        let listed = self.current().apis.len();
+        let is_one_enough = listed <= 1 || faults.max(Sizes::of(listed).f) == 0;
+        if !is_gone || is_one_enough {
+            return found;
         }
+
+        let path = &download_path(key, stored)?;
+        let question = |api| async move {
+            match download(api, path, key, stored, self.limit).await {
+                Err(error) if error.is_rejection() => Ok(Err(error)),
+                answer => answer.map(Ok),
+            }
+        };
+        let agreed = Box::pin(self.agreed(faults, question, is_same_answer));
+        none_if_forgotten(agreed.await?.pop().ok_or(AskError::Silent)?)
     }
 
     /// Returns the history of `key` at the height `known` or later. A credential for a prefix gets
@@ -136,6 +150,46 @@ impl Members {
             }));
         }
         Ok(History { versions, is_whole })
+    }
+}
+
+fn download_path(key: &[u8], stored: &[u8]) -> Result<String, AskError> {
+    let digest = digest_in(stored).ok_or_else(|| {
+        malformed(
+            "the value is not a salted digest, which the ledger should hold in place of a \
+             forgettable (erasable) value",
+        )
+    })?;
+    Ok(format!("{}&digest={digest}", path(key)))
+}
+
+async fn download(api: Api, path: &str, key: &[u8], stored: &[u8], limit: Duration) -> Downloaded {
+    let given: ForgettableValue = api.get(path, limit).await?;
+    let salt = hex::decode(&given.salt).ok();
+    let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
+
+    match salt.zip(given.encoding.read(&given.value)) {
+        Some((salt, value)) if stand_in(key, &salt, &value) == stored => Ok((salt, value.into())),
+        Some(_) | None => Err(malformed(
+            "the value does not match its salted digest on the ledger",
+        )),
+    }
+}
+
+fn is_same_answer(one: &Downloaded, other: &Downloaded) -> bool {
+    match one {
+        Ok(_) => other.is_ok(),
+        Err(AskError::Problem(problem)) => {
+            matches!(other, Err(error) if error.has_code(&problem.code))
+        }
+        Err(_) => false,
+    }
+}
+
+fn none_if_forgotten(downloaded: Downloaded) -> Result<Option<SaltAndValue>, AskError> {
+    match downloaded {
+        Err(error) if error.has_code("forgotten") => Ok(None),
+        downloaded => downloaded.map(Some),
     }
 }
 

@@ -148,7 +148,9 @@ impl Client {
         difference: &Difference<'_>,
     ) -> Result<Option<Salted>, ClientError> {
         let Difference { key, stand_in, .. } = difference;
-        let missing = match self.members()?.forgettable_with_salt(key, stand_in).await {
+        let members = self.members()?;
+        let found = members.confirmed_forgettable(key, stand_in, self.shared.rules.faults());
+        let missing = match found.await {
             Ok(Some((_, value))) if value != difference.value => return Err(ClientError::Conflict),
             Ok(Some((salt, value))) => {
                 return Ok(Some(Salted {

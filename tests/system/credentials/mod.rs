@@ -16,6 +16,7 @@ use std::time::Duration;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
+use consortium::client::entries::Content;
 use consortium::client::{
     Api, Client, ClientError, Credentials, Doors, Keystore, Members, Options, Rules,
 };
@@ -100,7 +101,42 @@ fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them
         one_member_that_accepts_the_client_is_enough(&place, &fronts).await;
         a_denial_after_a_possible_acceptance_is_not_a_rejection(&place, &fronts[0]).await;
         a_rate_limit_delays_requests(&place, &fronts[0]).await;
+        one_member_cannot_call_a_value_forgotten(&place, &fronts).await;
     });
+}
+
+async fn one_member_cannot_call_a_value_forgotten(place: &Place, fronts: &[Front; 4]) {
+    done(
+        place,
+        "--dir ledger space create people/ --forgettable --writers everybody",
+    );
+    fronts.iter().for_each(|front| front.set(|_| None));
+    let api = |front: &Front| Api::new(&front.url).expect("an address");
+    let entries = client(&genesis(place), fronts.iter().map(api).collect()).entries();
+    entries
+        .write("people/1", "Ann")
+        .await
+        .expect("it is written");
+
+    let answer_downloads = |front: &Front, status: u16, code: &'static str| {
+        front.set(move |head| match head.uri.path() {
+            "/v1/forgettable" => problem(status, code, code),
+            _ => None,
+        });
+    };
+    answer_downloads(&fronts[0], 410, "forgotten");
+    for front in &fronts[1..] {
+        answer_downloads(front, 503, "busy");
+    }
+    let error = entries
+        .read("people/1")
+        .await
+        .expect_err("only one says so");
+    assert!(error.to_string().contains("busy"), "{error}");
+
+    answer_downloads(&fronts[1], 410, "forgotten");
+    let entry = entries.read("people/1").await.expect("f + 1 members agree");
+    assert_eq!(entry.content, Content::Forgotten);
 }
 
 fn certificates_are_checked(place: &Place, runtime: &Runtime, member: &str) {

@@ -3,7 +3,7 @@
 use consortium::api::{EventFilter, Problem};
 use consortium::application::records::{Code, Condition, Transaction};
 use consortium::client::CredentialsFile;
-use consortium::client::entries::{Content, Entries, Error};
+use consortium::client::entries::{Entries, Error};
 use consortium_datadir::keys;
 use serde_json::json;
 
