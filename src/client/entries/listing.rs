@@ -141,10 +141,14 @@ impl Request {
         matches!(self.place, Place::Space(_))
     }
 
+    /// Returns whether the source is asked only for a part of the key, because nothing is there.
+    pub(super) fn is_unused(&self) -> bool {
+        matches!(self.place, Place::Unused { .. })
+    }
+
     /// Returns the key or the prefix that the source is asked for.
     pub(super) fn stored_key(&self) -> Bytes {
-        let is_shortened = matches!(self.place, Place::Unused { .. });
-        start_of(if is_shortened {
+        start_of(if self.is_unused() {
             &self.asked
         } else {
             &self.stored
@@ -206,7 +210,7 @@ impl Request {
     /// Replaces the stored keys and values in `page` with the plain ones, drops the items that were
     /// not asked for, and returns the entries of the others.
     async fn open(&self, page: &mut Page) -> Result<Vec<Entry>, Error> {
-        if matches!(self.place, Place::Unused { .. }) {
+        if self.is_unused() {
             page.answer = Answer::default();
         }
 

@@ -62,7 +62,7 @@ impl Entries {
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let entries = self.source_of(&key).await?;
-        let found = Box::pin(entries.look_up(&key, QueryOptions::default())).await?;
+        let found = Box::pin(entries.look_up(&key, false)).await?;
         Ok(found.entry)
     }
 
@@ -115,16 +115,12 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::read`], and with [`Error::NoValue`] if there is no proof of the
-    /// entry's content.
+    /// entry's content. A key under `_private/` that has neither a space nor an entry is not sent
+    /// to the members, so it fails with [`Error::Confidential`].
     pub async fn prove(&self, key: impl AsRef<[u8]>) -> Result<EntryProof, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let entries = self.source_of(&key).await?;
-        let options = QueryOptions {
-            is_for_proof: true,
-            ..QueryOptions::default()
-        };
-
-        let found = Box::pin(entries.look_up(&key, options)).await?;
+        let found = Box::pin(entries.look_up(&key, true)).await?;
         let file = Box::pin(entries.proof_file(&found)).await?;
         let reveals_secret = matches!(&found.entry.content, Content::Value(value)
             if found.is_confidential || found.stored_value.as_ref() != Some(value));
@@ -217,13 +213,11 @@ impl Entries {
         request.listing_or_closed(first).await
     }
 
-    async fn look_up(&self, key: &Bytes, options: QueryOptions) -> Result<Found, Error> {
+    async fn look_up(&self, key: &Bytes, is_for_proof: bool) -> Result<Found, Error> {
         let query = Query::Get(key.clone(), self.at);
-        let request = match self.request(query, options).await {
+        let request = match self.request(query, QueryOptions::default()).await {
             // Only a reader can compute the stored key of a hidden name.
-            Err(Error::Confidential(error))
-                if error.is_about_content() && !options.is_for_proof =>
-            {
+            Err(Error::Confidential(error)) if error.is_about_content() && !is_for_proof => {
                 let content = match self.reader.secret {
                     Some(_) => Content::unopened(error),
                     None => Content::Unreadable(Unreadable::NoReader),
@@ -232,6 +226,11 @@ impl Entries {
             }
             request => request?,
         };
+
+        // A proof would have to name the key, which may be a hidden name with a mistyped prefix.
+        if is_for_proof && request.is_unused() {
+            return Err(Error::Confidential(ConfidentialError::no_space(key)));
+        }
 
         if self.at.is_some() {
             self.require_records()?;
