@@ -337,6 +337,8 @@ impl Listing {
         let mut page = match origin.page_after(&self.page).await {
             Ok(Some(page)) => page,
             Ok(None) => return Ok(false),
+            // Members that have only failed this time may still serve the closed keys.
+            Err(error @ Error::Read(_)) if !error.claims_closed() => return Err(error),
             Err(error) => return self.skip_closed().await.map(|()| true).ok_or(error),
         };
 
