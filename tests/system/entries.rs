@@ -523,6 +523,14 @@ async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
         assert_eq!(all(entries.list(key).await).await, [expected]);
     }
     assert_eq!(read(entries, "_private/notes/never").await, Content::Absent);
+
+    // The ledger may have been upgraded, so the key may be a hidden name with a mistyped prefix.
+    let refused = entries.prove("_private/notes/never").await;
+    let has_no_space = matches!(
+        refused,
+        Err(Error::Confidential(ConfidentialError::NoSpace { .. }))
+    );
+    assert!(has_no_space, "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ use consortium::application::records::{Code, Condition, Transaction};
 use consortium::client::CredentialsFile;
 use consortium::client::entries::{Entries, Error};
 use consortium_datadir::keys;
+use consortium_testing::until_async;
 use serde_json::json;
 
 use super::*;
@@ -181,6 +182,12 @@ async fn content(entries: &Entries, key: &str) -> Content {
     entries.read(key).await.expect("an answer").content
 }
 
+/// Without a proof of the erasure, a member that lags can still serve the value for a moment.
+async fn until_forgotten(entries: &Entries, key: &str) {
+    let poll = async || (content(entries, key).await == Content::Forgotten).then_some(());
+    until_async("every member has erased the value", poll).await;
+}
+
 async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
     const ERASABLE: &str = "bills/private/old/1";
     let all = apis(place, "billing.json");
@@ -205,7 +212,7 @@ async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
     assert!(mistyped.expect("any closed key passes").is_key_unchecked);
     let erased = entries.forget(ERASABLE).await;
     assert!(!erased.expect("the owner may").is_key_unchecked);
-    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+    until_forgotten(&entries, ERASABLE).await;
 }
 
 async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
@@ -233,7 +240,7 @@ async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
 
     let erased = entries.forget(ERASABLE).await.expect("the owner may");
     assert!(!erased.is_key_unchecked);
-    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+    until_forgotten(&entries, ERASABLE).await;
 
     // The members reject the upload of an erased value, so the retry must not insist on it.
     let retry = entries.write(ERASABLE, "open").with_id(ERASABLE);
