@@ -10,6 +10,8 @@
 //!
 //! [`Client`]: crate::Client
 
+#[cfg(feature = "confidential")]
+mod agreements;
 mod disclosure;
 #[cfg(feature = "confidential")]
 mod erasable;
@@ -36,7 +38,6 @@ mod prepared;
 mod readers;
 #[cfg(feature = "confidential")]
 mod repair;
-mod reservation;
 #[cfg(feature = "confidential")]
 mod retry;
 #[cfg(feature = "confidential")]
@@ -45,8 +46,6 @@ mod sealing;
 mod signatures;
 
 use bytes::Bytes;
-use consortium_application::{Service, offers};
-use consortium_blocks::Genesis;
 #[doc(inline)]
 pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 
@@ -58,7 +57,6 @@ pub(crate) use self::opening::Name;
 pub(crate) use self::place::Place;
 #[cfg(feature = "confidential")]
 pub(crate) use self::prepared::Storage;
-pub(crate) use self::reservation::LastProbe;
 #[cfg(feature = "confidential")]
 pub use self::{
     error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,
@@ -77,22 +75,9 @@ pub(crate) use self::{
     opener::{Fetched, Opener, Pages, Verified},
 };
 
-/// Returns whether `key` lies under [`PRIVATE`].
-pub fn is_private(key: &[u8]) -> bool {
-    key.starts_with(PRIVATE.as_bytes())
-}
-
-/// Returns whether a ledger with this genesis file can have confidential spaces. Only the file can
-/// rule that out, because a member could lie.
 #[doc(hidden)]
-pub fn is_possible(genesis: Option<&Genesis>) -> bool {
-    genesis.is_none_or(|genesis| {
-        offers(
-            genesis.parameters.application_name(),
-            Service::ConfidentialSpaces,
-        )
-    })
-}
+pub use crate::private_prefix::is_possible;
+pub use crate::private_prefix::is_private;
 
 /// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.
 #[doc(hidden)]

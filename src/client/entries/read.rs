@@ -10,8 +10,10 @@ use consortium_crypto::PublicKey;
 
 use super::listing::PAGE_ITEMS;
 use super::reader::{Reader, Stored};
-use super::source::Origin;
-use super::{Content, Entries, Entry, Error, Listing, QueryOptions, SaltedValue, Unreadable};
+use super::source::{ClosedValue, Live, Origin};
+use super::{
+    Content, Entries, Entry, Error, Listing, QueryOptions, SaltedValue, StoredForm, Unreadable,
+};
 use crate::confidential::{ConfidentialError, DisclosureFile, Place};
 
 /// An entry, with a file that proves its content to anyone who has the genesis file.
@@ -50,8 +52,8 @@ impl Found {
 impl Entries {
     /// Returns the entry of `key`, verified against the genesis file.
     ///
-    /// A token that may read only a prefix gets no proof that a key is absent. Absence is then
-    /// accepted if f + 1 members report it.
+    /// A token that may read only a prefix gets no proof that a key is absent or closed, or of
+    /// the value of a closed key. These answers are then accepted if f + 1 members give them.
     ///
     /// # Errors
     ///
@@ -60,7 +62,7 @@ impl Entries {
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let entries = self.source_of(&key).await?;
-        let found = Box::pin(entries.look_up(&key, QueryOptions::default())).await?;
+        let found = Box::pin(entries.look_up(&key, false)).await?;
         Ok(found.entry)
     }
 
@@ -113,16 +115,12 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like [`Entries::read`], and with [`Error::NoValue`] if there is no proof of the
-    /// entry's content.
+    /// entry's content. A key under `_private/` that has neither a space nor an entry is not sent
+    /// to the members, so it fails with [`Error::Confidential`].
     pub async fn prove(&self, key: impl AsRef<[u8]>) -> Result<EntryProof, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let entries = self.source_of(&key).await?;
-        let options = QueryOptions {
-            is_for_proof: true,
-            ..QueryOptions::default()
-        };
-
-        let found = Box::pin(entries.look_up(&key, options)).await?;
+        let found = Box::pin(entries.look_up(&key, true)).await?;
         let file = Box::pin(entries.proof_file(&found)).await?;
         let reveals_secret = matches!(&found.entry.content, Content::Value(value)
             if found.is_confidential || found.stored_value.as_ref() != Some(value));
@@ -215,13 +213,11 @@ impl Entries {
         request.listing_or_closed(first).await
     }
 
-    async fn look_up(&self, key: &Bytes, options: QueryOptions) -> Result<Found, Error> {
+    async fn look_up(&self, key: &Bytes, is_for_proof: bool) -> Result<Found, Error> {
         let query = Query::Get(key.clone(), self.at);
-        let request = match self.request(query, options).await {
+        let request = match self.request(query, QueryOptions::default()).await {
             // Only a reader can compute the stored key of a hidden name.
-            Err(Error::Confidential(error))
-                if error.is_about_content() && !options.is_for_proof =>
-            {
+            Err(Error::Confidential(error)) if error.is_about_content() && !is_for_proof => {
                 let content = match self.reader.secret {
                     Some(_) => Content::unopened(error),
                     None => Content::Unreadable(Unreadable::NoReader),
@@ -230,6 +226,11 @@ impl Entries {
             }
             request => request?,
         };
+
+        // A proof would have to name the key, which may be a hidden name with a mistyped prefix.
+        if is_for_proof && request.is_unused() {
+            return Err(Error::Confidential(ConfidentialError::no_space(key)));
+        }
 
         if self.at.is_some() {
             self.require_records()?;
@@ -289,6 +290,14 @@ impl Entries {
             value = origin.value(key).await;
         }
 
+        if let Origin::Members(live) = origin
+            && self.reader.has_spaces()
+            && value.as_ref().is_err_and(Error::claims_closed)
+            && let Some(entry) = Box::pin(self.look_up_closed(live, key)).await?
+        {
+            return Ok(Found::unproved(entry));
+        }
+
         let value = value?;
         let mut entry = match &value.value {
             Some(stored) => self.open(key, stored, None, value.height).await?,
@@ -302,6 +311,26 @@ impl Entries {
             stored_value: value.value,
             is_confidential: false,
         })
+    }
+
+    /// Reads a closed key without a proof. Returns `None` if too few members say that it is closed.
+    async fn look_up_closed(&self, live: &Live, key: &Bytes) -> Result<Option<Entry>, Error> {
+        let Some(ClosedValue { stored, height }) = live.closed_value(key).await else {
+            let is_closed = live.agrees_on_closing(key).await?;
+            return Ok(is_closed.then(|| Entry::new(key.clone(), Content::Closed)));
+        };
+        let Some(stored) = stored else {
+            return Ok(Some(Entry::new(key.clone(), Content::Absent)));
+        };
+
+        // Closed entries outlast their space, and then only the closing shows whether a value that
+        // looks like a salted digest is one. The token may not read that, so assume that it is.
+        let mut entry = self.open(key, &stored, None, height).await?;
+        let is_digest = self.reader.form(key, &stored) == StoredForm::Digest;
+        if is_digest && entry.content == Content::Value(stored.clone()) {
+            entry.content = self.reader.download(key, &stored, self.fetching).await?;
+        }
+        Ok(Some(entry))
     }
 
     async fn proof_file(&self, found: &Found) -> Result<String, Error> {

@@ -1,7 +1,11 @@
 //! The clients against members that use TLS and require tokens.
 
 use consortium::api::{EventFilter, Problem};
+use consortium::application::records::{Code, Condition, Transaction};
 use consortium::client::CredentialsFile;
+use consortium::client::entries::{Entries, Error};
+use consortium_datadir::keys;
+use consortium_testing::until_async;
 use serde_json::json;
 
 use super::*;
@@ -87,6 +91,8 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let runtime = Runtime::new().expect("a runtime");
     runtime.block_on(a_prefix_token_works_in_rust(&place));
     a_prefix_token_reads_the_closed_keys_that_enough_members_serve(&place, &runtime);
+    runtime.block_on(a_prefix_token_reads_and_forgets_closed_entries(&place));
+    runtime.block_on(a_prefix_token_writes_plain_and_forgettable_entries(&place));
     runtime.block_on(a_stream_survives_a_new_token_and_ends_with_a_revoked_one(
         &place,
     ));
@@ -159,6 +165,90 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
             assert!(error.is_closed_key(), "{error}");
         }
     });
+}
+
+/// Returns the entries that the owner of the spaces reaches through `apis`.
+fn entries_of_owner(place: &Place, apis: &[Api]) -> Entries {
+    let genesis = genesis(place);
+    let members = Arc::new(Doors(apis.to_vec()));
+    let trust = Rules::of(&genesis).expect("valid rules");
+    let key = keys::identity(&place.path(MEMBERS[0])).expect("a key");
+    let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
+    let keystore = Keystore::at(place.path("ids"));
+    client.entries().with_keystore(keystore)
+}
+
+async fn content(entries: &Entries, key: &str) -> Content {
+    entries.read(key).await.expect("an answer").content
+}
+
+/// Without a proof of the erasure, a member that lags can still serve the value for a moment.
+async fn until_forgotten(entries: &Entries, key: &str) {
+    let poll = async || (content(entries, key).await == Content::Forgotten).then_some(());
+    until_async("every member has erased the value", poll).await;
+}
+
+async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
+    const ERASABLE: &str = "bills/private/old/1";
+    let all = apis(place, "billing.json");
+    let entries = entries_of_owner(place, &all);
+    for (key, expected) in [
+        ("bills/old/a/1", Content::Value("paid".into())),
+        ("bills/old/a/2", Content::Absent),
+        ("bills/old/b/1", Content::Closed),
+        (ERASABLE, Content::Value("erasable".into())),
+    ] {
+        assert_eq!(content(&entries, key).await, expected, "{key}");
+    }
+    let withheld = content(&entries.withholding(), ERASABLE).await;
+    assert_eq!(withheld, Content::Withheld);
+
+    for too_few in [&all[..3], &all[3..]] {
+        let entries = entries_of_owner(place, too_few);
+        assert_eq!(content(&entries, "bills/old/a/1").await, Content::Closed);
+    }
+
+    let mistyped = entries.forget("bills/private/old/2").await;
+    assert!(mistyped.expect("any closed key passes").is_key_unchecked);
+    let erased = entries.forget(ERASABLE).await;
+    assert!(!erased.expect("the owner may").is_key_unchecked);
+    until_forgotten(&entries, ERASABLE).await;
+}
+
+async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
+    const ERASABLE: &str = "bills/private/5";
+    let entries = entries_of_owner(place, &apis(place, "billing.json"));
+    for key in ["bills/5", ERASABLE] {
+        let write = entries.write(key, "open").with_id(key);
+        write.await.expect("it is written");
+
+        let pay = || {
+            let is_open = Condition::Value("open".into());
+            entries.transact(
+                Transaction::default()
+                    .only_if(key, is_open)
+                    .put(key, "paid"),
+            )
+        };
+        pay().await.expect("the condition holds");
+        assert_eq!(content(&entries, key).await, Content::Value("paid".into()));
+
+        let error = pay().await.expect_err("it is no longer open");
+        let is_unmet = matches!(error, Error::Rejected { code, .. } if code == Code::Unmet as u16);
+        assert!(is_unmet, "{error}");
+    }
+
+    let erased = entries.forget(ERASABLE).await.expect("the owner may");
+    assert!(!erased.is_key_unchecked);
+    until_forgotten(&entries, ERASABLE).await;
+
+    // The members reject the upload of an erased value, so the retry must not insist on it.
+    let retry = entries.write(ERASABLE, "open").with_id(ERASABLE);
+    retry.await.expect("it has executed");
+    assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);
+
+    entries.delete("bills/5").await.expect("it exists");
+    assert_eq!(content(&entries, "bills/5").await, Content::Absent);
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
