@@ -8,6 +8,7 @@ pub mod selftest;
 mod timing;
 pub mod upgrade_files;
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -136,7 +137,8 @@ pub fn install_genesis(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
 }
 
 /// Durably copies the files that `restore` wrote next to the genesis file `from`, if there are
-/// any, to their places next to `to`.
+/// any, to their places next to `to`. A different file in such a place is set aside, because it may
+/// be all that is left of another ledger.
 fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
     for path in [PredecessorState::path, PredecessorState::clients_path] {
         let from = path(from);
@@ -146,10 +148,50 @@ fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
             opened => opened.map_err(FileError::at(&from))?,
         };
 
-        let copied = write_durably(&to, |out| io::copy(&mut input, out).map(drop));
+        if to.is_file() && has_same_bytes(&from, &to).map_err(FileError::at(&to))? {
+            continue;
+        }
+
+        let copied = write_durably(&to, |out| {
+            io::copy(&mut input, out)?;
+            set_aside(&to).map(drop)
+        });
         copied.map_err(FileError::at(&to))?;
     }
     Ok(())
+}
+
+fn has_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
+    let mut one = BufReader::new(fs::File::open(one)?);
+    let mut other = BufReader::new(fs::File::open(other)?);
+    loop {
+        let left = one.fill_buf()?;
+        let right = other.fill_buf()?;
+        let length = left.len().min(right.len());
+        if length == 0 || left[..length] != right[..length] {
+            return Ok(left.is_empty() && right.is_empty());
+        }
+        one.consume(length);
+        other.consume(length);
+    }
+}
+
+/// Renames whatever is at `path` to the first free `PATH.replaced-N`, and returns that name.
+pub fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
+    let is_taken = |path: &Path| path.symlink_metadata().is_ok();
+    if !is_taken(path) {
+        return Ok(None);
+    }
+
+    let mut number = 1;
+    loop {
+        let aside = path.with_added_extension(format!("replaced-{number}"));
+        if !is_taken(&aside) {
+            fs::rename(path, &aside)?;
+            return Ok(Some(aside));
+        }
+        number += 1;
+    }
 }
 
 /// Gives the member in `dir` whichever it lacks of the `genesis` file, settings and a consensus
