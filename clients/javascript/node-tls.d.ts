@@ -7,7 +7,7 @@ export interface KeyAccessOptions {
   members: string | string[];
   /** The content of `genesis.json`. */
   genesis: string | Uint8Array;
-  /** A key that has scopes from `consortium client add --may`. */
+  /** A key that has scopes from `consortium client add --reads`. */
   key: Key;
   /** Whether to find the other members. The default is true. */
   discover?: boolean;

@@ -65,7 +65,8 @@ const EVERYDAY_OPTIONS: [(&str, &str); 4] = [
 ];
 
 /// The commands that have a short screen of their own, with the subcommands that it leaves out.
-const RARE_SUBCOMMANDS: [(&str, &[&str]); 2] = [
+const RARE_SUBCOMMANDS: [(&str, &[&str]); 3] = [
+    ("client", &["restore"]),
     (
         "member",
         &[
@@ -156,7 +157,14 @@ pub(super) fn complete(arguments: &[OsString], grammar: fn() -> Command) -> Opti
         return None;
     }
 
-    let command = grammar().mut_subcommands(|subcommand| subcommand.help_template(None));
+    let command = grammar().mut_subcommands(|subcommand| {
+        let subcommand = subcommand.help_template(None);
+        if subcommand.get_name() != "client" {
+            return subcommand;
+        }
+        // The options that set only a client's scopes or only its limit are otherwise hidden.
+        subcommand.mut_subcommands(|inner| inner.mut_args(|arg| arg.hide(false)))
+    });
     let template = complete_template(&command).expect(INFALLIBLE);
     let parsed = command.help_template(template).try_get_matches_from(others);
     parsed
@@ -310,6 +318,18 @@ mod tests {
                 assert!(!short.contains(&start), "{name}: {short}");
                 assert!(complete.contains(&start), "{name}: {complete}");
             }
+        }
+    }
+
+    #[test]
+    fn the_separate_options_for_scopes_and_limits_are_listed_only_on_request() {
+        for line in ["client add --help", "client allow --help"] {
+            let short = said(line);
+            assert!(
+                short.contains("--reads") && !short.contains("--may"),
+                "{short}"
+            );
+            assert!(said(&format!("{line} --all")).contains("--may"), "{line}");
         }
     }
 

@@ -4,17 +4,14 @@
 //! combines with the others. Existing keys and genesis files are never overwritten, and no secret
 //! is printed.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use consortium_admin::LedgerOptions;
-use consortium_datadir::config::{CONFIG_FILE, Settings};
+use consortium_datadir::Config;
+use consortium_datadir::config::Settings;
 use consortium_datadir::member_dir::{self, read_text};
 use consortium_datadir::shell_quoting::word;
-use consortium_datadir::{Config, keys};
-use consortium_procedures::address::{reachable, reachable_from};
-use consortium_procedures::setup::new_settings;
+use consortium_procedures::founders::{self, InvalidGenesis, new_genesis, public};
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
@@ -23,7 +20,7 @@ use super::documents::{self, Document};
 use super::failure::Failure;
 use super::output::{Output, pairs, say};
 use super::tools;
-use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
+use crate::blocks::{Clients, Founder, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
@@ -93,68 +90,51 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     Output::new(common).lines(&text)
 }
 
-/// Returns the public file (name, address and public keys) of the member in `dir`. If `address` is
-/// empty, the member's `listen_p2p` setting is used.
-pub(super) fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
-    let address = match address {
-        "" => member_dir::p2p_address(dir)?,
-        given => reachable(given)?,
-    };
-    Ok(keys::show(dir, name, &address)?)
-}
-
 /// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
-pub(crate) fn generate(dir: &Path, name: &str, given: &str) -> Result<Founder, Failure> {
-    generate_serving(dir, name, given, None)
-}
-
-/// Like [`generate`]. With an `api_port`, the member serves the keys that the ledger knows there.
+/// With an `api_port`, the member serves the keys that the ledger knows there.
 pub(crate) fn generate_serving(
     dir: &Path,
     name: &str,
     given: &str,
     api_port: Option<u16>,
 ) -> Result<Founder, Failure> {
-    let mut settings = Settings::from(new_settings(dir, name, given)?);
+    let report = &mut |event| print_event(dir, event);
+    Ok(founders::generate(dir, name, given, api_port, report)?)
+}
 
-    if let Some(port) = api_port {
-        let p2p = settings.config.listen_p2p;
-        if port == p2p.port() {
-            let what = format!("the API and --address cannot both use port {port}");
-            return Err(Failure::usage(
-                what,
-                "use port 7100 in --address, or another --api-port",
-            ));
+/// Prints a note on the new member in `dir`.
+pub(super) fn print_event(dir: &Path, event: founders::Event) {
+    match event {
+        founders::Event::KeptIdentity => {
+            say("note: this member keeps its identity key, and gets a new consensus key");
         }
-        settings.config.listen_api = SocketAddr::new(p2p.ip(), port);
-        settings.api_ledger_keys = true;
+        founders::Event::Created { founder, settings } => announce(dir, &founder, &settings),
     }
+}
 
-    let config = &settings.config;
-    let address = match given {
-        "" => config.listen_p2p.to_string(),
-        given => given.to_owned(),
-    };
-    let founder = if member_dir::is_from_backup(dir) {
-        say("note: this member keeps its identity key, and gets a new consensus key");
-        keys::rotate(dir, None)?;
-        if member_dir::has_settings(dir) {
-            return public(dir, name, given);
+impl From<founders::Error> for Failure {
+    fn from(error: founders::Error) -> Self {
+        use founders::Error;
+        match error {
+            Error::SamePort { .. } => {
+                Self::usage(error, "use port 7100 in --address, or another --api-port")
+            }
+            Error::Settings(error) => error.into(),
+            Error::Address(error) => error.into(),
+            Error::Key(error) => error.into(),
+            Error::Dir(error) => error.into(),
+            Error::File(error) => error.into(),
+            Error::Rights(error) => error.into(),
         }
-        keys::show(dir, name, &address)?
-    } else {
-        keys::generate(dir, name, &address)?
-    };
-
-    if !member_dir::has_settings(dir) {
-        write_new(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
-    if config.listen_p2p.ip().is_unspecified() {
-        member_dir::save_address(dir, &address)?;
-    }
+}
 
-    announce(dir, &founder, &settings);
-    Ok(founder)
+impl From<InvalidGenesis> for Failure {
+    fn from(error: InvalidGenesis) -> Self {
+        let next =
+            "ask that founder for a corrected public file, or omit that file from the command";
+        Self::refused(error, next)
+    }
 }
 
 /// Tells the operator who can reach the new member.
@@ -347,44 +327,6 @@ pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
     Ok(founders)
 }
 
-/// Builds and validates the genesis file for `founders`.
-pub(crate) fn new_genesis(
-    founders: Vec<Founder>,
-    name: &str,
-    parameters: Parameters,
-) -> Result<Genesis, Failure> {
-    let founded = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let genesis = Genesis {
-        version: GENESIS_VERSION,
-        name: name.into(),
-        founded_us: u64::try_from(founded.as_micros()).unwrap_or_default(),
-        parameters,
-        founders,
-        successor_of: None,
-    };
-
-    let checked = genesis.check().and_then(|()| genesis.check_addresses());
-    let next = "ask that founder for a corrected public file, or omit that file from the command";
-    checked.map_err(|error| Failure::refused(error, next))?;
-
-    for Founder { name, address, .. } in &genesis.founders {
-        if address.is_empty() {
-            continue;
-        }
-        let addresses = genesis
-            .founders
-            .iter()
-            .map(|founder| founder.address.as_str());
-        let others: Vec<_> = addresses.filter(|other| other != address).collect();
-        reachable_from(address, &others)
-            .map_err(|error| Failure::refused(format!("{name:?}: {error}"), next))?;
-    }
-
-    Ok(genesis)
-}
-
 fn clients(keys: &[String]) -> Result<Clients, Failure> {
     if keys.is_empty() {
         return Ok(Clients::Open);
@@ -400,7 +342,7 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
 }
 
 /// Creates a file durably, and fails if it already exists.
-pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     super::packaged::as_owner(path, || create_file(path, bytes))?.map_err(|error| {
         if error.kind() != std::io::ErrorKind::AlreadyExists {
             return Failure::file(path, &error);
@@ -425,7 +367,7 @@ mod tests {
         for earlier in [None, Some("name = \"erin\"")] {
             let dir = tempfile::tempdir().expect("a directory");
             let (dir, address) = (dir.path(), "127.0.0.1:7100");
-            keys::generate(dir, "erin", address).expect("keys");
+            consortium_datadir::keys::generate(dir, "erin", address).expect("keys");
             let path = dir.join("member.toml");
             if let Some(text) = earlier {
                 std::fs::write(&path, text).expect("written");

@@ -31,7 +31,6 @@ use std::str::FromStr;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::application_ballot::{move_application, move_shares};
-pub(crate) use self::clients::restore::FormerClients;
 use consortium_admin::Cluster;
 use consortium_procedures::address::reachable;
 

@@ -299,7 +299,7 @@ pub(super) async fn note_lack(targets: &Targets, name: &str) {
     {
         say(format!(
             "note: the key has no access to the API until you run `consortium client allow {} \
-             --may SCOPES`",
+             --reads PREFIXES --writes PREFIXES`",
             word(name.as_ref())
         ));
     }

@@ -181,11 +181,6 @@ pub(super) fn as_owner<T>(path: &Path, act: impl FnOnce() -> T) -> Result<T, Fai
     Ok(rights::as_owner(path, act)?)
 }
 
-/// Like [`as_owner`], but keeps root's right to read, see [`rights::writing`].
-pub(super) fn writing<T>(path: &Path, act: impl FnOnce() -> T) -> Result<T, Failure> {
-    Ok(rights::writing(path, act)?)
-}
-
 /// Creates or overwrites a file that the user has named, such as that of `--proof`.
 pub(super) fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
     as_owner(path, || fs::write(path, bytes))?.map_err(|error| Failure::file(path, &error))

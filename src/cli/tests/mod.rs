@@ -254,7 +254,7 @@ fn ports_of_sibling_members_are_not_reused() {
     let mut theirs = BTreeSet::new();
     for name in ["alpha", "beta"] {
         let dir = place.path().join(name);
-        keys::generate(&dir, name, "").expect("made");
+        keys::generate_serving(&dir, name, "", None).expect("made");
         let settings = fs::read_to_string(dir.join("member.toml")).expect("is there");
         let addresses = settings.lines().filter(|line| line.starts_with("listen_"));
         theirs.extend(addresses.map(|line| {
@@ -282,13 +282,17 @@ fn founders_cannot_share_an_address() {
         let founders = ["alpha", "beta"].into_iter().zip(addresses);
         let founders = founders.map(|(name, address)| {
             let dir = place.path().join(format!("{name} at {address}"));
-            keys::generate(&dir, name, address).expect("made")
+            keys::generate_serving(&dir, name, address, None).expect("made")
         });
-        keys::new_genesis(founders.collect(), "ledger", Parameters::default())
+        consortium_procedures::founders::new_genesis(
+            founders.collect(),
+            "ledger",
+            Parameters::default(),
+        )
     };
     let refused = found(["a.example.org:7100", "a.example.org:7100"]).err();
     assert_eq!(
-        refused.expect("refused").what,
+        refused.expect("refused").to_string(),
         "founder 'beta': its address a.example.org:7100 is already used by another founder"
     );
     assert!(found(["b.example.org:7100", "b.example.org:7101"]).is_ok());

@@ -30,7 +30,9 @@
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
 pub mod address;
+pub mod client_rights;
 pub mod consent;
+pub mod founders;
 pub mod handover;
 pub mod identity;
 pub mod join;
@@ -39,6 +41,7 @@ pub mod members;
 mod procedure;
 pub mod rejection;
 pub mod rejoin;
+pub mod restore;
 pub mod rights;
 pub mod setup;
 pub mod takeover;

@@ -1,4 +1,4 @@
-//! Naming a client: its reading key arrives with its consent.
+//! Naming a client: its reading key arrives with its consent, and two options set its rights.
 
 use super::keys::{found, start_all, url};
 use super::*;
@@ -24,7 +24,7 @@ fn a_client_becomes_a_reader_without_a_command_after_its_consent() {
     let _members = start_all(place, "alice");
     let add_reader = |name: &str| format!("space change {DEALS} --add-readers alice/{name}");
     let add = |name: &str, line: &str| {
-        let line = format!("client add {name} {line} --may read --dir {DIR}");
+        let line = format!("client add {name} {line} --reads all --dir {DIR}");
         let output = place.run(&words(&line));
         assert_eq!(code(&output), 0, "{}", err(&output));
         err(&output)
@@ -63,4 +63,48 @@ fn a_client_becomes_a_reader_without_a_command_after_its_consent() {
     let cut = &consent(place, "cut", "")[..500];
     fails(place, &format!("client add cut {cut}"), 2, "incomplete");
     assert!(!run(place, "client list").contains("alice/cut"));
+}
+
+#[test]
+fn two_options_set_both_the_scopes_and_the_limit() {
+    let place = &found("alice");
+    let _members = start_all(place, "alice");
+    let rights = || {
+        let listed = place.json(&words(&format!("client list --dir {DIR}")));
+        json!([listed["signers"][1]["may"], listed["signers"][1]["writes"]])
+    };
+    let refusal = |line: &str| {
+        let output = as_client(place, "shop", line);
+        assert_ne!(code(&output), 0, "{line}");
+        err(&output)
+    };
+
+    run(place, "client add shop --writes a/");
+    assert_eq!(rights(), json!(["read:a/,submit", ["a/"]]));
+    let written = as_client(place, "shop", "submit put a/1 one");
+    assert_eq!(code(&written), 0, "{}", err(&written));
+    assert!(refusal("submit put b/1 one").contains("limited to other prefixes"));
+    assert!(refusal("get b/1").contains("scope"));
+
+    for (options, want) in [
+        ("--reads all", json!(["read", []])),
+        ("--reads b/ --writes c/", json!(["read:b/,submit", ["c/"]])),
+        // Each of these changes only one of the two.
+        ("--writes-under d/", json!(["read:b/,submit", ["d/"]])),
+        ("--may monitor", json!(["monitor", ["d/"]])),
+        ("--writes all", json!(["read,submit", null])),
+        ("--writes none", json!([null, []])),
+    ] {
+        run(place, &format!("client allow shop {options}"));
+        assert_eq!(rights(), want, "{options}");
+    }
+
+    for (options, cause) in [
+        ("", "needs the client's new rights"),
+        (" --reads all --may read", "cannot be used with"),
+        (" --writes all --reads a/,,b/", "invalid prefix"),
+    ] {
+        fails(place, &format!("client allow shop{options}"), 2, cause);
+    }
+    assert_eq!(rights(), json!([null, []]));
 }

@@ -16,7 +16,7 @@ const RATE_LIMITED: &str = "rate_limited";
 const ASK_FOR_TOKEN: &str = "Ask this member's operator for a token from `consortium token add`, \
     and send it as `Authorization: Bearer SECRET`. A token is valid at one member only.";
 const ASK_FOR_SCOPES: &str = "Ask the operator of the key's own member to run `consortium client \
-    allow NAME --may SCOPES`.";
+    allow NAME --reads PREFIXES --writes PREFIXES`.";
 
 /// Marks a response as a rejection that must be logged, and gives the reason.
 #[derive(Clone)]
@@ -51,7 +51,7 @@ impl Problem {
             "the key {key} has no name on the ledger: it was never added, it was revoked, or its \
              company is not a member"
         );
-        let help = "A member names a client with `consortium client add NAME --may SCOPES`, and \
+        let help = "A member names a client with `consortium client add NAME --reads all`, and \
                     the members admit a company with `consortium member invite`.";
         Self::new(401, UNAUTHENTICATED, message, help)
     }

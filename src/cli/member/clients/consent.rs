@@ -93,7 +93,7 @@ impl ConsentArgs {
         }
         say(format!(
             "next: send the line above to that member's operator, who runs `consortium client add \
-             {} LINE --may SCOPES --dir MEMBER_DIR`",
+             {} LINE --reads PREFIXES --writes PREFIXES --dir MEMBER_DIR`",
             word(name.as_ref())
         ));
         Ok(())

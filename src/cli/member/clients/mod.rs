@@ -4,18 +4,18 @@
 //! key. If the key is on another machine, `client consent` creates the consent there and the secret
 //! never moves. See `docs/operate/members.md`.
 
-pub(super) mod restore;
-
 mod consent;
-mod limits;
 mod replace;
+mod restore;
+mod rights;
 
 use clap::Subcommand;
 use consortium_datadir::member_dir::read_genesis;
+use consortium_procedures::client_rights::set_limit;
 use serde::Serialize;
 
 use self::consent::{ConsentArgs, ask_for_consent, read_consent};
-use self::limits::LimitArgs;
+use self::rights::RightsArgs;
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger, on_member};
@@ -35,39 +35,31 @@ use crate::membership::register::{
     Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
 };
 
-/// It differs from the variable of `token add --may`, whose scopes apply at one member only.
-const MAY_VARIABLE: &str = "CONSORTIUM_CLIENT_MAY";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
     /// Register a key as a client of the member in --dir. It then signs as MEMBER/NAME.
-    #[command(after_help = "Example:  consortium client add billing --dir ledger/alice")]
+    #[command(
+        after_help = "Example:  consortium client add billing --writes invoices/ --dir alice"
+    )]
     Add {
         /// The name to give the client.
         name: String,
         /// A key in $CONSORTIUM_HOME (created on first use), or the output of `client consent`
         /// [default: NAME].
         key: Option<String>,
-        /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
-        #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
-        may: Option<May>,
         #[command(flatten)]
-        limit: LimitArgs,
+        rights: RightsArgs,
         /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Change a client's scopes at every member's API, or the limit on its writes.
-    #[command(after_help = "Example:  consortium client allow billing --may read --dir alice")]
+    /// Replace what a client may read and write.
+    #[command(after_help = "Example:  consortium client allow billing --reads all --dir alice")]
     Allow {
         /// The client's name.
         name: String,
-        /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
-        #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
-        #[arg(required_unless_present_any = ["read_only", "writes_under", "writes_anywhere"])]
-        may: Option<May>,
         #[command(flatten)]
-        limit: LimitArgs,
+        rights: RightsArgs,
         /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
@@ -129,6 +121,15 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         return args.run_offline(common, &read_genesis(path)?);
     }
 
+    if let ClientCommand::Allow { rights, .. } = command
+        && !rights.is_given()
+    {
+        return Err(Failure::usage(
+            "'client allow' needs the client's new rights",
+            "add --reads, --writes or both, as in --reads all --writes invoices/",
+        ));
+    }
+
     let targets = Targets::find(common)?;
     match command {
         ClientCommand::Restore(args) => restore::run(common, &targets, args).await?,
@@ -139,23 +140,23 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         ClientCommand::Consent(args) => args.run(common, &targets).await?,
         ClientCommand::Allow {
             name,
-            may,
-            limit,
+            rights,
             member,
         } => {
+            let may = rights.scopes()?;
             let member = Member::find(common, &targets, member.clone()).await?;
             member
-                .allow(common, &targets, name, may.as_ref(), limit)
+                .allow(common, &targets, name, may.as_ref(), rights)
                 .await?;
         }
         ClientCommand::Add {
             name,
             key,
-            may,
-            limit,
+            rights,
             member,
         } => {
             check_name(name)?;
+            let may = rights.scopes_of_new_client()?;
             let member = Member::find(common, &targets, member.clone()).await?;
 
             let given = key.as_deref().unwrap_or(name);
@@ -167,9 +168,8 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 ),
             };
             let consent = line.consent;
-            let may = may.clone().or_else(|| limit.default_scopes());
 
-            let is_repeatable = may.is_some() || limit.is_given();
+            let is_repeatable = rights.is_given();
             let full_name = format!("{}/{name}", member.name);
             let announce =
                 async || consent::announce(&targets, &line, &full_name, is_repeatable).await;
@@ -178,7 +178,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 // An earlier attempt may have been interrupted before it set the scopes.
                 Some(key) if key == consent.key && is_repeatable => {
                     member
-                        .allow(common, &targets, name, may.as_ref(), limit)
+                        .allow(common, &targets, name, may.as_ref(), rights)
                         .await?;
                     if let Some(step) = announce().await {
                         say(format!("next: {step}"));
@@ -187,7 +187,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 }
                 // The ledger will reject this name, so the limit of its key must stay as it is.
                 Some(_) => {}
-                None => limit.apply(&targets, &member, name).await?,
+                None => rights.apply_limit(&targets, &member, name).await?,
             }
 
             let identity = member.identity.clone();
@@ -195,7 +195,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             let changed = member.submit(&targets, &act, name).await?;
             let mut changed = Changed {
                 key: Some(consent.key),
-                writes: limit.in_effect(&targets, &consent.key).await,
+                writes: rights.limit_in_effect(&targets, &consent.key).await,
                 ..changed
             };
 
@@ -226,7 +226,9 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
             // The ledger would keep the limit for the name's next key, but its room for limits is
             // bounded.
             if limit.is_some() {
-                limits::set(&targets, &member, name, None).await?;
+                let lifted = set_limit(&targets, &member.identity, name, None).await;
+                let signer = format!("{}/{name}", member.name);
+                lifted.map_err(|error| rights::explain(error, &signer))?;
             }
         }
         ClientCommand::Replace {
@@ -350,7 +352,7 @@ impl Member {
         targets: &Targets,
         name: &str,
         may: Option<&May>,
-        limit: &LimitArgs,
+        rights: &RightsArgs,
     ) -> Result<(), Failure> {
         let client = name;
         let key = self.key_of(name);
@@ -359,7 +361,7 @@ impl Member {
         let key =
             key.ok_or_else(|| Failure::refused(format!("there is no client {name}"), list))?;
 
-        limit.apply(targets, self, client).await?;
+        rights.apply_limit(targets, self, client).await?;
         let may = match may {
             Some(May(may)) => {
                 scopes::grant(targets, &self.identity, key, may.clone()).await?;
@@ -368,7 +370,7 @@ impl Member {
             None => scopes::of(targets, &name).await?,
         };
 
-        let writes = limit.in_effect(targets, &key).await;
+        let writes = rights.limit_in_effect(targets, &key).await;
         let allowed = serde_json::json!({ "name": name, "key": key, "may": may, "writes": writes });
         let mut rows = vec![("name", name), ("may", or_dash(may))];
         rows.extend(writes.map(|limit| ("writes", limit.to_string())));

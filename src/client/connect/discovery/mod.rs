@@ -42,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Finds the members of a ledger, and authenticates to them with a key that the ledger knows.
 ///
 /// The members must have `api_ledger_keys = true`, and the key needs scopes from
-/// `consortium client add --may`. [`Client::connect`] is a shortcut for the usual case.
+/// `consortium client add --reads`. [`Client::connect`] is a shortcut for the usual case.
 ///
 /// ```no_run
 /// # use consortium_client::{Discovery, Keystore, Members, blocks::Genesis};

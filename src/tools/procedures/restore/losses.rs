@@ -7,24 +7,22 @@
 
 use std::collections::BTreeMap;
 
+use consortium_application::Reader;
+use consortium_application::records::{Agreement, ConfidentialSpace, Space, Who, catalog};
+use consortium_crypto::PublicKey;
+use consortium_membership::register::Register;
 use serde::Serialize;
 
-use crate::application::Reader;
-use crate::application::records::{Agreement, ConfidentialSpace, Space, Who, catalog};
-use crate::cli::records::show;
-use crate::crypto::PublicKey;
-use crate::membership::register::Register;
-
 /// Something that does not continue on the successor.
-#[derive(Serialize)]
-pub(super) struct Loss {
+#[derive(Clone, Debug, Serialize)]
+pub struct Loss {
     kind: Kind,
     /// The prefix of a space, the id of an agreement, or the name of a member.
     subject: String,
-    pub(super) what: String,
+    pub what: String,
 }
 
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
     Unreadable,
@@ -51,12 +49,14 @@ pub(super) struct Succession<'a> {
     old: BTreeMap<String, PublicKey>,
     /// A founder has no identity here if its keys will be new.
     founders: BTreeMap<String, Option<PublicKey>>,
+    show: fn(&[u8]) -> String,
 }
 
 impl<'a> Succession<'a> {
     pub(super) fn new(
         register: &'a Register,
         founders: BTreeMap<String, Option<PublicKey>>,
+        show: fn(&[u8]) -> String,
     ) -> Self {
         let named = register.named().into_iter();
         let old = named.filter_map(|named| Some((named.signer.name()?, *named.signer.key()?)));
@@ -64,6 +64,7 @@ impl<'a> Succession<'a> {
             register,
             old: old.collect(),
             founders,
+            show,
         }
     }
 
@@ -133,7 +134,7 @@ impl<'a> Succession<'a> {
             .owner
             .accounts()
             .filter(|account| !self.founders.contains_key(*account));
-        let prefix = show::text(&space.prefix);
+        let prefix = (self.show)(&space.prefix);
         let absent = joined(absent)?;
 
         let what = format!(
@@ -149,7 +150,7 @@ impl<'a> Succession<'a> {
             .iter()
             .map(|(key, reader)| (reader.who.to_string(), key));
         let (kept, lost): (Vec<_>, Vec<_>) = readers.partition(|(name, key)| self.keeps(name, key));
-        let prefix = show::text(&space.prefix);
+        let prefix = (self.show)(&space.prefix);
         let lost = joined(lost.iter().map(|(name, _)| name.as_str()))?;
 
         if kept.is_empty() {

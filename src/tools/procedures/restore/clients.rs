@@ -1,0 +1,282 @@
+//! Gives a member's clients their old names and limits on a successor.
+//!
+//! A consent is valid on only one ledger, so each key must consent again: here if it is local, and
+//! otherwise on its own machine. The list of former clients alone therefore grants nothing.
+//!
+//! A client is removed from the list once it has its name, so that another run never brings back a
+//! client that has been revoked since.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use consortium_crypto::{PublicKey, SecretKey};
+use consortium_datadir::PredecessorState;
+use consortium_datadir::member_dir::{self, DirError};
+use consortium_membership::register::{Act, Consent};
+
+use super::former_clients::{FormerClients, ListError};
+use crate::client_rights::{LimitError, set_limit};
+use crate::ledger::{Ledger, RequestError};
+use crate::procedure::{History, Next, Procedure, Reporter};
+use crate::rights::{SwitchError, as_owner};
+
+/// The list of former clients of one member's directory.
+pub struct List {
+    dir: PathBuf,
+    path: PathBuf,
+    former: FormerClients,
+}
+
+/// The member, and what its operator has supplied.
+pub struct Request<'a> {
+    pub member: &'a str,
+    pub identity: &'a SecretKey,
+    /// The keys on this machine.
+    pub local: Vec<SecretKey>,
+    /// The consents of other keys, each with the file that it was read from.
+    pub consents: Vec<(PathBuf, Option<Consent>)>,
+    /// The clients that are to get scopes afterwards.
+    pub scoped: Vec<String>,
+}
+
+/// Each step has the name of a client, without its member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    SetLimit(String),
+    Name(String),
+    RemoveFromList(String),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The clients that this run has named, as `MEMBER/NAME`.
+    pub restored: Vec<String>,
+    /// The clients whose consent is missing, as `MEMBER/NAME`.
+    pub waiting: Vec<String>,
+    /// The keys of all clients that the member has now, by their names without the member.
+    pub keys: BTreeMap<String, PublicKey>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("--may names '{name}', which is not a client of {member}")]
+    UnknownName { name: String, member: String },
+    #[error("{} is not the consent of a former client of {member}", path.display())]
+    UnknownConsent { path: PathBuf, member: String },
+    #[error("{signer}: {source}")]
+    Limit {
+        signer: String,
+        source: Box<LimitError>,
+    },
+    #[error("the ledger refused to name {signer} with the code {code}")]
+    Refused { signer: String, code: u16 },
+    #[error("the response has no result")]
+    Unreadable,
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    List(#[from] ListError),
+    #[error(transparent)]
+    Dir(#[from] DirError),
+    #[error(transparent)]
+    Rights(#[from] SwitchError),
+}
+
+#[derive(Debug)]
+pub struct State {
+    pub(super) member: String,
+    /// The member's clients that are still on the list.
+    pub(super) listed: Vec<Listed>,
+    /// The names and keys so far. Nobody is `waiting` in it yet.
+    pub(super) progress: Outcome,
+}
+
+#[derive(Debug)]
+pub(super) struct Listed {
+    pub(super) name: String,
+    pub(super) has_limit: bool,
+    pub(super) has_consent: bool,
+}
+
+pub struct RestoreClients<'a> {
+    ledger: &'a Ledger,
+    member: &'a str,
+    identity: &'a SecretKey,
+    list: List,
+    /// The consents of the listed clients, by name.
+    consents: BTreeMap<String, Consent>,
+    progress: Outcome,
+}
+
+impl List {
+    /// Reads the list beside the genesis file of the member in `dir`.
+    pub fn read(dir: &Path) -> Result<Self, Error> {
+        let path = PredecessorState::clients_path(&member_dir::genesis_file(dir)?);
+        // The member's settings choose this path, so its directory decides whose rights are used.
+        let former = as_owner(dir, || FormerClients::read(&path))??;
+        Ok(Self {
+            dir: dir.into(),
+            path,
+            former,
+        })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Returns the client's part of `signer`, if it is a client of `member`.
+fn client_of<'a>(member: &str, signer: &'a str) -> Option<&'a str> {
+    signer.strip_prefix(member)?.strip_prefix('/')
+}
+
+impl<'a> RestoreClients<'a> {
+    /// Fails if `request` concerns a key or a name that is neither listed nor the member's client.
+    pub async fn new(ledger: &'a Ledger, list: List, request: Request<'a>) -> Result<Self, Error> {
+        let member = request.member;
+        let chain = ledger.chain().await?;
+        let signers = ledger.signers().await?.signers;
+        let own = |signer: &str, key: &PublicKey| Some((client_of(member, signer)?.into(), *key));
+        let named = signers
+            .iter()
+            .filter_map(|signer| own(&signer.name, &signer.key));
+        let keys: BTreeMap<String, PublicKey> = named.collect();
+        let former = list.former.0.iter();
+        let former = former.filter_map(|(signer, client)| own(signer, client.key()));
+        let former: BTreeMap<String, PublicKey> = former.collect();
+
+        let is_unknown = |name: &&String| !keys.contains_key(*name) && !former.contains_key(*name);
+        if let Some(name) = request.scoped.iter().find(is_unknown) {
+            return Err(Error::UnknownName {
+                name: name.clone(),
+                member: member.into(),
+            });
+        }
+
+        let mut given = BTreeMap::new();
+        for (path, consent) in request.consents {
+            let mut known = keys.values().chain(former.values());
+            let Some(consent) = consent.filter(|consent| known.any(|key| *key == consent.key))
+            else {
+                let member = member.into();
+                return Err(Error::UnknownConsent { path, member });
+            };
+            given.insert(consent.key, consent);
+        }
+
+        let consents = former.into_iter().filter_map(|(name, key)| {
+            let secret = request.local.iter().find(|secret| secret.public() == key);
+            let made = secret.map(|secret| Consent::make(&chain, member, &name, secret));
+            Some((name, made.or(given.get(&key).copied())?))
+        });
+        Ok(Self {
+            ledger,
+            member,
+            identity: request.identity,
+            list,
+            consents: consents.collect(),
+            progress: Outcome {
+                keys,
+                ..Outcome::default()
+            },
+        })
+    }
+
+    async fn name(&mut self, name: &str, signer: String) -> Result<(), Error> {
+        let consent = self.consents[name];
+        let operation = Act::ListClient(name.into(), consent).to_bytes();
+        let submitted = self.ledger.submit(self.identity.clone(), operation.into());
+        let code = submitted.await?.result.ok_or(Error::Unreadable)?.code;
+
+        // The transaction of an interrupted run may have executed just before ours.
+        if code != 0 && self.ledger.signers().await?.key_of(&signer) != Some(consent.key) {
+            return Err(Error::Refused { signer, code });
+        }
+
+        self.progress.keys.insert(name.into(), consent.key);
+        self.progress.restored.push(signer);
+        Ok(())
+    }
+}
+
+impl Procedure for RestoreClients<'_> {
+    type State = State;
+    type Step = Step;
+    type Wait = Infallible;
+    type Event = Infallible;
+    type Outcome = Outcome;
+    type Error = Error;
+
+    async fn observe(
+        &mut self,
+        _: &History<Step, Infallible>,
+        _: Reporter<'_, Infallible>,
+    ) -> Result<State, Error> {
+        let listed = self.list.former.0.iter().filter_map(|(signer, client)| {
+            let name = client_of(self.member, signer)?;
+            Some(Listed {
+                name: name.into(),
+                has_limit: client.limit().is_some(),
+                has_consent: self.consents.contains_key(name),
+            })
+        });
+
+        Ok(State {
+            member: self.member.into(),
+            listed: listed.collect(),
+            progress: self.progress.clone(),
+        })
+    }
+
+    fn next_step(
+        state: &State,
+        history: &History<Step, Infallible>,
+    ) -> Result<Next<Step, Infallible, Outcome>, Error> {
+        let mut outcome = state.progress.clone();
+        for client in &state.listed {
+            let name = client.name.clone();
+            if outcome.keys.contains_key(&name) {
+                return Ok(Next::Step(Step::RemoveFromList(name)));
+            }
+
+            // Set the limit even without a consent, in case the name gets a key in another way.
+            let limit = Step::SetLimit(name.clone());
+            if client.has_limit && !history.has_taken(&limit) {
+                return Ok(Next::Step(limit));
+            }
+            if client.has_consent {
+                return Ok(Next::Step(Step::Name(name)));
+            }
+            outcome.waiting.push(format!("{}/{name}", state.member));
+        }
+        Ok(Next::Done(outcome))
+    }
+
+    async fn execute(&mut self, step: &Step, _: Reporter<'_, Infallible>) -> Result<(), Error> {
+        let (Step::SetLimit(name) | Step::Name(name) | Step::RemoveFromList(name)) = step;
+        let signer = format!("{}/{name}", self.member);
+        match step {
+            Step::SetLimit(_) => {
+                let limit = self.list.former.0[&signer].limit().cloned();
+                let set = set_limit(self.ledger, self.identity, name, limit).await;
+                set.map_err(|source| Error::Limit {
+                    signer,
+                    source: Box::new(source),
+                })
+            }
+            Step::Name(_) => self.name(name, signer).await,
+            Step::RemoveFromList(_) => {
+                let List { dir, path, former } = &mut self.list;
+                former.0.remove(&signer);
+                Ok(as_owner(dir, || former.write(path))??)
+            }
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.ledger.limit
+    }
+}
