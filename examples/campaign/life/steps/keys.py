@@ -10,7 +10,7 @@ from ..expect import require
 from ..world import Life
 from . import spaces
 
-CONSENT, ADD, ANNOUNCE, ADD_READER = manual.blocks("Add a key")
+CONSENT, ADD, ADD_READER = manual.blocks("Add a key")
 (REVOKE,) = manual.blocks("Revoke a key")
 REPLACE, CONSENT_AGAIN, REPLACE_REMOTE, ANNOUNCE_AGAIN, REPAIR_OWN = manual.blocks("Replace a key")
 
@@ -31,10 +31,11 @@ def register(life: Life, key: Key) -> None:
     send_consent(life, CONSENT, key)
     if key.company.old_program:
         consent = (key.company.dir / f"{key.client}.consent").read_text().strip()
-        key.company.operate("client", "add", str(key.client), consent).succeeded()
+        without_reading_key = ":".join(consent.split(":")[:2])
+        key.company.operate("client", "add", str(key.client), without_reading_key).succeeded()
+        key.run("reading-key", "announce").succeeded()
     else:
         life.follow(ADD, key.company, NAME=str(key.client))
-    life.follow_as(ANNOUNCE, key)
 
 
 def add(life: Life) -> None:

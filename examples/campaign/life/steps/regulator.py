@@ -10,10 +10,9 @@ def audit(life: Life) -> None:
     key = Key(company, name, life.new_machine(name))
     space = next(it for it in life.model.spaces if it.owner is company.identity)
     genesis, offline = ["--genesis", "genesis.json"], key.machine.consortium
-    consent = offline("client", "consent", key.name, *genesis).json()["consent"]
+    consent = offline("client", "consent", key.name, *genesis).json()["line"]
     company.operate("client", "add", name, consent, "--read-only").succeeded()
     life.await_level()
-    key.run("reading-key", "announce").succeeded()
     company.identity.run("space", "change", space.prefix, "--add-readers", key.name).succeeded()
     life.await_level()
 
