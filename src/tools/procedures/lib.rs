@@ -23,9 +23,15 @@
 //! 3. Test the whole on real members, which `testing::TestLedger` runs in the test's process.
 //!    `testing::interrupted` stops the procedure after every step, and resumes it without memory.
 //!
-//! The procedures are [`join`], [`rejoin`], [`identity`], [`takeover`], [`replace`], [`repair`],
-//! [`accept`] and [`upgrade`]. They reach the members through a [`Ledger`], and use [`votes`] and
-//! [`rejection`] to submit operations.
+//! | Subject | Procedures |
+//! |---|---|
+//! | Members | [`join`], [`rejoin`], [`identity`], [`takeover`] |
+//! | Keys and readers | [`replace`], [`accept`], [`repair`] |
+//! | Entries | [`import`], [`documents`], [`closing`] |
+//! | The whole ledger | [`upgrade`], [`restore`] |
+//!
+//! They reach the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit
+//! operations.
 
 #![expect(missing_docs, reason = "only the command line uses this crate")]
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
@@ -33,10 +39,12 @@
 pub mod accept;
 pub mod address;
 pub mod agreements;
+pub mod client_rights;
 pub mod clients;
 pub mod closing;
 pub mod consent;
 pub mod documents;
+pub mod founders;
 pub mod handover;
 pub mod home;
 pub mod identity;
@@ -49,6 +57,7 @@ pub mod rejection;
 pub mod rejoin;
 pub mod repair;
 pub mod replace;
+pub mod restore;
 pub mod rights;
 pub mod scopes;
 pub mod setup;
