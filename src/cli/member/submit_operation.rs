@@ -12,9 +12,8 @@ use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, or_dash, pairs, say};
 use super::super::target::Targets;
 use super::super::terminal;
-use crate::api::Submitted;
 use crate::committee::Height;
-use crate::crypto::{Digest, SecretKey};
+use crate::crypto::Digest;
 use crate::membership::register::{Done, LimitRefusal, Operation, Refusal};
 
 /// The result of a membership operation.
@@ -40,15 +39,6 @@ pub(crate) async fn submit(
 ) -> Result<OperationResult, Failure> {
     let decision = votes::submit(targets, folders, operation).await?;
     Ok(OperationResult::of(operation.name(), decision))
-}
-
-/// Submits an operation and waits until it is durable.
-pub(super) async fn submit_bytes(
-    targets: &Targets,
-    secret: SecretKey,
-    operation: Vec<u8>,
-) -> Result<Submitted, Failure> {
-    Ok(targets.submit(secret, operation.into()).await?)
 }
 
 /// Fails if the ledger has format 1. `what` names the feature that this format lacks.
