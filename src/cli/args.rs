@@ -10,29 +10,36 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
-use super::access::{CertificateCommand, TokenCommand};
-use super::archive::ArchiveArgs;
-use super::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
-use super::engines::{EngineArgs, EnginesArgs};
-use super::failure::Failure;
-use super::founding::{ClientPolicy, FoundingArgs};
-use super::member::MemberCommand;
-use super::member::ballots::BallotCommand;
-use super::member::clients::ClientCommand;
-use super::member::rejoin::RejoinArgs;
-use super::output_files::NamedFiles;
-use super::overlay::OverlayCommand;
-pub(crate) use super::reads::GetArgs;
-use super::reads::TailArgs;
-use super::records::RecordsCommand;
-use super::restore::RestoreArgs;
-use super::rules::RulesCommand;
-use super::signing::{NearMiss, Signing};
-use super::start::StartArgs;
-use super::tables::TablesCommand;
-use super::upgrade::UpgradeCommand;
+use crate::cli::commands::access::{CertificateCommand, TokenCommand};
+use crate::cli::commands::archive::ArchiveArgs;
 #[cfg(feature = "lab")]
-use super::{bench::BenchArgs, lab::LabCommand, simulate::SimulateArgs};
+use crate::cli::commands::bench::args::BenchArgs;
+use crate::cli::commands::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
+use crate::cli::commands::client::ClientCommand;
+use crate::cli::commands::engines::{EngineArgs, EnginesArgs};
+#[cfg(feature = "lab")]
+use crate::cli::commands::lab::LabCommand;
+use crate::cli::commands::member::MemberCommand;
+use crate::cli::commands::member::ballots::BallotCommand;
+use crate::cli::commands::overlay::OverlayCommand;
+use crate::cli::commands::process::rejoin::RejoinArgs;
+use crate::cli::commands::process::start::StartArgs;
+use crate::cli::commands::records::RecordsCommand;
+use crate::cli::commands::restore::RestoreArgs;
+use crate::cli::commands::rules::RulesCommand;
+#[cfg(feature = "lab")]
+use crate::cli::commands::simulate::SimulateArgs;
+use crate::cli::commands::tables::TablesCommand;
+use crate::cli::commands::tail::TailArgs;
+use crate::cli::commands::upgrade::UpgradeCommand;
+use crate::cli::commands::{agreements, confidential, deliver, file, import, status};
+use crate::cli::shared::founding::{ClientPolicy, FoundingArgs};
+use crate::cli::shared::value::GetArgs;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output_files::NamedFiles;
+use crate::cli::shell::signing::{NearMiss, Signing};
+use crate::cli::shell::{key_access, lists, packaged};
+use crate::cli::{help, ignored_options, variables};
 
 const TOP_HELP: &str = "\
 To try it, run `consortium dev --dir ledger`, and then in a second terminal:
@@ -73,7 +80,7 @@ pub(crate) struct Cli {
 pub(crate) struct Common {
     /// HTTP addresses of members, separated by spaces or commas.
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
-    #[arg(value_parser = crate::cli::lists::item::<String>)]
+    #[arg(value_parser = lists::item::<String>)]
     pub(crate) api: Vec<String>,
     /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
     #[arg(long, global = true, value_name = "FILE")]
@@ -126,7 +133,7 @@ impl Common {
     pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
         self.dir
             .as_deref()
-            .ok_or_else(|| Failure::usage(what, super::packaged::or_sudo(next)))
+            .ok_or_else(|| Failure::usage(what, packaged::or_sudo(next)))
     }
 }
 
@@ -158,7 +165,7 @@ pub(crate) enum Progress {
 pub(crate) enum Command {
     /// Show the role, height, lag and health of every member.
     #[command(after_help = "Example:  consortium status -o json")]
-    Status(super::status::StatusArgs),
+    Status(status::StatusArgs),
     /// Show the evidence of misbehaviour that members have collected.
     ///
     /// Check exported evidence with `consortium verify --evidence`.
@@ -168,11 +175,11 @@ pub(crate) enum Command {
     #[command(after_help = SUBMIT_HELP)]
     Submit(SubmitArgs),
     /// Write one entry for each row of a CSV or JSON Lines file.
-    #[command(after_help = super::import::HELP)]
-    Import(super::import::ImportArgs),
+    #[command(after_help = import::HELP)]
+    Import(import::ImportArgs),
     /// Record and fetch documents, whose bytes are kept outside the ledger.
-    #[command(subcommand, after_help = super::file::HELP)]
-    File(super::file::FileCommand),
+    #[command(subcommand, after_help = file::HELP)]
+    File(file::FileCommand),
     /// Print the value of a key.
     ///
     /// Exits with 1 if the key does not exist. Control characters are escaped on a terminal, but
@@ -186,8 +193,8 @@ pub(crate) enum Command {
     #[command(after_help = "Example:  consortium tail --from 0 --follow -o json")]
     Tail(TailArgs),
     /// Send changes to a webhook or a program, in order and at least once.
-    #[command(after_help = super::deliver::HELP)]
-    Deliver(super::deliver::DeliverArgs),
+    #[command(after_help = deliver::HELP)]
+    Deliver(deliver::DeliverArgs),
     #[command(flatten)]
     Records(RecordsCommand),
     /// Try and test a file of rules for a space, without a ledger.
@@ -197,9 +204,9 @@ pub(crate) enum Command {
     )]
     Rules(RulesCommand),
     #[command(flatten)]
-    Agreements(super::agreements::AgreementCommand),
+    Agreements(agreements::AgreementCommand),
     #[command(flatten)]
-    Confidential(super::confidential::ConfidentialCommand),
+    Confidential(confidential::ConfidentialCommand),
     #[command(flatten)]
     Tables(TablesCommand),
     /// Run a test ledger on this machine, with one process per member.
@@ -631,14 +638,13 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let arguments = spread_urls(arguments);
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.map_err(|error| {
-        super::help::complete(&arguments, self::command)
-            .unwrap_or_else(|| explain_missing_feature(error))
+        help::complete(&arguments, self::command).unwrap_or_else(|| explain_missing_feature(error))
     })?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
 
-    cli.common.caller = super::key_access::chosen(&command, &matches);
-    let mut notes = super::ignored_options::notes(&matches);
-    notes.extend(super::variables::notes(&command, &matches));
+    cli.common.caller = key_access::chosen(&command, &matches);
+    let mut notes = ignored_options::notes(&matches);
+    notes.extend(variables::notes(&command, &matches));
     let files = NamedFiles::of(&command, &matches);
     Ok(Cli {
         notes,
@@ -683,8 +689,8 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
 pub(crate) fn command() -> clap::Command {
-    let command = super::key_access::add_option(Cli::command(), "");
-    super::help::arrange(super::variables::attach(command, ""))
+    let command = key_access::add_option(Cli::command(), "");
+    help::arrange(variables::attach(command, ""))
 }
 
 /// Rewrites `--api A B C` to `--api A --api B --api C`. Only values that start with `http://` or

@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use consortium_admin::MEMBERS_DEFAULT;
 use consortium_datadir::member_dir::read_genesis;
 
-use super::args::{KeyAction, WaitFor};
+use crate::cli::args::{KeyAction, WaitFor};
 
 /// Says when a command ignores some of its options.
 struct Rule {

@@ -12,77 +12,14 @@
 //! - A closed standard output ends a command quietly and successfully, except that `status --check`
 //!   keeps its exit code. Tested by `a_closed_standard_output_is_no_error`.
 
-mod access;
-mod address;
-mod advice;
-mod agreements;
-mod archive;
 mod args;
-#[cfg(feature = "lab")]
-mod bench;
-mod checkpoint;
-mod closing;
-mod confidential;
-mod config;
-mod connections;
-mod deliver;
-mod dev;
-mod documents;
-mod engines;
-mod error_probability;
-mod failure;
-mod faults;
-mod file;
-mod forgettable;
-mod founder;
-mod founding;
+mod commands;
 mod help;
 mod ignored_options;
-mod import;
-mod job;
-mod key_access;
-mod key_protection;
-mod keys;
-#[cfg(feature = "lab")]
-mod lab;
-mod lists;
-mod logging;
-mod member;
-mod next_step;
-mod operation_words;
-mod outcome;
-mod output;
-mod output_files;
-mod overlay;
-mod packaged;
-mod ping;
-mod procedure;
-mod reads;
-mod records;
-mod rejection;
-mod restore;
-mod rules;
-mod signing;
-#[cfg(feature = "lab")]
-mod simulate;
-mod spreadsheet;
-mod start;
-mod status;
-mod submit;
-mod submit_check;
-mod submit_line;
-mod submit_lines;
-mod submit_retry;
-mod system_errors;
-mod tables;
-mod target;
-mod terminal;
-mod tools;
-mod upgrade;
+mod member_names;
+mod shared;
+mod shell;
 mod variables;
-mod verify;
-mod views;
-mod writer;
 
 #[cfg(test)]
 mod tests;
@@ -90,9 +27,21 @@ mod tests;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use args::{Cli, Command};
-use failure::Failure;
 use tokio::runtime::{Builder, Runtime};
+
+use self::args::{Cli, Command};
+use self::commands::member::{self, ballots, founder};
+use self::commands::process::{config, rejoin, start};
+use self::commands::{
+    access, agreements, archive, checkpoint, client, confidential, deliver, dev, engines, faults,
+    file, import, key, overlay, ping, plugins, records, restore, rules, status, submit, tables,
+    tail, upgrade, verify,
+};
+#[cfg(feature = "lab")]
+use self::commands::{bench, lab, simulate};
+use self::shared::value;
+use self::shell::failure::Failure;
+use self::shell::{output, packaged};
 
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -103,7 +52,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
 
     let with_names = packaged::assume_service_user(&cli)
-        .and_then(|()| member::arguments::with_names(&cli.common, &arguments));
+        .and_then(|()| member_names::with_names(&cli.common, &arguments));
     let cli = match with_names {
         Ok(None) => cli,
         Ok(Some(arguments)) => match args::parse(arguments) {
@@ -134,7 +83,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 /// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
-    reads::check_format(common, &cli.command)?;
+    value::check_format(common, &cli.command)?;
     cli.files.check(common)?;
 
     // Only the commands that open the data in `--dir` can find that it must be replaced.
@@ -146,13 +95,13 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Submit(args) => return on_runtime(submit::run(common, args)),
         Command::Import(args) => on_runtime(import::run(common, args)),
         Command::File(command) => on_runtime(file::run(common, command)),
-        Command::Get(args) => on_runtime(reads::get(common, args)),
-        Command::Block(args) => on_runtime(reads::block(common, args)),
-        Command::Tail(args) => on_runtime(reads::tail(common, args)),
+        Command::Get(args) => on_runtime(value::get(common, args)),
+        Command::Block(args) => on_runtime(value::block(common, args)),
+        Command::Tail(args) => on_runtime(tail::tail(common, args)),
         Command::Deliver(args) => on_runtime(deliver::run(common, args)),
         Command::Dev(args) => on_runtime(dev::run(common, args)),
-        Command::Key(args) => keys::key(common, args),
-        Command::Init(args) => keys::init(common, args),
+        Command::Key(args) => key::key(common, args),
+        Command::Init(args) => key::init(common, args),
         Command::Start(args) => start::run(common, args).map_err(about_member),
         Command::Ping => on_runtime(ping::run(common)),
         Command::Config(args) => config::run(common, args).map_err(about_member),
@@ -160,15 +109,15 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Certificate(command) => access::certificate(common, command),
         Command::Archive(args) => archive::run(common, args),
         Command::Restore(args) => restore::run(common, args),
-        Command::Rejoin(args) => member::rejoin::run(common, args).map_err(about_member),
+        Command::Rejoin(args) => rejoin::run(common, args).map_err(about_member),
         Command::Member(member::MemberCommand::Join { .. })
             if let Some((dir, genesis)) = founder::files(common) =>
         {
             founder::join(common, dir, genesis)
         }
         Command::Member(command) => on_runtime(member::run(common, command)),
-        Command::Ballot(command) => on_runtime(member::ballots::run(common, command)),
-        Command::Client(command) => on_runtime(member::clients::run(common, command)),
+        Command::Ballot(command) => on_runtime(ballots::run(common, command)),
+        Command::Client(command) => on_runtime(client::run(common, command)),
         Command::Upgrade(command) => on_runtime(upgrade::run(common, command)),
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
@@ -185,10 +134,10 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         #[cfg(feature = "lab")]
         Command::Simulate(args) => return simulate::run(common, args),
         Command::Engines(args) => engines::run(common, args),
-        Command::Overlays => tools::overlays(common),
-        Command::Applications => tools::applications(common),
-        Command::Completions(args) => tools::completions(common, args),
-        Command::Man(args) => tools::man(common, args),
+        Command::Overlays => plugins::overlays(common),
+        Command::Applications => plugins::applications(common),
+        Command::Completions(args) => plugins::completions(common, args),
+        Command::Man(args) => plugins::man(common, args),
     }?;
 
     Ok(ExitCode::SUCCESS)

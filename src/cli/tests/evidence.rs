@@ -4,13 +4,14 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{parse, words};
 use crate::blocks::Step;
 use crate::blocks::evidence::Evidence;
 use crate::blocks::testing::Builder;
 use crate::blocks::testing::full_genesis;
-use crate::cli::failure::{Exit, Failure};
-use crate::cli::faults::verify;
+use crate::cli::args::parse;
+use crate::cli::commands::faults::verify;
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::tests::words;
 use crate::committee::{Height, Regency, Voter};
 use crate::crypto::Digest;
 

@@ -9,14 +9,14 @@ use std::fs;
 
 use consortium_admin::ports;
 
-use super::args::{self, Command, Format, WaitFor, command, parse};
-use super::failure::{Exit, Failure};
-use super::keys;
-use super::output::{pairs, table};
-use super::submit::operation_of;
-use super::submit_line::operation_of_line;
 use crate::application::kv::Operation;
 use crate::blocks::Parameters;
+use crate::cli::args::{self, Command, Format, WaitFor, command, parse};
+use crate::cli::commands::key;
+use crate::cli::commands::submit::line::operation_of_line;
+use crate::cli::commands::submit::operation_of;
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::output::{pairs, table};
 use crate::client::ClientError;
 
 fn words(line: &str) -> Vec<OsString> {
@@ -254,7 +254,7 @@ fn ports_of_sibling_members_are_not_reused() {
     let mut theirs = BTreeSet::new();
     for name in ["alpha", "beta"] {
         let dir = place.path().join(name);
-        keys::generate_serving(&dir, name, "", None).expect("made");
+        key::generate_serving(&dir, name, "", None).expect("made");
         let settings = fs::read_to_string(dir.join("member.toml")).expect("is there");
         let addresses = settings.lines().filter(|line| line.starts_with("listen_"));
         theirs.extend(addresses.map(|line| {
@@ -282,7 +282,7 @@ fn founders_cannot_share_an_address() {
         let founders = ["alpha", "beta"].into_iter().zip(addresses);
         let founders = founders.map(|(name, address)| {
             let dir = place.path().join(format!("{name} at {address}"));
-            keys::generate_serving(&dir, name, address, None).expect("made")
+            key::generate_serving(&dir, name, address, None).expect("made")
         });
         consortium_procedures::founders::new_genesis(
             founders.collect(),

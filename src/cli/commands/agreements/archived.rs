@@ -1,0 +1,94 @@
+//! Implements `agreement show --archive`.
+//!
+//! The ledger drops an agreement 30 days after it closes. If the archive's newest state lacks the
+//! agreement, its blocks are therefore executed from the start until the agreement has closed.
+
+use std::path::Path;
+
+use crate::application::records::{Agreement, AgreementState, Query};
+use crate::cli::args::Common;
+use crate::cli::shared::agreements::show;
+use crate::cli::shared::entry_advice;
+use crate::cli::shared::reads::archive::Archive;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::Signing;
+use crate::crypto::Digest;
+
+pub(super) async fn run(
+    common: &Common,
+    url: &str,
+    id: Digest,
+    proof: Option<&Path>,
+    signing: &Signing,
+) -> Result<(), Failure> {
+    let mut source = Archive::at_end(common, url)?.into_source();
+    let query = Query::Agreement(id);
+    let mut page = source.first(query.clone()).await?;
+    let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
+        (agreement, page.time_us)
+    } else {
+        drop(source);
+        let mut archive = Archive::open(common, url)?;
+        let found = search(&mut archive, id)?;
+        source = archive.into_source();
+        found
+    };
+
+    if let Some(path) = proof {
+        let page = source.first(query).await?;
+        if page.answer.agreements.is_empty() {
+            return Err(Failure::refused(
+                "the archive has no certificate from the time when the ledger held this agreement",
+                "omit --proof, or prove its transactions with `consortium tail --proof`",
+            ));
+        }
+        source.write_proof(path, &page.proof).await?;
+    }
+
+    if let Some(name) = signing.name() {
+        let entries = source.entries().read_as(signing.secret(common)?);
+        let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
+        let opened = opened.await;
+        agreement.transaction =
+            opened.map_err(|error| entry_advice::of_entries(error, None, Some(name)))?;
+    }
+
+    let document = show::document(&agreement, time_us);
+    Output::new(common).document(&document, |_| show::details(&agreement, time_us))
+}
+
+/// Returns the last state of an agreement and the time at which it had that state. Leaves `archive`
+/// at the next certificate.
+fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure> {
+    let is_closed = |(agreement, time_us): &(Agreement, u64)| {
+        agreement.state_at(*time_us) != AgreementState::Open
+    };
+    let mut found: Option<(Agreement, u64)> = None;
+    let mut height = archive.header().height;
+
+    while !(found.as_ref().is_some_and(is_closed) && archive.is_certified()) && archive.advance()? {
+        let header = archive.header();
+        let is_after_gap = height.next() != header.height;
+        height = header.height;
+        if is_after_gap && found.as_ref().is_some_and(|last| !is_closed(last)) {
+            say("warning: the missing blocks may have accepted or rejected this agreement");
+        }
+
+        if let Some(mut answer) = archive.peek(&Query::Agreement(id))? {
+            let newest = answer
+                .agreements
+                .pop()
+                .or(found.map(|(earlier, _)| earlier));
+            found = newest.map(|agreement| (agreement, header.timestamp_us));
+        }
+    }
+    archive.hide_progress();
+
+    found.ok_or_else(|| {
+        Failure::refused(
+            format!("no agreement in the archive has the id {id}"),
+            "check the id, and compare the archive's height with that of `consortium status`",
+        )
+    })
+}

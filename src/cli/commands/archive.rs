@@ -1,0 +1,415 @@
+//! The `archive` command, which copies a member's blocks to a directory or an object store.
+//!
+//! The command only reads the member's directory, so the member can keep running. The copying is in
+//! `offline::Archiver`. This module adds the output, and the polling and retries of `--follow`.
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use consortium_datadir::{Config, member_dir};
+use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
+use serde::Serialize;
+
+use crate::cli::args::Common;
+use crate::cli::commands::records::close;
+use crate::cli::shared::job::Job;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, or_dash, pairs, progress, say};
+use crate::crypto::Digest;
+use crate::storage::{Access, Objects, without_secrets};
+
+/// How often `--follow` checks the log for new blocks.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often `--follow` looks for values to erase from closed books.
+const ERASE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long `--follow` waits before it retries after an error of the object store.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// How often `--follow` repeats its warning about a store that keeps failing.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How often a run without `--follow` checks the log for a certificate that it is waiting for.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How many times it checks. The wait is short, because the member may not be running.
+const CERTIFICATE_POLLS: u32 = 15;
+
+#[derive(Debug, Args)]
+pub(crate) struct ArchiveArgs {
+    /// A directory, file:///…, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
+    #[arg(value_name = "URL")]
+    pub(crate) url: String,
+    /// Keep archiving new blocks until stopped.
+    #[arg(long)]
+    follow: bool,
+    /// Delete the archive's checkpoints, except for the newest N and those that follow a gap.
+    #[arg(long, value_name = "N", env = "CONSORTIUM_ARCHIVE_KEEP_CHECKPOINTS")]
+    keep_checkpoints: Option<NonZeroUsize>,
+}
+
+/// Paces the retries of `--follow`.
+struct Retries {
+    /// When the last warning was printed, or `None` if the store has worked since.
+    warned_at: Option<Instant>,
+    /// Whether any round of archiving has succeeded so far.
+    has_worked: bool,
+}
+
+impl Retries {
+    /// Returns whether a retry may succeed. If the object store has denied access from the start, a
+    /// setting is wrong and retrying is useless. If the store denies access after allowing it
+    /// earlier, someone is probably rotating a credential, so waiting may help.
+    fn is_worth_waiting(&self, error: &ArchiveError) -> bool {
+        error.may_pass() || self.has_worked && error.is_refusal()
+    }
+
+    /// Waits until the next retry, and prints a rate-limited warning.
+    fn wait(&mut self, error: &ArchiveError) {
+        if self
+            .warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
+        {
+            say(format!("{error}; trying again"));
+            self.warned_at = Some(Instant::now());
+        }
+
+        sleep(RETRY_DELAY);
+    }
+}
+
+/// The output of one round of archiving.
+#[derive(Serialize)]
+struct Done {
+    archive: String,
+    chain: Digest,
+    #[serde(flatten)]
+    round: Round,
+    #[serde(flatten)]
+    contents: Contents,
+}
+
+/// Tells the member and the operator about the state of the archive.
+struct Monitor {
+    job: Job,
+    /// The warnings of the previous round, which are not printed again.
+    warnings: Vec<String>,
+}
+
+impl Monitor {
+    fn start(dir: &Path, url: &str) -> Self {
+        // A directory is the same job from whichever working directory it is named.
+        let name = match std::path::absolute(url) {
+            Ok(path) if !url.contains(":/") => path.display().to_string(),
+            Ok(_) | Err(_) => without_secrets(url),
+        };
+        let dir = member_dir::has_settings(dir).then_some(dir);
+        let name = name.trim_end_matches('/');
+        let job = Job::new(dir, "archive", name);
+
+        // The member must still know where the archive ends if this run cannot reach the store.
+        let last = dir.and_then(|dir| consortium_node::jobs::of_archive(dir, name));
+        for (gauge, value) in last.unwrap_or_default().gauges {
+            job.gauge(&gauge, value);
+        }
+
+        job.start();
+        let warnings = Vec::new();
+        Self { job, warnings }
+    }
+
+    fn report(&mut self, done: &Done, problem: Option<String>) {
+        let Contents {
+            checkpoints,
+            gaps,
+            repaired,
+            time_us,
+            ..
+        } = &done.contents;
+
+        // A round ends only when every certified block is archived.
+        self.job.measured(Duration::ZERO);
+        self.job.gauge("height", done.round.height.0);
+        self.job.gauge(
+            "checkpoint_height",
+            checkpoints.last().map_or(0, |height| height.0),
+        );
+        self.job.gauge(
+            "missing_blocks",
+            gaps.iter().map(|gap| gap.last.0 - gap.first.0 + 1).sum(),
+        );
+        if let Some(time_us) = time_us {
+            self.job
+                .gauge("newest_block_timestamp_seconds", time_us / 1_000_000);
+        }
+
+        self.job.problem(problem.clone());
+
+        let gaps = gaps.iter().map(|MissingBlocks { first, last, .. }| {
+            format!(
+                "the archive lacks the blocks {first} to {last}. If another member still has \
+                 them, run `archive` there to add them"
+            )
+        });
+
+        let repairs = (*repaired > 0).then(|| {
+            format!(
+                "damaged objects were found in the archive, and {repaired} have been replaced. \
+                 Check the store, and look for more with `consortium verify --genesis FILE \
+                 --archive URL`"
+            )
+        });
+
+        let warnings: Vec<String> = gaps.chain(repairs).chain(problem).collect();
+        for warning in warnings
+            .iter()
+            .filter(|warning| !self.warnings.contains(warning))
+        {
+            say(format!("warning: {warning}"));
+        }
+        self.warnings = warnings;
+    }
+}
+
+pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
+    let what = "'archive' needs the directory of the member to copy from";
+    let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
+
+    let output = Output::new(common);
+    let mut before = None;
+    let mut retries = Retries {
+        warned_at: None,
+        has_worked: false,
+    };
+
+    let mut monitor = Monitor::start(dir, &args.url);
+    let mut archiver = open(dir, args, &mut retries)?;
+    // A round that uploads only a part of a checkpoint prints no line of its own.
+    let mut unprinted_bytes = 0;
+    let mut erased_at: Option<Instant> = None;
+    let mut erase_problem = None;
+
+    loop {
+        // Only the first round is long enough to need a progress bar.
+        let mut bar = before
+            .is_none()
+            .then(|| progress(common, "bytes of the log"));
+        let job = &monitor.job;
+        let round = archiver.round(&mut move |done, total| {
+            job.progressed();
+            if let Some(bar) = &mut bar {
+                bar(done, total);
+            }
+        });
+        let mut round = match round {
+            Err(error) if args.follow && retries.is_worth_waiting(&error) => {
+                retries.wait(&error);
+                archiver = open(dir, args, &mut retries)?;
+                continue;
+            }
+            other => other?,
+        };
+        retries.warned_at = None;
+        retries.has_worked = true;
+
+        if !args.follow {
+            let is_complete = await_certificate(&mut round, || {
+                sleep(CERTIFICATE_POLL_INTERVAL);
+                archiver.round(&mut |_, _| {})
+            })?;
+            if !is_complete {
+                say(format!(
+                    "note: the blocks above height {} were not archived, because the member has no \
+                     certificate for them yet. Run `archive` again when the member is ready",
+                    round.height
+                ));
+            }
+        }
+
+        round.bytes += std::mem::take(&mut unprinted_bytes);
+        let done = Done {
+            archive: without_secrets(&args.url),
+            chain: archiver.chain(),
+            round,
+            contents: archiver.contents(),
+        };
+
+        if erased_at.is_none_or(|at| at.elapsed() >= ERASE_INTERVAL) {
+            let erased = crate::cli::on_runtime(close::erase_forgotten(common, &args.url));
+            erase_problem = erased.err().map(|failure| {
+                format!(
+                    "cannot erase forgotten values from closed books: {}",
+                    failure.what
+                )
+            });
+            erased_at = Some(Instant::now());
+        }
+
+        monitor.report(&done, archiver.problem().or(erase_problem.clone()));
+        if !args.follow {
+            monitor.job.finish();
+            if let Some(problem) = archiver.problem() {
+                let next = "run `consortium checkpoint now --dir MEMBER_DIR`, and archive again";
+                return Err(Failure::refused(problem, next));
+            }
+            return output.document(&done, Done::table);
+        }
+
+        if before == Some(done.round.height) {
+            unprinted_bytes = done.round.bytes;
+        } else {
+            output.line(&done, Done::line)?;
+        }
+        before = Some(done.round.height);
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// Runs more rounds until the archive has the blocks that were in the log during the `first` round,
+/// and adds their results to it. Returns `false` if some of those blocks are still missing.
+///
+/// A member saves a block before its certificate, and answers clients in between. Without this
+/// wait, an archive that is made right after a submission could lack that transaction. Later blocks
+/// are not waited for, because a busy member always has some that are not certified yet.
+fn await_certificate(
+    first: &mut Round,
+    mut next_round: impl FnMut() -> Result<Round, ArchiveError>,
+) -> Result<bool, ArchiveError> {
+    let wanted = first.member_height;
+    for _ in 0..CERTIFICATE_POLLS {
+        if first.height >= wanted {
+            break;
+        }
+
+        let mut next = next_round()?;
+        next.written += first.written;
+        next.present += first.present;
+        next.bytes += first.bytes;
+        if let (Some(tail), Some(earlier)) = (&mut next.tail, first.tail) {
+            tail.written |= earlier.written && earlier.last == tail.last;
+        }
+        *first = next;
+    }
+
+    Ok(first.height >= wanted)
+}
+
+/// Opens the archive. With `--follow`, temporary errors are retried.
+fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archiver, Failure> {
+    loop {
+        member_dir::check_dir(dir)?;
+        if !member_dir::has_settings(dir) {
+            return Err(Failure::refused(
+                format!("{} does not contain a member.toml", dir.display()),
+                "give --dir the directory of one member",
+            ));
+        }
+
+        let objects = Objects::open(&args.url, Access::Write).map_err(ArchiveError::from);
+        if args.follow && objects.is_ok() {
+            await_first_start(dir);
+        }
+
+        match objects.and_then(|objects| Archiver::open(dir, objects)) {
+            Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
+            opened => {
+                let mut archiver = opened?;
+                archiver.schedule_checkpoints(args.follow, args.keep_checkpoints);
+                return Ok(archiver);
+            }
+        }
+    }
+}
+
+/// Waits until the member has a log. A new or restored member is started together with its archive,
+/// and may first have to download a checkpoint.
+fn await_first_start(dir: &Path) {
+    let has_no_log = || Config::load(dir).is_ok() && !member_dir::has_started(dir);
+    if has_no_log() {
+        say("note: the member has no blocks yet, so archiving begins when it has started");
+        while has_no_log() {
+            sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+impl Done {
+    fn table(&self) -> String {
+        let round = &self.round;
+        let tail = round.tail.as_ref().map(|tail| {
+            let written = if tail.written { ", written" } else { "" };
+            format!("{} to {}{written}", tail.first, tail.last)
+        });
+
+        pairs(&[
+            ("archive", self.archive.clone()),
+            ("chain", self.chain.to_string()),
+            ("height", round.height.to_string()),
+            ("member_height", round.member_height.to_string()),
+            ("extents_height", round.extents_height.to_string()),
+            ("extents written", round.written.to_string()),
+            ("extents present", round.present.to_string()),
+            ("tail", or_dash(tail)),
+            (
+                "newest checkpoint",
+                or_dash(self.contents.checkpoints.last()),
+            ),
+            ("bytes", round.bytes.to_string()),
+        ])
+    }
+
+    fn line(&self) -> String {
+        let round = &self.round;
+        format!(
+            "height {} of {}: {} extents (ranges of blocks), {} bytes written",
+            round.height, round.member_height, round.written, round.bytes
+        )
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the command polls, and any signal ends it"
+)]
+fn sleep(duration: Duration) {
+    std::thread::sleep(duration);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::committee::Height;
+
+    fn round(height: u64, member_height: u64, bytes: u64) -> Round {
+        Round {
+            height: Height(height),
+            member_height: Height(member_height),
+            bytes,
+            ..Round::default()
+        }
+    }
+
+    /// Returns whether the archive is complete and the total result. All `later` rounds must run.
+    fn awaited(mut first: Round, later: Vec<Round>) -> (bool, Round) {
+        let mut later = later.into_iter();
+        let is_complete = await_certificate(&mut first, || Ok(later.next().unwrap())).unwrap();
+        assert_eq!(later.len(), 0);
+        (is_complete, first)
+    }
+
+    #[test]
+    fn a_single_run_waits_for_the_blocks_that_it_found_but_not_for_later_ones() {
+        assert_eq!(awaited(round(7, 7, 10), vec![]), (true, round(7, 7, 10)));
+        let later = vec![round(0, 9, 0), round(4, 12, 300), round(8, 16, 500)];
+        assert_eq!(awaited(round(0, 7, 10), later), (true, round(8, 16, 810)));
+    }
+
+    #[test]
+    fn a_single_run_gives_up_if_no_certificate_arrives() {
+        let later = vec![round(5, 7, 0); CERTIFICATE_POLLS as usize];
+        assert_eq!(awaited(round(5, 7, 10), later), (false, round(5, 7, 10)));
+    }
+}

@@ -1,0 +1,159 @@
+//! `client replace`, which passes a client's name, scopes and confidential spaces to a new key.
+
+use consortium_procedures::clients::Member;
+use consortium_procedures::home::Home;
+use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
+use serde::Serialize;
+
+use crate::cli::args::Common;
+use crate::cli::commands::client::consent::{self, ask_for_consent};
+use crate::cli::commands::client::{Changed, scopes};
+use crate::cli::commands::submit::retry;
+use crate::cli::shared::agreements::prospects::note_withdrawal;
+use crate::cli::shared::confidential::accept::{self, Request};
+use crate::cli::shared::confidential::{advice, repair};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+
+/// The output of `client replace`.
+#[derive(Serialize)]
+struct Replaced {
+    #[serde(flatten)]
+    changed: Changed,
+    accept: Request,
+}
+
+/// Replaces the key of the client `name` with that in the consent `line`, or with a new local one.
+pub(super) async fn run(
+    common: &Common,
+    targets: &Targets,
+    member: Member,
+    name: &str,
+    line: Option<&str>,
+) -> Result<(), Failure> {
+    let full_name = member.full_name(name);
+    let given = match line {
+        Some(line) => match consent::parse(line, &member.name, name)? {
+            Some(given) => Some(given),
+            None => return Err(Error::NoConsent { name: full_name }.into()),
+        },
+        None => None,
+    };
+
+    let mut has_begun = false;
+    let report = &mut |event: Event| {
+        has_begun |= matches!(event, Event::Planned { .. });
+        note(event);
+    };
+
+    let home = Home::from_environment(common.dir.as_deref());
+    let procedure = ReplaceClient::new(targets, &home, member, name, given, report).await?;
+    let result = consortium_procedures::run(procedure, report).await;
+    if result.is_err() && has_begun {
+        say(
+            "warning: the replacement is unfinished, so repeat this command. If `consortium client \
+             list` still shows a leaked key, stop it at once with `consortium client revoke`",
+        );
+    }
+
+    print(common, full_name, &result?)
+}
+
+/// Prints the result of a finished replacement, and what people must know and do now.
+fn print(common: &Common, name: String, outcome: &Outcome) -> Result<(), Failure> {
+    let acceptance = &outcome.spaces.acceptance;
+    let replaced = Replaced {
+        changed: Changed {
+            operation: "replace_client",
+            name,
+            key: Some(acceptance.new.key),
+            height: outcome.height,
+            writes: None,
+            remains: accept::remains(&outcome.spaces),
+        },
+        accept: Request::of(acceptance),
+    };
+
+    say(retry::REPLACED_KEY_WARNING);
+    Output::new(common).document(&replaced, |replaced| replaced.changed.table())?;
+    for step in &replaced.changed.remains {
+        say(format!("next: {step}"));
+    }
+    replaced.accept.print();
+    Ok(())
+}
+
+fn note(event: Event) {
+    match event {
+        Event::Planned { is_resumed: false } => {}
+        Event::Planned { is_resumed: true } => {
+            say("note: finishing an earlier replacement. For another key, repeat this command");
+        }
+        Event::NamingOldKey => {
+            say("note: naming the old key again, until it has passed on its spaces");
+        }
+        Event::GaveUp => say(
+            "note: the old key is revoked. If you repeat this command, it gets its name back and \
+             can write, until it has passed on its spaces",
+        ),
+        Event::Granted(spread) => scopes::report(&spread),
+        Event::NotAnnounced(error) => say(format!(
+            "note: the reading key is not announced, because {}",
+            terminal::line(&error.to_string())
+        )),
+        Event::FilesMoved { path, retired } => say(format!(
+            "note: {} now holds the new key, and the old one is called {retired}. Back it up, and \
+             restart the programs that use it, such as `share` and `apply`",
+            path.display()
+        )),
+        Event::Withdrawn { agreement } => note_withdrawal(agreement),
+        Event::Spaces(event) => repair::note(&event),
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::NoConsent { ref name } => Self::usage(&error, ask_for_consent(name)),
+            Error::NoClient { .. } => Self::refused(
+                error,
+                next![
+                    "check the name with ",
+                    on_ledger("client list"),
+                    ". If it was revoked, name a new key with ",
+                    on_member("client add NAME KEY"),
+                    ". To keep confidential spaces that it owns, add the old key instead, and \
+                     repeat this command at once",
+                ],
+            ),
+            Error::AlreadyNamed { .. } => Self::refused(
+                terminal::line(&error.to_string()),
+                "for another key, give a new KEY to `consortium client consent MEMBER/NAME KEY`",
+            ),
+            Error::NeedsBothKeys { prefix } => Self::refused(
+                format!(
+                    "nothing was changed, because passing on {} needs both keys",
+                    advice::word(&prefix)
+                ),
+                "copy the old key's file into $CONSORTIUM_HOME, and repeat this command without a \
+                 consent. If that key is lost, first hand the space to another reader with \
+                 `consortium space change PREFIX --owner READER`. To stop the key at once, run \
+                 `consortium client revoke`",
+            ),
+            Error::NoOldKey { .. } => Self::refused(
+                error,
+                "create a new key with `consortium client consent MEMBER/NAME NEW_KEY` on the \
+                 application's machine, and add the line that it prints to this command",
+            ),
+            Error::NoNewKey => Self::usage(error, "give its consent again"),
+            Error::Request(error) => error.into(),
+            Error::Clients(error) => error.into(),
+            Error::Scopes(error) => error.into(),
+            Error::Handover(error) => error.into(),
+            Error::File(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The `client restore` command, which gives a member's clients their old names on a successor.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use consortium_datadir::member_dir;
+use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
+use serde::Serialize;
+
+use crate::cli::args::Common;
+use crate::cli::commands::client::consent::read_consent;
+use crate::cli::commands::client::scopes::{self, May};
+use crate::cli::commands::client::{Member, refused, rights};
+use crate::cli::shared::membership::submit_operation::unreadable;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, say, table};
+use crate::cli::shell::target::Targets;
+use crate::client::Keystore;
+use crate::crypto::SecretKey;
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Files with the output of `client consent`, for keys that are not in $CONSORTIUM_HOME.
+    #[arg(value_name = "FILE")]
+    consents: Vec<PathBuf>,
+    /// Let the client NAME use the API with these scopes. Repeat it for each client.
+    #[arg(long, value_name = "NAME=SCOPES", value_parser = named_scopes)]
+    may: Vec<(String, May)>,
+}
+
+fn named_scopes(text: &str) -> Result<(String, May), String> {
+    let parts = text.split_once('=');
+    let (name, scopes) = parts.ok_or("write for example billing=read,submit")?;
+    Ok((name.into(), scopes::parse(scopes)?))
+}
+
+/// The output of `client restore`.
+#[derive(Serialize)]
+struct Restored {
+    restored: Vec<String>,
+    /// The clients whose consent is missing.
+    waiting: Vec<String>,
+}
+
+pub(super) async fn run(
+    common: &Common,
+    targets: &Targets,
+    args: &RestoreArgs,
+) -> Result<(), Failure> {
+    let what = "'client restore' needs the member's directory";
+    let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
+    let list = List::read(dir)?;
+    let path = list.path().to_owned();
+    let member = Member::find(common, targets, None).await?;
+
+    let mut consents = Vec::new();
+    for file in &args.consents {
+        let text = member_dir::read_text(file)?;
+        consents.push((
+            file.clone(),
+            read_consent(text.trim(), &member.name, "NAME")?,
+        ));
+    }
+    let request = Request {
+        member: &member.name,
+        identity: &member.identity,
+        local: local_keys(),
+        consents,
+        scoped: args.may.iter().map(|(name, _)| name.clone()).collect(),
+    };
+    let procedure = RestoreClients::new(targets, list, request).await?;
+    let outcome = consortium_procedures::run(procedure, &mut drop).await?;
+
+    for (name, may) in &args.may {
+        if let Some(key) = outcome.keys.get(name) {
+            scopes::grant(targets, &member.identity, *key, may.0.clone()).await?;
+        }
+    }
+
+    let done = Restored {
+        restored: outcome.restored,
+        waiting: outcome.waiting,
+    };
+    Output::new(common).document(&done, Restored::table)?;
+    done.conclude(args, &path)
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::UnknownName { .. } | Error::UnknownConsent { .. } => Self::refused(
+                error,
+                "correct it, or add a new client with `consortium client add`",
+            ),
+            Error::Limit { signer, source } => rights::explain(*source, &signer),
+            Error::Refused { signer, code } => refused(&signer, code),
+            Error::Unreadable => unreadable(),
+            Error::Request(error) => error.into(),
+            Error::List(error) => error.into(),
+            Error::Dir(error) => error.into(),
+            Error::Rights(error) => error.into(),
+        }
+    }
+}
+
+/// Returns the usable keys in the keystore.
+fn local_keys() -> Vec<SecretKey> {
+    let Ok(keystore) = Keystore::from_environment() else {
+        return Vec::new();
+    };
+
+    let keys = keystore.names().into_iter().flat_map(|name| {
+        let key = keystore.key(&name);
+        key.inspect_err(|error| say(format!("note: skipping the key {name}: {error}")))
+    });
+    keys.collect()
+}
+
+impl Restored {
+    fn table(&self) -> String {
+        let restored = self
+            .restored
+            .iter()
+            .map(|name| vec![name.clone(), "restored".into()]);
+        let waiting = self
+            .waiting
+            .iter()
+            .map(|name| vec![name.clone(), "needs consent".into()]);
+
+        table(&["name", "state"], &Vec::from_iter(restored.chain(waiting)))
+    }
+
+    /// Says what remains to be done, and fails if a client still lacks its name.
+    fn conclude(&self, args: &RestoreArgs, path: &Path) -> Result<(), Failure> {
+        if args.may.len() < self.restored.len() {
+            say("note: a client's key opens the API only if you give it --may NAME=SCOPES");
+        }
+
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::refused(
+            format!(
+                "the keys of these clients are not in $CONSORTIUM_HOME: {}",
+                self.waiting.join(", ")
+            ),
+            format!(
+                "on each client's machine, run `consortium client consent MEMBER/NAME --genesis \
+                 FILE` with the new genesis file, and save the output. Then repeat this command \
+                 with those files. To give a client up, remove it from {}",
+                path.display()
+            ),
+        ))
+    }
+}

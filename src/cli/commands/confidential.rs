@@ -1,0 +1,174 @@
+//! The commands for confidential spaces, and the options that name a reader.
+//!
+//! All encryption happens in this process, with the key that `--as` or `--key` names. See
+//! `docs/use/confidential.md`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use consortium_admin::Cluster;
+
+use crate::application::records::Who;
+use crate::cli::args::Common;
+use crate::cli::commands::records::key_of;
+use crate::cli::shared::confidential::advice;
+use crate::cli::shared::entry_reader::ReadAs;
+use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::{self, Signing};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::{packaged, terminal};
+use crate::client::confidential::{Keyring, PRIVATE};
+use crate::client::{Client, Options};
+use crate::crypto::SecretKey;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfidentialCommand {
+    /// Prove one version of one confidential value to someone who is not a reader.
+    #[command(
+        after_help = "Example:  consortium disclose _private/alice/deals/17 --proof p --as bob"
+    )]
+    Disclose {
+        /// A key in a confidential space.
+        key: String,
+        /// Write the disclosure to FILE. Anyone who has the file can read the value.
+        #[arg(long, value_name = "FILE")]
+        proof: PathBuf,
+        /// Disclose this version [default: the newest].
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+        /// Read KEY as hexadecimal.
+        #[arg(long)]
+        hex: bool,
+        #[command(flatten)]
+        reader: ReadAs,
+        #[command(flatten)]
+        source: ArchiveOption,
+    },
+    /// Announce or replace the key to which owners encrypt access to confidential spaces.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium reading-key announce --as bob"
+    )]
+    ReadingKey(ReadingKeyCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ReadingKeyCommand {
+    /// Announce the signer's reading key, so that it can become a reader. Repeating this is safe.
+    #[command(after_help = "Example:  consortium reading-key announce --as bob")]
+    Announce(Signing),
+    /// Announce a new reading key, which each space uses from its next epoch.
+    #[command(after_help = "Example:  consortium reading-key replace --as bob")]
+    Replace(Signing),
+}
+
+pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Result<(), Failure> {
+    match command {
+        ConfidentialCommand::Disclose {
+            key,
+            proof,
+            version,
+            hex,
+            reader,
+            source,
+        } => {
+            let key = key_of(key, *hex)?;
+            let source = ReadSource::of_keys(common, source, true, &key).await?;
+            let reader = reader.required()?.of(common, &source, &key).await?;
+
+            let file = reader.entries.disclose(&key, *version).await;
+            let file = file.map_err(|error| reader.failure(error))?;
+            packaged::write_file(proof, file.to_json())?;
+
+            say(format!(
+                "note: anyone who has {} can read this version of {}, and the unencrypted entries \
+                 that the ledger stores next to it",
+                proof.display(),
+                terminal::bytes(&key),
+            ));
+            Ok(())
+        }
+        ConfidentialCommand::ReadingKey(ReadingKeyCommand::Announce(signing)) => {
+            let targets = Targets::find(common)?;
+            let keyring = keyring_of(&targets, signing.or_member(common, None)?).await?;
+            let is_new = keyring.announce().await?;
+
+            let document = serde_json::json!({"client": keyring.client().public(), "new": is_new});
+            let text = if is_new {
+                "the reading key is announced"
+            } else {
+                "the reading key was announced already"
+            };
+            Output::new(common).document(&document, |_| text.to_owned())
+        }
+        ConfidentialCommand::ReadingKey(ReadingKeyCommand::Replace(signing)) => {
+            replace(common, signing).await
+        }
+    }
+}
+
+async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
+    let targets = Targets::find(common)?;
+    let keyring = keyring_of(&targets, signing.or_member(common, None)?).await?;
+    let generation = keyring.replace_reading_key().await?;
+    let own = keyring.client().public();
+
+    let spaces = keyring.spaces(PRIVATE.as_bytes()).await?;
+    for space in spaces
+        .iter()
+        .filter(|space| space.readers.contains_key(&own))
+    {
+        let command = format!("space change {} --new-epoch", advice::word(&space.prefix));
+        let next = next![on_ledger(command)].with_options(common);
+        say(format!(
+            "note: the old reading key opens new values until the owner runs {next}"
+        ));
+    }
+
+    let document = serde_json::json!({"client": own, "generation": generation});
+    Output::new(common).document(&document, |_| {
+        format!("the reading key of generation {generation} is announced")
+    })
+}
+
+/// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
+pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
+    Ok(Keyring::new(client, Some(packaged::keystore()?)))
+}
+
+pub(crate) async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {
+    targets.need_genesis()?;
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+    keyring(&targets.client_of(secret, options).await?)
+}
+
+/// Announces the reading key of each member in `readers` whose identity key is in `--dir`, or in
+/// the same `dev` ledger. Others have to announce theirs themselves.
+pub(crate) async fn announce_local(
+    common: &Common,
+    targets: &Targets,
+    readers: &[Who],
+) -> Result<(), Failure> {
+    let parent = common.dir.as_deref().unwrap_or(Path::new(".")).join("..");
+    let is_in_test_ledger = Cluster::read(&parent).is_ok_and(|cluster| cluster.is_some());
+    let ledger = is_in_test_ledger.then(|| Common {
+        dir: Some(parent),
+        ..common.clone()
+    });
+
+    for (name, folder) in signing::members(ledger.as_ref().unwrap_or(common))? {
+        if readers.contains(&Who::Member(name))
+            && let Ok(secret) = signing::identity(&folder)
+        {
+            keyring_of(targets, secret).await?.announce().await?;
+        }
+    }
+
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! The `dev` command, which runs a test ledger on this machine until it receives a signal.
+//!
+//! It prints `CONSORTIUM_READY=1` once a transaction can be committed. A member that exits is not
+//! restarted, so that users can try out failures. The directory is kept afterwards.
+//! `consortium-admin` manages the member processes.
+
+use std::path::{Path, PathBuf};
+
+use consortium_admin::{Cluster, LedgerOptions, MEMBERS_DEFAULT, Processes, temporary_path};
+use consortium_datadir::member_dir::read_genesis;
+use consortium_datadir::shell_quoting::word;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::sleep;
+
+use crate::application::Registry;
+use crate::cli::args::{Common, DevArgs};
+use crate::cli::commands::plugins;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, or_dash, say, short, table};
+use crate::cli::shell::target::seconds;
+
+pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> {
+    let options = ledger_options(args)?;
+    let limit = args
+        .seconds
+        .map(|given| seconds(given, "--seconds"))
+        .transpose()?;
+    let mut signals = Signals::listen()?;
+
+    let dir = match &common.dir {
+        Some(dir) => dir.clone(),
+        None => temporary_path("dev")?,
+    };
+    if let Ok(founded) = read_genesis(&dir.join("genesis.json")) {
+        args.engines.check_against(&founded.parameters)?;
+        args.founding.check_against(&founded)?;
+    }
+
+    let mut processes = Processes::start(&dir, &options, say)?;
+    let ready = tokio::select! {
+        ready = processes.ready() => ready,
+        () = signals.any() => {
+            processes.stop().await;
+            note_temporary_dir(common, &dir);
+            return Ok(());
+        }
+    };
+    let ready = ready.and_then(|()| processes.write());
+    if let Err(error) = ready {
+        processes.stop().await;
+        return Err(error.into());
+    }
+    print_ready(common, &processes);
+
+    let over = async {
+        match limit {
+            Some(limit) => sleep(limit).await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::pin!(over);
+    loop {
+        tokio::select! {
+            () = signals.any() => break,
+            () = &mut over => break,
+            () = processes.wait_for_exit() => processes.report_exits(),
+        }
+    }
+
+    processes.stop().await;
+    note_temporary_dir(common, &dir);
+    Ok(())
+}
+
+/// Validates the options of `dev` and returns them as settings.
+fn ledger_options(args: &DevArgs) -> Result<LedgerOptions, Failure> {
+    let founding = args.founding.founding()?;
+    let given = Some(args.members).filter(|given| usize::from(*given) != MEMBERS_DEFAULT);
+    let members = args.founding.members(given)?.unwrap_or(args.members);
+    let mut options = LedgerOptions {
+        observers: args.observers,
+        founding,
+        ..LedgerOptions::new(members, args.tables.name())
+    };
+
+    let parameters = &mut options.parameters;
+    parameters.application = args.founding.application()?;
+    parameters.views = plugins::view_rules(&args.views)?;
+    parameters.checkpoints = args.checkpoints.rules()?;
+    args.engines.apply_to(parameters, members.into())?;
+    options.config.neighbours.overlay = plugins::known_overlay(&args.overlay)?;
+    Ok(options)
+}
+
+/// Reminds the user of the temporary directory that was created because `--dir` was not given.
+fn note_temporary_dir(common: &Common, dir: &Path) {
+    if common.dir.is_none() {
+        let dir = word(dir);
+        say(format!(
+            "note: the ledger is kept in {dir}. Resume it with `{} dev --dir {dir}`, or delete it \
+             with `rm -r {dir}`",
+            program()
+        ));
+    }
+}
+
+/// Prints the members, the first commands to try and the ready line. The ledger keeps running even
+/// if standard output is closed.
+fn print_ready(common: &Common, processes: &Processes) {
+    let output = Output::new(common);
+    let cluster = &processes.cluster;
+    let printed = output.document(cluster, |cluster| {
+        let next = first_steps(cluster, &processes.dir);
+        let table = members_table(cluster);
+        let dir = word(&processes.dir);
+        format!("{table}\n\nledger in {dir}; try next:\n{next}")
+    });
+
+    let printed = printed.and_then(|()| output.bytes(b"CONSORTIUM_READY=1\n"));
+    if printed.is_err() {
+        say("note: standard output is closed, but the ledger keeps running");
+    }
+}
+
+/// Returns the commands to try first: the application's sample operation, or else `status`.
+fn first_steps(cluster: &Cluster, dir: &Path) -> String {
+    let command = format!("  {} --dir {}", program(), word(dir));
+    let genesis = read_genesis(&cluster.genesis).ok();
+    let operation = genesis.and_then(|genesis| {
+        let registry = Registry::standard().ok()?;
+        let plugin = registry.get(genesis.parameters.application_name()).ok()?;
+        (plugin.make)().first_operation()
+    });
+
+    match operation {
+        Some(operation) => {
+            let operation = operation.to_string();
+            let operation = word(Path::new(&operation));
+            format!("{command} submit {operation}\n{command} tail\n")
+        }
+        None => format!("{command} status\n"),
+    }
+}
+
+/// Returns the program name to use in suggested commands. A binary with another name probably
+/// contains a custom application, which the standard `consortium` binary would not know.
+fn program() -> String {
+    let called = std::env::args_os().next().map(PathBuf::from);
+    let is_own = |path: &PathBuf| path.file_name().is_some_and(|name| name != "consortium");
+    let called = called.filter(is_own);
+    called.map_or_else(|| "consortium".to_owned(), |path| word(&path))
+}
+
+fn members_table(cluster: &Cluster) -> String {
+    let rows: Vec<Vec<String>> = cluster
+        .all()
+        .map(|member| {
+            vec![
+                member.name.clone(),
+                or_dash(member.pid),
+                member.api.clone(),
+                member.metrics.clone(),
+                member.p2p.clone(),
+                short(member.id),
+            ]
+        })
+        .collect();
+
+    table(&["name", "pid", "api", "metrics", "p2p", "id"], &rows)
+}
+
+/// Listeners for SIGINT and SIGTERM, which request a clean shutdown.
+pub(crate) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    pub(crate) fn listen() -> Result<Self, Failure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| {
+                Failure::refused(format!("cannot install a signal handler: {error}"), "")
+            })
+        };
+        Ok(Self {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+        })
+    }
+
+    /// Waits for either signal.
+    pub(crate) async fn any(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}

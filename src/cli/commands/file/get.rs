@@ -1,0 +1,131 @@
+//! `file get`, which reads a document's value with a proof and then fetches its bytes.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::Args;
+use consortium_procedures::RunError;
+use consortium_procedures::documents::get::{Get, Lookup, Transfer};
+use consortium_procedures::documents::{Error, acceptance};
+
+use crate::application::records::Moment;
+use crate::cli::args::Common;
+use crate::cli::commands::agreements;
+use crate::cli::commands::file::print;
+use crate::cli::shared::document_report::printer;
+use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
+use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::say;
+use crate::cli::shell::terminal;
+use crate::client::entries::{Content, Unreadable};
+use crate::committee::Height;
+use crate::crypto::Digest;
+
+#[derive(Debug, Args)]
+pub(crate) struct GetArgs {
+    /// The key of the document.
+    #[arg(
+        id = "entry",
+        value_name = "KEY",
+        required_unless_present = "agreement"
+    )]
+    key: Option<String>,
+    /// Read the document that this agreement proposes. KEY chooses one of several.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["at", "proof", "archive"])]
+    agreement: Option<Digest>,
+    /// The directory or object store that has the document.
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// Save the document as FILE, which only you can read [default: only check it].
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "store",
+        env = "CONSORTIUM_FILE_GET_OUT"
+    )]
+    out: Option<PathBuf>,
+    /// Read the document as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    at: Option<Moment>,
+    /// Write a proof for `verify --file` to FILE.
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
+    #[command(flatten)]
+    source: ArchiveOption,
+    #[command(flatten)]
+    reader: ReadAs,
+}
+
+pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    let transfer = Transfer {
+        store: args.store.as_deref(),
+        out: args.out.as_deref(),
+    };
+
+    if let Some(id) = args.agreement {
+        let agreement = agreements::read(common, id, &args.reader.signing()).await?;
+        let key = args.key.as_deref().map(str::as_bytes);
+        let document = acceptance::proposed(&agreement.transaction, key)?;
+
+        let get = Get::of_document(document, Height(agreement.proposer.height), transfer);
+        let found = consortium_procedures::run(get, &mut printer(common)).await?;
+        return print(common, &found.document, found.height.0);
+    }
+
+    let key = Bytes::from(args.key.clone().unwrap_or_default());
+    let source = ReadSource::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
+    let reader = args.reader.of(common, &source, &key).await?;
+    let lookup = Lookup {
+        entries: &reader.entries,
+        key: key.clone(),
+        at: args.at,
+        proof: args.proof.as_deref(),
+    };
+
+    let result = match Get::of_entry(lookup, transfer, |page| source.note_state(page)).await {
+        Ok(get) => consortium_procedures::run(get, &mut printer(common)).await,
+        Err(error) => Err(error.into()),
+    };
+    let found = match result {
+        Err(RunError::Failed(error)) => return Err(explain(error, &reader, &key).await?),
+        result => result?,
+    };
+
+    if let Some(path) = &args.proof
+        && found.reveals_secret
+    {
+        say(format!(
+            "note: anyone who has {} can read the document's name, and decrypt it from the store",
+            path.display()
+        ));
+    }
+    print(common, &found.document, found.height.0)
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other errors do not concern the entry"
+)]
+async fn explain(error: Error, reader: &EntryReader<'_>, key: &Bytes) -> Result<Failure, Failure> {
+    let lacking = |what: &str| {
+        let next = next!["see what the key has held with ", on_ledger("history KEY")];
+        Failure::refused(format!("{} {what}", terminal::bytes(key)), next)
+    };
+
+    Ok(match error {
+        Error::Absent => lacking("has no value"),
+        Error::NotDocument => lacking("is not a document"),
+        // Without the genesis file, nothing shows that the key has a confidential space.
+        Error::Unreadable(entry)
+            if entry.content == Content::Unreadable(Unreadable::NoReader)
+                && reader.source.genesis().is_none() =>
+        {
+            lacking("is not a document")
+        }
+        Error::Unreadable(entry) => reader.no_value(&entry).await?,
+        Error::Entries(error) => reader.failure(error),
+        error => error.into(),
+    })
+}

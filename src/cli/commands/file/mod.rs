@@ -1,0 +1,56 @@
+//! The `file` commands, which record documents and fetch them. See `docs/use/documents.md`.
+
+mod get;
+mod put;
+
+use clap::Subcommand;
+use consortium_documents::Document;
+use serde_json::json;
+
+use crate::cli::args::Common;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, or_dash, pairs};
+use crate::cli::shell::terminal;
+
+pub(crate) const HELP: &str = "\
+A store is a directory, or an address such as s3://bucket/prefix (see `consortium archive --help`).
+
+Examples:
+  consortium file put contracts/17 contract.pdf --store s3://shared/files --with bob --as alice
+  consortium file get contracts/17 --store s3://shared/files --out contract.pdf --proof p
+  consortium verify --genesis genesis.json --proof p --file contract.pdf";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FileCommand {
+    /// Record a file's digest under a key, and upload its encrypted bytes.
+    #[command(after_help = "Example:  consortium file put terms/17 terms.pdf --store files")]
+    Put(put::PutArgs),
+    /// Fetch a document and check it, or save a proof of it.
+    #[command(after_help = "Example:  consortium file get terms/17 --store files --out terms.pdf")]
+    Get(get::GetArgs),
+}
+
+pub(crate) async fn run(common: &Common, command: &FileCommand) -> Result<(), Failure> {
+    match command {
+        FileCommand::Put(args) => put::run(common, args).await,
+        FileCommand::Get(args) => get::run(common, args).await,
+    }
+}
+
+/// Prints everything about a document except its secret. `height` is that of its block.
+fn print(common: &Common, document: &Document, height: u64) -> Result<(), Failure> {
+    let fields = json!({
+        "name": document.name(), "size": document.size(), "sha256": document.sha256(),
+        "id": document.id(), "height": height,
+    });
+
+    Output::new(common).document(&fields, |_| {
+        pairs(&[
+            ("name", terminal::bytes(document.name().as_bytes())),
+            ("size", document.size().to_string()),
+            ("sha256", document.sha256()),
+            ("id", or_dash(document.id())),
+            ("height", height.to_string()),
+        ])
+    })
+}

@@ -1,0 +1,77 @@
+//! The `ballot` commands, which list the proposals that members vote on, and cast the votes.
+
+use clap::{Args, Subcommand};
+
+use crate::cli::args::Common;
+use crate::cli::commands::member::{
+    ballots, departure, folders, membership, show, submit_operation,
+};
+use crate::cli::shared::membership::{application_ballot, lookup, submit_operation};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::Output;
+use crate::cli::shell::target::Targets;
+use crate::membership::register::Operation;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BallotCommand {
+    /// List the open ballots with their votes.
+    #[command(after_help = "Example:  consortium ballot list --dir ledger")]
+    List,
+    /// Vote for a ballot.
+    #[command(after_help = "Example:  consortium ballot approve ID --dir ledger")]
+    Approve(VoteArgs),
+    /// Vote against a ballot.
+    #[command(after_help = "Example:  consortium ballot reject ID --dir ledger/member-0")]
+    Reject(VoteArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VoteArgs {
+    /// The ballot's id or its first digits, or the member that it is about.
+    id: String,
+}
+
+pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), Failure> {
+    let targets = &Targets::find(common)?;
+    match command {
+        BallotCommand::List => {
+            Output::new(common).document(&ballots(targets, false).await?, show::open_ballots)
+        }
+        BallotCommand::Approve(args) => approve(common, targets, args).await,
+        BallotCommand::Reject(args) => reject(common, targets, args).await,
+    }
+}
+
+/// Votes for a ballot. Ballots on application operations are handled separately, because the
+/// deciding vote also executes the operation. That vote returns the application's result instead of
+/// the ballot's state.
+pub(crate) async fn approve(
+    common: &Common,
+    targets: &Targets,
+    args: &VoteArgs,
+) -> Result<(), Failure> {
+    let ballot = lookup::ballot(targets, &args.id).await?;
+    if ballot.kind == "application" {
+        return application_ballot::approve(common, targets, ballot.id).await;
+    }
+
+    let approval = Operation::Approve(ballot.id);
+    if ballot.kind == "exclude"
+        && let Some(id) = ballot.member
+    {
+        departure::warn_of_removal(targets, &membership(targets, false).await?, id).await;
+        let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
+        return departure::wait(targets, id, result).await.print(common);
+    }
+
+    submit_operation(common, targets, &folders(common)?, &approval).await
+}
+
+pub(crate) async fn reject(
+    common: &Common,
+    targets: &Targets,
+    args: &VoteArgs,
+) -> Result<(), Failure> {
+    let rejection = Operation::Reject(lookup::ballot(targets, &args.id).await?.id);
+    submit_operation(common, targets, &folders(common)?, &rejection).await
+}

@@ -1,0 +1,107 @@
+//! `member identity NEW_DIR`, which continues a member under a new key in a second process.
+//!
+//! The command only prepares the directory. `start` moves the seat.
+
+use std::path::Path;
+
+use consortium_datadir::shell_quoting::word;
+use consortium_node::Options;
+use consortium_procedures::home::Home;
+use consortium_procedures::takeover::{self, Claim, Error, Event, PrepareError, Prepared};
+
+use crate::cli::args::Common;
+use crate::cli::commands::member::own_folder;
+use crate::cli::shared::membership::submit_operation::OperationResult;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
+use crate::cli::shell::target::Targets;
+
+/// Prepares `dir` to take over from the member in `--dir`.
+pub(crate) async fn prepare(
+    common: &Common,
+    targets: &Targets,
+    dir: &Path,
+    address: &str,
+) -> Result<(), Failure> {
+    let report = &mut |Event::SettingsCopied| {
+        say("note: the settings, the certificate and the tokens were copied, with new ports");
+    };
+    let height = takeover::prepare(targets, &own_folder(common)?, dir, address, report).await?;
+
+    let dir = word(dir);
+    OperationResult::accepted("identity", height)
+        .remaining(format!(
+            "run `consortium start --dir {dir}`, which moves the seat. On another machine, add \
+             --api URL"
+        ))
+        .remaining(format!(
+            "run `consortium member identity --dir {dir}`, which waits for the seat and moves the \
+             confidential spaces. Then stop the old member"
+        ))
+        .print(common)
+}
+
+/// Moves the seat to the member that is starting with `options`, if it was prepared for that.
+pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Failure> {
+    if !takeover::is_pending(&options.dir) {
+        return Ok(());
+    }
+
+    consortium_node::check_member(options)?;
+    let prepared = Prepared::load(&options.dir)?;
+    let targets = Targets::find(&Common {
+        dir: Some(prepared.old_dir().into()),
+        ..common.clone()
+    })?;
+
+    let home = Home::from_environment(None);
+    let claim = Claim::new(&targets, &home, prepared).await?;
+    Ok(consortium_procedures::run(claim, &mut drop).await?)
+}
+
+impl From<PrepareError> for Failure {
+    fn from(error: PrepareError) -> Self {
+        match error {
+            PrepareError::AlreadyMember { ref dir } => {
+                let next = format!(
+                    "to replace its key or finish doing so, run `consortium member identity --dir \
+                     {}`",
+                    word(dir)
+                );
+                Self::refused(error, next)
+            }
+            PrepareError::Unreachable(error) => Self::usage(
+                error,
+                "add --address HOST:PORT, or omit NEW_DIR to replace the key in place",
+            ),
+            PrepareError::Hindered(error) => error.into(),
+            PrepareError::Settings(error) => error.into(),
+            PrepareError::Request(error) => error.into(),
+            PrepareError::Dir(error) => error.into(),
+            PrepareError::File(error) => error.into(),
+            PrepareError::Key(error) => error.into(),
+            PrepareError::Config(error) => error.into(),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Unprepared { .. } => {
+                Self::refused(error, "repeat `consortium member identity NEW_DIR`")
+            }
+            Error::Refused { .. } => Self::refused(
+                error,
+                "keep the old member running, and check its entry with `consortium member list`",
+            ),
+            Error::Scopes(error) => error.into(),
+            Error::Handover(error) => error.into(),
+            Error::Request(error) => error.into(),
+            Error::Vote(error) => error.into(),
+            Error::Dir(error) => error.into(),
+            Error::File(error) => error.into(),
+            Error::Key(error) => error.into(),
+        }
+    }
+}

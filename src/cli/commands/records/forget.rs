@@ -1,0 +1,95 @@
+//! The `forget` command. See `docs/use/forgetting.md`.
+
+use clap::Args;
+
+use crate::api::Wait;
+use crate::cli::args::Common;
+use crate::cli::commands::records::key_of;
+use crate::cli::commands::submit::table_with;
+use crate::cli::shared::error_probability;
+use crate::cli::shared::membership::application_ballot::move_application;
+use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shared::rejection::judge;
+use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{say, warn};
+use crate::cli::shell::signing::{NearMiss, Signing};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+use crate::client::Options;
+
+#[derive(Debug, Args)]
+pub(crate) struct ForgetArgs {
+    /// A key in a forgettable space.
+    #[arg(id = "entry", value_name = "KEY")]
+    key: String,
+    /// Read KEY as hexadecimal.
+    #[arg(long)]
+    hex: bool,
+    /// Put the erasure to a vote of the members, which the space's rules cannot forbid.
+    #[arg(long)]
+    vote: bool,
+    #[command(flatten)]
+    signing: Signing,
+    #[command(flatten)]
+    near_miss: NearMiss,
+}
+
+pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
+    let key = key_of(&args.key, args.hex)?;
+    let targets = Targets::find(common)?;
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+
+    // A ballot publishes the key, so it must pass the checks of a direct erasure.
+    let secret = if args.vote {
+        args.signing.or_member(common, None)?
+    } else {
+        args.signing.secret(common)?
+    };
+    let client = targets.client_of(secret, options).await?;
+    let client = args.near_miss.apply(client);
+    let writer = Writer::new(&targets, &client, &args.signing);
+    let checked = writer.entries.check_forget(&key).await;
+    let (checked, is_key_unchecked) = checked.map_err(|error| writer.failure(error))?;
+
+    let warn_if_unchecked = || {
+        if is_key_unchecked {
+            warn(&format!(
+                "{} is closed, so the members cannot tell whether it exists, and the erasure of a \
+                 mistyped key would be recorded too. Check it with `consortium history KEY \
+                 --archive URL`",
+                terminal::bytes(&key)
+            ));
+        }
+    };
+
+    let operation = checked.operation();
+    if args.vote {
+        warn_if_unchecked();
+        return move_application(&args.signing.of_member(common)?, operation.clone()).await;
+    }
+
+    let submitted = writer.submit(&checked, None, Wait::Durable).await?;
+    let result = submitted.result.as_ref().map(|result| {
+        if is_key_unchecked && result.code == 0 {
+            return "recorded (the key was not checked)".to_owned();
+        }
+        describe(Kind::Other, result)
+    });
+
+    let chance = error_probability::current(&targets).await;
+    error_probability::print(common, &submitted, chance, || {
+        table_with(&submitted, result)
+    })?;
+    judge(&client, operation, &submitted).await?;
+
+    warn_if_unchecked();
+    say(
+        "note: running members erase the values now, and offline members erase them when they \
+         return. Archived copies are erased by the next `consortium archive`",
+    );
+    Ok(())
+}

@@ -1,0 +1,362 @@
+//! The commands `list`, `history`, `diff` and `get --at`.
+//!
+//! They fetch pages from one consistent state, and print each page before they fetch the next.
+//! Members respond with proofs, and the client extracts each page from its proof. The proof is
+//! verified if a genesis file is available.
+
+use std::io::{self, IsTerminal};
+
+use bytes::Bytes;
+use consortium_sheets::{Fields, Locale};
+use indicatif::ProgressBar;
+
+use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
+use crate::cli::args::{Common, Progress};
+use crate::cli::commands::records::{Reading, key_of};
+use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
+use crate::cli::shared::listing::Listing;
+use crate::cli::shared::reads::proved;
+use crate::cli::shared::reads::source::{self, ReadSource};
+use crate::cli::shared::value::{GetArgs, Lookup};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+use crate::client::entries::{self, QueryOptions};
+use crate::client::{Page, Rules};
+
+/// The members to query, and the rules that their proofs are verified against.
+pub(crate) struct Reader {
+    pub(crate) targets: Targets,
+    pub(crate) rules: Rules,
+}
+
+impl Reader {
+    pub(crate) async fn find(common: &Common, is_certified: bool) -> Result<Self, Failure> {
+        let targets = Targets::find(common)?;
+        if is_certified {
+            targets.need_genesis()?;
+        }
+
+        let rules = targets.rules().await?;
+        Ok(Self { targets, rules })
+    }
+
+    /// Requests the first page with a proof from f + 1 members, and returns the one with the newest
+    /// state.
+    pub(crate) async fn first(&self, query: Query) -> Result<Page, Failure> {
+        source::encode(&query)?;
+
+        let targets = &self.targets;
+        let progress = proved::Progress::ask(targets).await?;
+        let read = async || targets.asks().query(query.clone(), &self.rules).await;
+        let page = progress.read(targets, read).await?;
+
+        proved::note_stale(targets, page.height, page.stale_for);
+        source::note_future(&page);
+        Ok(page)
+    }
+}
+
+/// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
+async fn print_all(
+    common: &Common,
+    reader: &EntryReader<'_>,
+    query: Query,
+    how: &Reading,
+    reveals: bool,
+) -> Result<usize, Failure> {
+    let source = reader.source;
+    let has_columns = how.fields && Output::new(common).is_csv();
+    let mut options = QueryOptions::default();
+    options.keeps_digests = !reveals && !has_columns;
+    options.is_for_proof = how.proof.is_some();
+
+    let pages = reader.query(query, options).await?;
+    reader.report(&pages);
+    if let Some(path) = &how.proof {
+        source.write_proof(path, &pages.page().proof).await?;
+    }
+
+    let output = Output::new(common);
+    let is_certified = source.genesis().is_some();
+    let mut listing = Listing::new(output, how.locale(), pages.page(), is_certified);
+
+    if has_columns {
+        // The headings come first, so the same state is read twice instead of being kept in memory.
+        let mut fields = Fields::default();
+        let learn = |page: &Page| {
+            let versions = page.answer.entries.iter().flat_map(|entry| &entry.version);
+            for value in versions.flat_map(|version| &version.value) {
+                fields.learn(value);
+            }
+            Ok(())
+        };
+        walk(common, reader, pages.clone(), how, learn).await?;
+        listing.spread(fields);
+    } else if how.fields {
+        say("note: --fields has no effect without -o csv");
+    }
+
+    let print = |page: &Page| listing.page(page);
+    let Walked {
+        items,
+        skipped,
+        next,
+    } = walk(common, reader, pages, how, print).await?;
+
+    if !skipped.is_empty() {
+        listing.add_field("closed", skipped.into());
+    }
+    let unreadable = reader.unreadable();
+    if !unreadable.is_empty() {
+        listing.add_field("unreadable", unreadable.into());
+    }
+    listing.finish(source.chance().await)?;
+
+    match &next {
+        Some(Next::Version(number)) => say(format!(
+            "note: there are more versions; continue with --from {number}"
+        )),
+        Some(Next::Key(key)) => say(format!(
+            "note: there are more entries; continue with {}",
+            from(key, how.hex)
+        )),
+        None => {}
+    }
+    Ok(items)
+}
+
+/// What [`walk`] has read.
+struct Walked {
+    items: usize,
+    /// The closed prefixes that were left out.
+    skipped: Vec<serde_json::Value>,
+    /// Where to continue, if `--limit` or `--proof` has ended the walk.
+    next: Option<Next>,
+}
+
+/// Passes the current page of `pages` and those after it to `visit`.
+async fn walk(
+    common: &Common,
+    reader: &EntryReader<'_>,
+    mut pages: entries::Listing,
+    how: &Reading,
+    mut visit: impl FnMut(&Page) -> Result<(), Failure>,
+) -> Result<Walked, Failure> {
+    let mut skipped = Vec::new();
+    if !pages.is_sorted() {
+        let page = sorted(reader, pages, how.limit, &mut skipped).await?;
+        visit(&page)?;
+        return Ok(Walked {
+            items: count(&page.answer),
+            skipped,
+            next: page.answer.next,
+        });
+    }
+
+    let bar = if common.progress == Progress::Auto && !io::stdout().is_terminal() {
+        ProgressBar::new_spinner()
+    } else {
+        ProgressBar::hidden()
+    };
+
+    let mut items = 0;
+    loop {
+        visit(pages.page())?;
+        items += count(&pages.page().answer);
+
+        let limit = how.page_limit(items);
+        if how.proof.is_some() || limit == 0 {
+            break;
+        }
+        if !advance(reader, &mut pages, limit, &mut skipped).await? {
+            break;
+        }
+
+        bar.set_message(format!("{items} read"));
+        bar.tick();
+    }
+
+    bar.finish_and_clear();
+    Ok(Walked {
+        items,
+        skipped,
+        next: pages.page().answer.next.clone(),
+    })
+}
+
+/// Moves to the next page, says what it lacks, and returns whether there was one.
+async fn advance(
+    reader: &EntryReader<'_>,
+    pages: &mut entries::Listing,
+    limit: u16,
+    skipped: &mut Vec<serde_json::Value>,
+) -> Result<bool, Failure> {
+    let has_next = pages.next_page(limit).await;
+    if !has_next.map_err(|error| reader.failure(error))? {
+        return Ok(false);
+    }
+
+    let Some(closing) = pages.skipped() else {
+        reader.report(pages);
+        return Ok(true);
+    };
+
+    say(format!(
+        "warning: the keys under {} are left out, because they are closed. List them with \
+         --archive URL, which `consortium space show` names",
+        terminal::bytes(&closing.prefix)
+    ));
+    skipped.push(closing.to_json());
+    Ok(true)
+}
+
+/// Reads all of `pages`, whose hidden names have no order, and returns the first `limit` items in
+/// the order of those names as one page.
+async fn sorted(
+    reader: &EntryReader<'_>,
+    mut pages: entries::Listing,
+    limit: Option<u64>,
+    skipped: &mut Vec<serde_json::Value>,
+) -> Result<Page, Failure> {
+    let mut page = pages.page().clone();
+    let all = &mut page.answer;
+    while advance(reader, &mut pages, LIMIT_MAX, skipped).await? {
+        let answer = &pages.page().answer;
+        all.entries.extend_from_slice(&answer.entries);
+        all.differences.extend_from_slice(&answer.differences);
+    }
+
+    all.entries.sort_by(|one, next| one.key.cmp(&next.key));
+    all.differences.sort_by(|one, next| one.key.cmp(&next.key));
+
+    let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+    let entry = all.entries.get(limit).map(|entry| &entry.key);
+    let difference = all.differences.get(limit).map(|difference| &difference.key);
+    all.next = entry.or(difference).cloned().map(Next::Key);
+    all.entries.truncate(limit);
+    all.differences.truncate(limit);
+    Ok(page)
+}
+
+fn count(answer: &Answer) -> usize {
+    answer.entries.len() + answer.differences.len() + answer.spaces.len()
+}
+
+/// Returns the option that continues a listing at `key`.
+fn from(key: &[u8], is_hex: bool) -> String {
+    let text = str::from_utf8(key)
+        .ok()
+        .filter(|text| terminal::is_plain(text));
+    match text.and_then(|text| shlex::try_quote(text).ok()) {
+        _ if is_hex => format!("--from {}", hex::encode(key)),
+        Some(text) => format!("--from={text}"),
+        None => format!("--hex --from {}, with the prefix in hex", hex::encode(key)),
+    }
+}
+
+/// Runs `query` and prints all of its pages, with the forgettable values if `reveals` is set.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some queries have a prefix"
+)]
+pub(crate) async fn print(
+    common: &Common,
+    query: Query,
+    how: &Reading,
+    reader: &ReadAs,
+    reveals: bool,
+) -> Result<(), Failure> {
+    let prefix = match &query {
+        Query::List(range, _) | Query::Diff(range, ..) => &range.prefix[..],
+        _ => &[],
+    };
+
+    let source = how.source(common, prefix).await?;
+    let reader = reader.of(common, &source, prefix).await?;
+    print_all(common, &reader, query, how, reveals).await?;
+    Ok(())
+}
+
+/// Prints the versions of `key`. The list starts at version number `from`, or at the version that
+/// was current at the block height or time `at`.
+pub(crate) async fn history(
+    common: &Common,
+    key: Bytes,
+    mut from: Option<u64>,
+    at: Option<Moment>,
+    how: &Reading,
+    reader: &ReadAs,
+    reveals: bool,
+) -> Result<(), Failure> {
+    let source = how.source(common, &key).await?;
+    let reader = reader.of(common, &source, &key).await?;
+
+    if at.is_some() {
+        let mut options = QueryOptions::default();
+        options.keeps_digests = true;
+
+        let then = reader.query(Query::Get(key.clone(), at), options).await?;
+        let entry = then.page_entries().first();
+        from = Some(entry.and_then(|entry| entry.version).unwrap_or(0));
+    }
+
+    let shown = terminal::bytes(&key);
+    let limit = how.page_limit(0);
+    let query = Query::History { key, from, limit };
+    match print_all(common, &reader, query, how, reveals).await? {
+        0 => Err(Failure::refused(
+            format!("{shown} has no retained version in that range"),
+            next![
+                on_ledger("list"),
+                " shows the existing keys, and ",
+                on_ledger("space show"),
+                " shows how long versions are retained"
+            ],
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Prints the value that a key had at an earlier block height or time, which `at` gives.
+pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
+    let key = key_of(&args.key, args.hex)?;
+    let is_certified = args.certified || args.proof.is_some();
+    let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
+    let reader = args.reader.of(common, &source, &key).await?;
+
+    let output = Output::new(common);
+    let mut options = QueryOptions::default();
+    options.keeps_digests = output.is_json();
+    options.is_for_proof = args.proof.is_some();
+
+    let page = reader.only(&key, Some(at), options).await?;
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &page.proof).await?;
+    }
+
+    let entry = page.answer.entries.first();
+    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
+    if output.is_json() {
+        let is_certified = source.genesis().is_some();
+        let mut listing = Listing::new(output, Locale::COMMAS, &page, is_certified);
+        listing.page(&page)?;
+        listing.finish(source.chance().await)?;
+    } else if let Some(value) = value {
+        output.value(value)?;
+    }
+
+    let key = terminal::bytes(&key);
+    let next = next!["list the retained versions with ", on_ledger("history KEY")];
+    if entry.is_some_and(|entry| entry.version.is_none()) {
+        let what = format!("the version of {key} at {at} is no longer retained");
+        return Err(Failure::refused(what, next));
+    }
+    if value.is_none() {
+        let what = format!("{key} was absent at {at}");
+        return Ok(Lookup::Absent(Failure::refused(what, next)));
+    }
+    Ok(Lookup::Found)
+}

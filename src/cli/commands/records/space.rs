@@ -1,0 +1,654 @@
+//! The `space` commands, which create, show, change and remove spaces. A space is a key prefix with
+//! its own owner and access rules.
+//!
+//! The ledger enforces who may do what (see `application::records`). A change that needs the
+//! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use consortium_rules::Revision;
+use serde_json::json;
+
+use crate::api::Wait;
+use crate::application::records::{
+    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
+};
+use crate::blocks::NAME_BYTES_MAX;
+use crate::cli::args::Common;
+use crate::cli::commands::records::close::{self, CloseArgs};
+use crate::cli::commands::records::read::Reader;
+use crate::cli::commands::records::readers::{self, NewReaders, ReaderChanges, ReadersCommand};
+use crate::cli::commands::records::{Reading, key_of, quota, space_rules};
+use crate::cli::shared::membership::application_ballot::move_application;
+use crate::cli::shared::page_tables;
+use crate::cli::shared::reads::source::ReadSource;
+use crate::cli::shared::rejection::rejection;
+use crate::cli::shared::rules::revision::{Switch, as_stored};
+use crate::cli::shared::rules::warnings::Access;
+use crate::cli::shared::rules::{file, frozen};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::lists;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::{self, Signing};
+use crate::client::{Client, Options};
+use crate::crypto::SecretKey;
+
+pub(super) const HELP: &str = "\
+WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.
+
+Examples:
+  consortium space create invoices/ --writers alice,bob --once --as alice
+  consortium space change invoices/ --add-writers carol
+  consortium space change invoices/ --rules invoices.toml
+  consortium space create _private/alice/deals/ --readers alice,bob --writers alice,bob
+  consortium space show";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SpaceCommand {
+    /// Create a space on a prefix that has no entries. The signer becomes its owner.
+    #[command(
+        after_help = "Example:  consortium space create invoices/ --writers alice,bob --once"
+    )]
+    Create {
+        /// The space contains every key that starts with this prefix.
+        prefix: String,
+        /// Who may write and delete entries, separated by commas.
+        #[arg(long, value_name = "WHO", value_delimiter = ',', required = true)]
+        #[arg(value_parser = lists::item::<Who>)]
+        writers: Vec<Who>,
+        /// Keep values out of the blocks, so that the owner can erase them with `forget`.
+        #[arg(long, conflicts_with = "grow")]
+        forgettable: bool,
+        /// First remove the entries that keys without a name wrote under the prefix, with their
+        /// history.
+        #[arg(long)]
+        evict: bool,
+        #[command(flatten)]
+        readers: NewReaders,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// List the spaces that overlap a prefix, with their rules.
+    #[command(
+        alias = "list",
+        after_help = "Example:  consortium space show invoices/"
+    )]
+    Show {
+        /// The prefix to look at [default: all spaces].
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// Print only the rules that this space had at a block height or time, as a rule file.
+        #[arg(long, value_name = "HEIGHT|TIME")]
+        at: Option<Moment>,
+        /// Read PREFIX as a key, and print its version N with the rules that it had to meet.
+        #[arg(long, value_name = "N", conflicts_with = "at")]
+        for_version: Option<u64>,
+        #[command(flatten)]
+        how: Reading,
+    },
+    /// Change the owner, writers, readers or rules of a space. Relaxing its rules requires --vote.
+    #[command(after_help = "Example:  consortium space change invoices/ --add-writers carol")]
+    Change {
+        /// The prefix of the space.
+        prefix: String,
+        /// Transfer the space to this owner, or to several members jointly (alice,bob).
+        #[arg(long, value_name = "WHO", value_parser = owner)]
+        owner: Option<Who>,
+        /// Writers to add, separated by commas.
+        #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        #[arg(value_parser = lists::item::<Who>)]
+        add_writers: Vec<Who>,
+        /// Writers to remove, separated by commas.
+        #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        #[arg(value_parser = lists::item::<Who>)]
+        remove_writers: Vec<Who>,
+        /// Allow entries to be changed and deleted again, undoing --once or --grow.
+        #[arg(long, conflicts_with_all = ["once", "grow"])]
+        changeable: bool,
+        /// Put the change to a vote of the members.
+        #[arg(long)]
+        vote: bool,
+        /// With --rules, only report the existing entries that the rules would freeze.
+        #[arg(long, requires = "rules")]
+        dry_run: bool,
+        #[command(flatten)]
+        readers: ReaderChanges,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Remove an unused space without rules. With --vote, remove any space but not its entries.
+    #[command(after_help = "Example:  consortium space remove drafts/")]
+    Remove {
+        /// The prefix of the space.
+        prefix: String,
+        /// Put the removal to a vote of the members.
+        #[arg(long)]
+        vote: bool,
+        /// Also remove the entries of the space, with their history.
+        #[arg(long, requires = "vote")]
+        entries: bool,
+        /// Read PREFIX as hexadecimal.
+        #[arg(long)]
+        hex: bool,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// Freeze a prefix permanently, and move its entries from the members to archives.
+    #[command(after_help = close::HELP)]
+    Close(CloseArgs),
+    #[command(flatten)]
+    Readers(ReadersCommand),
+}
+
+/// The options that `create` and `change` share.
+#[derive(Debug, Args)]
+pub(crate) struct Terms {
+    /// File with the rules that every write must meet (see `consortium rules --help`).
+    #[arg(long, value_name = "FILE")]
+    rules: Option<PathBuf>,
+    /// Write-once: an entry can never be changed or deleted.
+    #[arg(long, conflicts_with = "grow")]
+    once: bool,
+    /// Append-only: a new value must start with the previous one, and entries cannot be deleted.
+    #[arg(long)]
+    grow: bool,
+    /// Keep only the newest N versions of each key, or all with 0.
+    #[arg(long, value_name = "N")]
+    keep_versions: Option<u32>,
+    /// Keep a replaced version this long, such as 90days or 6months (6m is minutes), or 0 for
+    /// always.
+    #[arg(long, value_name = "AGE", value_parser = seconds)]
+    keep_for: Option<u32>,
+    /// Read PREFIX as hexadecimal.
+    #[arg(long)]
+    hex: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+impl Terms {
+    fn mode(&self) -> Option<Mode> {
+        let once = self.once.then_some(Mode::Once);
+        once.or(self.grow.then_some(Mode::Grow))
+    }
+}
+
+/// Parses an owner. The ledger wants joint owners in sorted order.
+fn owner(text: &str) -> Result<Who, String> {
+    let members: BTreeSet<&str> = text.split(',').map(str::trim_ascii).collect();
+    let sorted = Vec::from_iter(members).join(",");
+    if sorted.contains(',') && (sorted.len() > NAME_BYTES_MAX || sorted.contains('/')) {
+        return Err(format!(
+            "joint owners must be members, whose names and commas \
+             take at most {NAME_BYTES_MAX} bytes"
+        ));
+    }
+
+    sorted.parse::<Who>().map_err(|why| why.to_string())
+}
+
+fn seconds(text: &str) -> Result<u32, String> {
+    let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
+    // Round up, because 0 would mean forever.
+    let seconds = age.as_nanos().div_ceil(1_000_000_000).try_into();
+    seconds.map_err(|_| "the maximum is 136 years; use 0 to keep versions forever".to_owned())
+}
+
+pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), Failure> {
+    let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
+    match command {
+        SpaceCommand::Readers(command) => readers::run(common, command).await,
+        SpaceCommand::Close(args) => close::close(common, args).await,
+        SpaceCommand::Show {
+            prefix,
+            at,
+            for_version,
+            how,
+        } => {
+            let range = how.range(prefix, None)?;
+            let key = range.prefix.clone();
+            let version = *for_version;
+            let query = match (at, version) {
+                (None, None) => return space_rules::list(common, range, how).await,
+                _ if key.is_empty() => {
+                    let what = "--at needs a space's prefix, and --for-version needs a key";
+                    let next = next!["list the spaces with ", on_ledger("space show")];
+                    return Err(Failure::usage(what, next));
+                }
+                (Some(_), _) => Query::Rules(key, *at),
+                (None, Some(_)) => Query::Provenance { key, version },
+            };
+            space_rules::print_past(common, query, how).await
+        }
+        SpaceCommand::Create {
+            prefix,
+            writers,
+            forgettable,
+            evict,
+            readers,
+            terms,
+        } => {
+            let rules = Rules {
+                writers: all(writers),
+                mode: terms.mode().unwrap_or_default(),
+                keep: Keep {
+                    versions: terms.keep_versions.unwrap_or_default(),
+                    seconds: terms.keep_for.unwrap_or_default(),
+                },
+                is_forgettable: *forgettable,
+            };
+            let new = NewSpace::new(key_of(prefix, terms.hex)?, rules);
+            create(common, new, *evict, readers, terms).await?;
+
+            if readers.is_given() {
+                return Ok(());
+            }
+            say(if *forgettable {
+                "note: the owner can erase values in this space with `consortium forget KEY`, but \
+                 keys are permanent"
+            } else {
+                "note: values written to this space remain in blocks and archives permanently. \
+                 Only a space created with --forgettable allows erasing them"
+            });
+            Ok(())
+        }
+        SpaceCommand::Change {
+            prefix,
+            owner,
+            add_writers,
+            remove_writers,
+            changeable,
+            vote,
+            dry_run,
+            readers,
+            terms,
+        } => {
+            let change = SpaceChange {
+                owner: owner.clone(),
+                add_writers: all(add_writers),
+                remove_writers: all(remove_writers),
+                mode: terms.mode().or(changeable.then_some(Mode::Change)),
+                keep_versions: terms.keep_versions,
+                keep_seconds: terms.keep_for,
+            };
+
+            if let Some(path) = &terms.rules {
+                if change != SpaceChange::default() || readers.is_given() {
+                    let what = "--rules cannot be combined with other changes";
+                    return Err(Failure::usage(what, "run one command for each"));
+                }
+
+                let prefix = key_of(prefix, terms.hex)?;
+                let Some(operation) = prepare_rules(common, &prefix, path, *dry_run).await? else {
+                    return Ok(());
+                };
+                return if *vote {
+                    decide(common, prefix, operation, &terms.signing, true).await
+                } else {
+                    submit(common, prefix, &operation, &terms.signing, Some(path)).await
+                };
+            }
+
+            if readers.is_given() {
+                let prefix = key_of(prefix, terms.hex)?;
+                let is_last = change == SpaceChange::default();
+                readers
+                    .apply(common, prefix, &terms.signing, is_last)
+                    .await?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+
+            if change == SpaceChange::default() {
+                let next = "see `consortium space change --help` for the options";
+                return Err(Failure::usage("no change was specified", next));
+            }
+
+            let prefix = key_of(prefix, terms.hex)?;
+            let operation = Operation::ChangeSpace(prefix.clone(), change);
+            decide(common, prefix, operation, &terms.signing, *vote).await
+        }
+        SpaceCommand::Remove {
+            prefix,
+            vote,
+            entries,
+            hex,
+            signing,
+        } => {
+            let prefix = key_of(prefix, *hex)?;
+            let remove = if *entries {
+                Operation::ClearSpace
+            } else {
+                Operation::RemoveSpace
+            };
+            decide(common, prefix.clone(), remove(prefix), signing, *vote).await?;
+            if *entries {
+                quota::note_finish();
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Creates the space `new`, with the rules that `terms` names.
+async fn create(
+    common: &Common,
+    mut new: NewSpace,
+    evicts: bool,
+    readers: &NewReaders,
+    terms: &Terms,
+) -> Result<(), Failure> {
+    let prefix = new.prefix.clone();
+    let signing = &terms.signing;
+
+    if let Some(path) = &terms.rules {
+        let rules = file::some_rules(path, Revision::NEWEST)?;
+        let (source, switch) = members(common).await?;
+        let rules = as_stored(switch, path, rules)?;
+        let own = Access {
+            prefix: &prefix,
+            rules: &new.rules,
+        };
+        space_rules::warn(&source, &rules, own, Some(readers.hide_keys)).await?;
+        new.rule_set = Some(rules.to_bytes().into());
+    }
+
+    if evicts {
+        return claim(common, new, signing).await;
+    }
+    if readers.is_given() {
+        return readers.create(common, new, signing).await;
+    }
+
+    let operation = if new.rule_set.is_some() {
+        Operation::CreateSpaceWith(Box::new(new))
+    } else {
+        Operation::CreateSpace(new.prefix, new.rules)
+    };
+    submit(common, prefix, &operation, signing, None).await
+}
+
+/// Removes strangers' entries under the prefix of `new`, and then creates that space.
+///
+/// A claim cannot carry rules. Until they are set, the signer's key is therefore the only writer.
+async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<(), Failure> {
+    let prefix = new.prefix;
+    let Some(rule_set) = new.rule_set else {
+        let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
+        return submit(common, prefix, &claim, signing, None).await;
+    };
+
+    let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
+    let reader = Reader::find(common, false).await?;
+    note_unknown_names(&reader, &bytes_of(&claim)?).await;
+    let client = client_of(&reader, signing.or_member(common, None)?).await?;
+
+    let own = BTreeSet::from([Who::Key(client.public())]);
+    let opening = SpaceChange {
+        add_writers: std::mem::replace(&mut new.rules.writers, own.clone()),
+        remove_writers: own,
+        ..SpaceChange::default()
+    };
+    let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
+    execute(&reader, &client, &prefix, &claim, None).await?;
+
+    let finish = async {
+        let earlier = reader.first(Query::Rules(prefix.clone(), None)).await?;
+        let set_rules = Operation::SetRules {
+            prefix: prefix.clone(),
+            replaces: earlier.answer.rules.map_or(0, |set| set.number),
+            rule_set,
+        };
+        execute(&reader, &client, &prefix, &set_rules, None).await?;
+        let open = Operation::ChangeSpace(prefix.clone(), opening);
+        execute(&reader, &client, &prefix, &open, None).await
+    };
+    let after = finish.await.inspect_err(|_| {
+        say(
+            "note: the space exists, but only your key may write there. Use `consortium space \
+             change` to set its rules, and then to add its writers",
+        );
+    })?;
+
+    print(common, &after)
+}
+
+/// Prints the warnings about the rules in `path`, and returns the operation that sets them at
+/// `prefix`. A dry run prints its report instead, and returns no operation.
+async fn prepare_rules(
+    common: &Common,
+    prefix: &Bytes,
+    path: &Path,
+    is_dry_run: bool,
+) -> Result<Option<Operation>, Failure> {
+    let rules = file::rules(path, Revision::NEWEST)?;
+    let (source, switch) = members(common).await?;
+    let rules = as_stored(switch, path, rules)?;
+
+    let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
+    let spaces = listed.await?.answer.spaces;
+    let space = spaces.iter().find(|space| space.prefix == prefix);
+    let space = space.ok_or_else(no_space)?;
+
+    space_rules::warn(&source, &rules, space_rules::access(space), None).await?;
+    let report = frozen::warn(&source, &rules, space, is_dry_run).await;
+
+    let current = source.first(Query::Rules(prefix.clone(), None)).await?;
+    let current = current.answer.rules;
+    if let Some(switch) = switch
+        && let Some(set) = &current
+        && switch.has_left_behind(set)
+    {
+        say(
+            "warning: this moves the rules to revision 2 of the language, which admits fractions. \
+             For example, new.cents > 0 is then true for 0.5",
+        );
+    }
+
+    if !is_dry_run {
+        return Ok(Some(Operation::SetRules {
+            prefix: prefix.clone(),
+            replaces: current.map_or(0, |set| set.number),
+            rule_set: rules.to_bytes().into(),
+        }));
+    }
+
+    let tried = report.tried;
+    let frozen = report.frozen;
+    let document = json!({"tried": tried, "frozen": frozen, "complete": report.gap.is_none()});
+    Output::new(common).document(&document, |_| {
+        format!("{frozen} of {tried} entries would be frozen")
+    })?;
+
+    if frozen > 0 {
+        let next = "correct those entries first, or let the rules allow for them";
+        return Err(Failure::refused("the rules would freeze entries", next));
+    }
+    Ok(None)
+}
+
+/// Returns the members, and what they say about the revision of new rules.
+async fn members(common: &Common) -> Result<(ReadSource, Option<Switch>), Failure> {
+    let reader = Reader::find(common, false).await?;
+    let switch = Switch::ask(&reader.targets).await;
+    Ok((ReadSource::Members(Box::new(reader)), switch))
+}
+
+fn no_space() -> Failure {
+    let next = next!["list the spaces with ", on_ledger("space show")];
+    Failure::refused("no space has this prefix", next)
+}
+
+/// Submits an operation on the space (registered key prefix) at `prefix`. If the `is_voted` flag is
+/// set, asks the members to vote on the operation instead.
+async fn decide(
+    common: &Common,
+    prefix: Bytes,
+    operation: Operation,
+    signing: &Signing,
+    is_voted: bool,
+) -> Result<(), Failure> {
+    if !is_voted {
+        return submit(common, prefix, &operation, signing, None).await;
+    }
+
+    let operation = bytes_of(&operation)?;
+
+    // Validate the prefix before opening the ballot. The operation executes only with the last
+    // vote, so without this check only the last voter would see the error.
+    let reader = Reader::find(common, false).await?;
+    let found = reader
+        .first(Query::Spaces(Range::of(prefix.clone())))
+        .await?;
+    if found
+        .answer
+        .spaces
+        .iter()
+        .all(|space| space.prefix != prefix)
+    {
+        return Err(no_space());
+    }
+
+    note_unknown_names(&reader, &operation).await;
+    move_application(&signing.of_member(common)?, operation).await
+}
+
+fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
+    let wrong = |why| {
+        Failure::usage(
+            why,
+            "a prefix must have 1 to 1024 bytes, and a space can have at most 32 writers",
+        )
+    };
+    operation.to_bytes().map(Bytes::from).map_err(wrong)
+}
+
+/// Submits an operation on the space (registered key prefix) at `prefix`, and prints the space's
+/// resulting settings. If the operation replaces rules, `rule_file` is where they came from.
+async fn submit(
+    common: &Common,
+    prefix: Bytes,
+    operation: &Operation,
+    signing: &Signing,
+    rule_file: Option<&Path>,
+) -> Result<(), Failure> {
+    let encoded = bytes_of(operation)?;
+    let reader = Reader::find(common, false).await?;
+
+    // Read the current settings to find the owner. As a side benefit, this query gives a clear
+    // error if the ledger does not run the `records` application.
+    let query = Query::Spaces(Range::of(prefix.clone()));
+    let before = reader.first(query).await?.answer.spaces;
+    note_unknown_names(&reader, &encoded).await;
+
+    let owner = before
+        .first()
+        .and_then(|space| space.owner.accounts().next());
+    let client = client_of(&reader, signing.or_member(common, owner)?).await?;
+
+    let after = execute(&reader, &client, &prefix, operation, rule_file).await?;
+    print(common, &after)
+}
+
+async fn client_of(reader: &Reader, secret: SecretKey) -> Result<Client, Failure> {
+    let options = Options {
+        limit: reader.targets.limit,
+        ..Options::default()
+    };
+    reader.targets.client_of(secret, options).await
+}
+
+fn print(common: &Common, spaces: &[Space]) -> Result<(), Failure> {
+    let document = spaces.first().map(Space::to_json);
+    Output::new(common).document(&document, |_| page_tables::spaces(spaces))
+}
+
+/// Executes an operation for [`submit`], and returns the spaces that then overlap `prefix`.
+async fn execute(
+    reader: &Reader,
+    client: &Client,
+    prefix: &Bytes,
+    operation: &Operation,
+    rule_file: Option<&Path>,
+) -> Result<Vec<Space>, Failure> {
+    let is_claim = matches!(operation, Operation::ClaimSpace(..));
+    let operation = bytes_of(operation)?;
+    let submitted = client.submit(operation.clone(), Wait::Durable).await?;
+
+    if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
+        let mut failure = rejection(client, &operation, refusal).await;
+        if let Some(path) = rule_file
+            && refusal.code == Code::NeedsVote as u16
+        {
+            failure.next = next![
+                "keep every current rule unchanged in the file, or start the vote with ",
+                space_rules::vote_command(prefix, path),
+            ];
+        }
+        return Err(failure);
+    }
+
+    if is_claim {
+        quota::finish(&reader.targets, client).await?;
+    }
+
+    let query = Query::Spaces(Range::of(prefix.clone()));
+    let after = reader.first(query).await?.answer.spaces;
+    if is_claim && after.iter().all(|space| space.prefix != prefix) {
+        return Err(Failure::refused(
+            "no space was created, because a member has an entry or a space under the prefix",
+            next!["see who wrote the entries with ", on_ledger("list")],
+        ));
+    }
+
+    if let Some(waiting) = submitted
+        .result
+        .as_ref()
+        .filter(|result| !result.value.is_empty())
+    {
+        let waiting = &waiting.value;
+        say(format!(
+            "note: the space is owned jointly and is unchanged so far. It is {waiting} to \
+             run the same command"
+        ));
+    } else if let Some(path) = rule_file {
+        say(format!(
+            "note: the space now has the rules in {}",
+            path.display()
+        ));
+    }
+    Ok(after)
+}
+
+/// Prints a note for each new writer or owner whose name the ledger does not know, which is usually
+/// a typo.
+///
+/// The ledger itself would not catch the mistake in time. It accepts client names that are not
+/// registered yet. It rejects an unknown member only when the operation executes, which for a
+/// ballot is after the last vote.
+async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
+    let named: Vec<Who> = match Operation::from_bytes(operation) {
+        Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => {
+            rules.writers.into_iter().collect()
+        }
+        Ok(Operation::CreateSpaceWith(new)) => new.rules.writers.into_iter().collect(),
+        Ok(Operation::ChangeSpace(_, change)) => {
+            change.add_writers.into_iter().chain(change.owner).collect()
+        }
+        Ok(_) | Err(_) => return,
+    };
+
+    let named = named.iter().filter(|who| who.member().is_some());
+    let names: Vec<String> = named.map(ToString::to_string).collect();
+    let names: Vec<String> = names
+        .iter()
+        .flat_map(|name| name.split(','))
+        .map(str::to_owned)
+        .collect();
+    signing::note_unknown_signers(&reader.targets, &names).await;
+}

@@ -1,0 +1,299 @@
+//! The parts of the `space` commands that show, prove and change business rules.
+//! See `docs/use/rules.md`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use consortium_datadir::shell_quoting::word;
+use consortium_rules::{Rule, RuleSet};
+
+use crate::api::first_key;
+use crate::application::kv::KEY_BYTES_MAX;
+use crate::application::records::{Answer, Closing, Query, Range, RuleVersion, Space};
+use crate::blocks::time;
+use crate::cli::args::Common;
+use crate::cli::commands::records::{Reading, read};
+use crate::cli::shared::closing::listing::{closings, closings_table};
+use crate::cli::shared::entry_reader::ReadAs;
+use crate::cli::shared::listing::Listing;
+use crate::cli::shared::reads::source::ReadSource;
+use crate::cli::shared::rules::revision::Switch;
+use crate::cli::shared::rules::warnings::{self, Access};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{Piece, next, on_ledger};
+use crate::cli::shell::output::{self, Output, say};
+use crate::cli::shell::terminal;
+use crate::client::{AskError, Page, is_invisible};
+
+/// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
+const SHOWN_MAX: usize = 32;
+
+/// Lists the spaces in `range`, followed by their rules.
+pub(crate) async fn list(common: &Common, range: Range, how: &Reading) -> Result<(), Failure> {
+    let source = how.source(common, &range.prefix).await?;
+    let page = source.first(Query::Spaces(range.clone())).await?;
+    let spaces = &page.answer.spaces;
+    if page.answer.next.is_some() || spaces.len() > SHOWN_MAX {
+        read::print(common, page.query, how, &ReadAs::default(), false).await?;
+        say("note: to see the rules and the closed prefixes of a space, name its prefix");
+        return Ok(());
+    }
+
+    let mut sets = Vec::new();
+    for space in spaces {
+        sets.extend(current(&source, &space.prefix, &page).await?);
+    }
+    let closings = closings(&source, range).await?;
+
+    let mut listing = start(common, &source, &page, how).await?;
+    listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
+    let output = Output::new(common);
+    if !closings.is_empty() {
+        listing.add_field("closings", closings.iter().map(Closing::to_json).collect());
+        if !output.is_json() {
+            output.lines(&format!("\n{}", closings_table(&closings)))?;
+        }
+    }
+    if !output.is_json() {
+        for set in &sets {
+            output.lines(&format!("\n{}", as_file(set)))?;
+        }
+    }
+    listing.finish(source.chance().await)?;
+
+    if let ReadSource::Members(reader) = &source
+        && !sets.is_empty()
+        && let Some(switch) = Switch::ask(&reader.targets).await
+    {
+        for set in sets.iter().filter(|set| switch.has_left_behind(set)) {
+            say(format!(
+                "note: the rules of {} have revision 1 of the language, which fails on fractions. \
+                 Setting them again moves them to revision 2",
+                terminal::bytes(&set.prefix)
+            ));
+        }
+    }
+
+    if let [space] = &spaces[..]
+        && let Some(rules) = sets.first().and_then(RuleVersion::compile)
+    {
+        warn(&source, &rules, access(space), None).await?;
+    }
+    Ok(())
+}
+
+/// Returns the rules of the space at `prefix`, if it has any, from a state as new as `listed`.
+async fn current(
+    source: &ReadSource,
+    prefix: &Bytes,
+    listed: &Page,
+) -> Result<Option<RuleVersion>, Failure> {
+    let query = Query::Rules(prefix.clone(), None);
+    let mut page = None;
+    if let ReadSource::Members(reader) = source {
+        match reader
+            .targets
+            .asks()
+            .query(query.clone(), &reader.rules)
+            .await
+        {
+            // Members of earlier releases lack this route, and their ledger has no rules.
+            Err(AskError::Problem(problem)) if problem.status == 404 => return Ok(None),
+            found => page = found.ok().filter(|page| page.height >= listed.height),
+        }
+    }
+
+    let page = match page {
+        Some(page) => page,
+        None => source.first(query).await?,
+    };
+
+    let has_rules = |set: &RuleVersion| set.compile() != Some(RuleSet::default());
+    Ok(page.answer.rules.filter(has_rules))
+}
+
+/// Prints the rules that a space had at some time, or that a version of a key had to meet.
+pub(crate) async fn print_past(
+    common: &Common,
+    query: Query,
+    how: &Reading,
+) -> Result<(), Failure> {
+    let key = first_key(&query).cloned().unwrap_or_default();
+    let source = how.source(common, &key).await?;
+    let page = source.first(query).await?;
+
+    if let Query::Provenance { key, .. } = &page.query
+        && page
+            .answer
+            .entries
+            .iter()
+            .all(|entry| entry.version.is_none())
+    {
+        return Err(Failure::refused(
+            format!(
+                "{} has no retained version with that number",
+                terminal::bytes(key)
+            ),
+            next!["list the retained versions with ", on_ledger("history KEY")],
+        ));
+    }
+
+    start(common, &source, &page, how)
+        .await?
+        .finish(source.chance().await)?;
+    if page.answer.are_rules_dropped {
+        let what = "the rules of that time were removed together with the account that set them";
+        return Err(Failure::refused(what, "look for them in an archive"));
+    }
+    Ok(())
+}
+
+/// Prints `page`, and writes its proof if `how` asks for that.
+async fn start(
+    common: &Common,
+    source: &ReadSource,
+    page: &Page,
+    how: &Reading,
+) -> Result<Listing, Failure> {
+    if let Some(path) = &how.proof {
+        source.write_proof(path, &page.proof).await?;
+    }
+
+    let is_certified = source.genesis().is_some();
+    let mut listing = Listing::new(Output::new(common), how.locale(), page, is_certified);
+    listing.page(page)?;
+    Ok(listing)
+}
+
+/// Formats the rules in `answer` as a rule file. `query` is the question that it answers.
+pub(crate) fn describe(query: &Query, answer: &Answer) -> String {
+    let is_in_no_space = matches!(query, Query::Provenance { .. }) && answer.spaces.is_empty();
+    match &answer.rules {
+        Some(set) => as_file(set),
+        None if answer.are_rules_dropped => "# The rules of that time are not retained.".into(),
+        None if is_in_no_space => "# No rules are known, because no space has this version.".into(),
+        None => "# There were no rules.".into(),
+    }
+}
+
+fn as_file(set: &RuleVersion) -> String {
+    let stamp = &set.stamp;
+    let prefix = terminal::bytes(&set.prefix);
+    let signer = match &stamp.signer {
+        Some(name) => terminal::bytes(name.as_bytes()),
+        None if stamp.client.as_bytes() == &[0; 32] => "a vote".into(),
+        None => format!("the key {}", stamp.client),
+    };
+    let number = set.number;
+    let height = stamp.height;
+    let time = time::write(stamp.time_us);
+
+    let file = match set.compile() {
+        Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
+        Some(rules) if set.joint_owners.is_some() => {
+            "# The owners can weaken them together, without a vote.\n".to_owned()
+                + &visible_file(&rules)
+        }
+        Some(rules) => visible_file(&rules),
+        None => "# They cannot be read by this program.".into(),
+    };
+
+    format!(
+        "# Rules of {prefix} (number {number}), set by {signer} in block {height}, {time}\n{file}"
+    )
+}
+
+/// Returns a rule file that shows the invisible characters in `rules`. It uses the escapes of TOML,
+/// so that the file still compiles to exactly the same rules.
+fn visible_file(rules: &RuleSet) -> String {
+    let file = rules.to_file();
+    if terminal::block(&file) == file {
+        return file;
+    }
+
+    let escape = |character: char| match character {
+        '"' | '\\' | '\n' | '\t' => character.escape_default().to_string(),
+        _ if is_invisible(character) => format!("\\U{:08x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    let quote = |text: &str| format!("\"{}\"", String::from_iter(text.chars().map(escape)));
+    let line = |rule: &Rule| quote(rule.message()) + " = " + &quote(rule.expression()) + "\n";
+    rules.rules().iter().map(line).collect()
+}
+
+pub(crate) fn access(space: &Space) -> Access<'_> {
+    Access {
+        prefix: &space.prefix,
+        rules: &space.rules,
+    }
+}
+
+/// Prints the warnings about `rules` in the space `own`, which need not exist yet. If it
+/// does not, `hides_names` says whether it will hide the names of its keys.
+pub(crate) async fn warn(
+    source: &ReadSource,
+    rules: &RuleSet,
+    own: Access<'_>,
+    hides_names: Option<bool>,
+) -> Result<(), Failure> {
+    if let ReadSource::Members(reader) = source {
+        let members = reader.targets.asks();
+        let found = members.rule_warnings(rules, own.prefix, hides_names, &reader.rules);
+        for warning in found.await {
+            output::warn(&warning);
+        }
+    }
+
+    warnings::of_divisions(rules);
+    if own.hides_values() {
+        warnings::of_hidden_values(rules);
+    }
+
+    let mut overlapping: BTreeMap<Bytes, Vec<Space>> = BTreeMap::new();
+    for read in rules.reads(own.prefix) {
+        let prefix = Bytes::copy_from_slice(&read.prefix[..read.prefix.len().min(KEY_BYTES_MAX)]);
+        let space = if prefix.starts_with(own.prefix) {
+            Some(own)
+        } else {
+            if !overlapping.contains_key(&prefix) {
+                let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
+                overlapping.insert(prefix.clone(), source.first(query).await?.answer.spaces);
+            }
+            let mut spaces = overlapping[&prefix].iter();
+            spaces
+                .find(|space| prefix.starts_with(&space.prefix))
+                .map(access)
+        };
+        if let Some(warning) = warnings::of_read(rules, &read, space) {
+            say(warning);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the command that asks the members to vote for the rules in `file`.
+pub(crate) fn vote_command(prefix: &[u8], file: &Path) -> Piece {
+    let text = str::from_utf8(prefix).ok();
+    let prefix = match text.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
+        Some(text) => word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(prefix)),
+    };
+    let file = word(file);
+    on_ledger(format!("space change {prefix} --rules {file} --vote"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printed_rules_show_invisible_characters_and_compile_to_the_same_rules() {
+        let mut rules = RuleSet::default();
+        let expression = "signed('bank\u{200d}')\n|| key == \"\\\\\u{e0041}\"";
+        rules.add("a\u{a0}b", expression).expect("a valid rule");
+        let file = visible_file(&rules);
+        assert!(file.is_ascii(), "{file}");
+        assert_eq!(RuleSet::from_file(&file).expect("a valid file"), rules);
+    }
+}

@@ -1,0 +1,366 @@
+//! The `restore` command, which creates a new ledger (a successor) to continue one that can no
+//! longer commit.
+//!
+//! Members do not vote on a successor, so its founders must check by hand that they all have the
+//! same chain id. See `docs/operate/backup.md`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use consortium_datadir::PredecessorState;
+use consortium_datadir::member_dir::{self, read_genesis};
+use consortium_datadir::shell_quoting::word;
+use consortium_offline::forgettable_successor::Carried;
+use consortium_procedures::restore::{
+    Damage, Error, Event, Founders, ListError, Loss, OutputError, Request, Restore, Source,
+    check_unused,
+};
+use serde::Serialize;
+
+use crate::blocks::{Genesis, Predecessor};
+use crate::cli::args::Common;
+use crate::cli::commands::key::{self, CreatedMember};
+use crate::cli::shared::verification::stored::StoredLedger;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Meter, Output, pairs, say};
+use crate::cli::shell::{procedure, terminal};
+use crate::committee::Height;
+use crate::crypto::Digest;
+
+/// A smaller state is written so quickly that it needs no progress report.
+const LONG_WRITE_BYTES: u64 = 16 << 20;
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Public files of the new ledger's founders, from `key generate` in directories that hold
+    /// only their saved identity.key.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    founder: Vec<PathBuf>,
+    /// Where to write the genesis file. The state is written next to it [default: genesis.json].
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Name of the new ledger [default: the old ledger's name].
+    #[arg(long)]
+    name: Option<String>,
+    /// Read this archive instead of a member. --dir is then the output directory, and without
+    /// --founder it also becomes the only founder.
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
+}
+
+/// Returns advice for a source that fails verification.
+fn advice_for_damage(source: StoredLedger<'_>) -> &'static str {
+    match source {
+        StoredLedger::Member(_) => {
+            "nothing was created. Restore from another member's directory or from an archive"
+        }
+        StoredLedger::Archive { .. } => {
+            "nothing was created. Restore from another archive or from a member's directory. If \
+             you have neither, move the object that the error names and all later objects \
+             (including tails and checkpoints) out of the archive. Then repeat this command to \
+             restore the earlier blocks"
+        }
+    }
+}
+
+/// The output of `restore`.
+#[derive(Serialize)]
+struct Restored {
+    genesis: PathBuf,
+    state: PathBuf,
+    chain: Digest,
+    name: String,
+    members: Vec<CreatedMember>,
+    successor_of: Predecessor,
+    /// The height of the old ledger's last certified block.
+    certified: Height,
+    /// The old ledger's named clients, which `client restore` brings back.
+    clients: Vec<String>,
+    losses: Vec<Loss>,
+}
+
+pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
+    let out = match (&args.out, &args.archive, &common.dir) {
+        (Some(out), _, _) => out.clone(),
+        (None, Some(_), Some(dir)) => dir.join("genesis.json"),
+        (None, _, _) => "genesis.json".into(),
+    };
+
+    let document;
+    let source = match (&args.archive, &common.dir, &common.genesis) {
+        (Some(url), _, Some(given)) => {
+            document = given.clone();
+            StoredLedger::Archive {
+                url,
+                genesis_file: given,
+            }
+        }
+        (Some(_), _, None) => {
+            return Err(Failure::usage(
+                "--archive needs the old ledger's genesis file to verify against",
+                "add --genesis FILE",
+            ));
+        }
+        (None, Some(dir), given) => {
+            require_founders(args)?;
+            check_unused(&out)?;
+            document = match given {
+                Some(given) => given.clone(),
+                None => member_dir::genesis_file(dir)?,
+            };
+            StoredLedger::Member(dir)
+        }
+        (None, None, _) => {
+            return Err(Failure::usage(
+                "'restore' needs a copy of the old ledger's data, but none was given",
+                "give a surviving member's directory with --dir, or an archive with --archive URL",
+            ));
+        }
+    };
+
+    if common.dir.is_none() {
+        require_founders(args)?;
+    }
+    check_unused(&out)?;
+
+    let old = read_genesis(&document)?;
+    let restored = successor(common, args, source, &old, out)?;
+
+    Output::new(common).document(&restored, Restored::table)?;
+    print_next_steps(args, common.dir.as_deref(), source, &restored);
+    Ok(())
+}
+
+fn require_founders(args: &RestoreArgs) -> Result<(), Failure> {
+    if args.founder.is_empty() {
+        Err(Failure::usage(
+            "no founders were given for the successor ledger",
+            "each founder copies its saved identity.key into a new directory, and runs `consortium \
+             key generate --name NAME --dir NEW > NEW.json`. Then list those files with --founder",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Prints what the operators must do next.
+fn print_next_steps(
+    args: &RestoreArgs,
+    dir: Option<&Path>,
+    source: StoredLedger<'_>,
+    restored: &Restored,
+) {
+    let height = restored.successor_of.height;
+    let lost = match source {
+        StoredLedger::Member(_) => format!(
+            "{source} ended at height {height}. If another surviving member has more blocks, \
+             restore from that one instead"
+        ),
+        StoredLedger::Archive { .. } => format!(
+            "The archive ended at height {height}, and later transactions are lost unless you \
+             restore from a member's directory that has them"
+        ),
+    };
+    say(format!(
+        "note: no vote confirms a restored ledger, so before starting it, each founder must check \
+         that their genesis file has the chain id shown above. {lost}"
+    ));
+
+    if !restored.losses.is_empty() {
+        say(
+            "note: read the warnings above before you start the successor. A former member keeps \
+             its spaces if it is a founder with its old name and its saved identity.key. To try \
+             again, delete the files that this command wrote",
+        );
+    }
+
+    match (dir, args.founder.is_empty()) {
+        (Some(dir), true) => say(format!(
+            "next: run `consortium start --dir {}`. The successor has only one member and \
+             tolerates no faults until others join (see `consortium member join --help`)",
+            word(dir)
+        )),
+        (_, false) | (None, true) => say(format!(
+            "next: send {}, {} and {} to each founder, who installs them with `consortium member \
+             join --genesis FILE --dir NEW`, and then runs `consortium start --dir NEW`",
+            word(&restored.genesis),
+            word(&restored.state),
+            word(&PredecessorState::clients_path(&restored.genesis))
+        )),
+    }
+
+    if !restored.clients.is_empty() {
+        say(
+            "next: once the successor runs, each member gives its clients their names back with \
+             `consortium client restore --dir NEW`",
+        );
+    }
+}
+
+fn successor(
+    common: &Common,
+    args: &RestoreArgs,
+    source: StoredLedger<'_>,
+    old: &Genesis,
+    out: PathBuf,
+) -> Result<Restored, Failure> {
+    let request = Request {
+        source: match source {
+            StoredLedger::Member(dir) => Source::Member(dir),
+            StoredLedger::Archive { url, .. } => Source::Archive { url },
+        },
+        founders: match &common.dir {
+            Some(dir) if args.founder.is_empty() => Founders::Sole(dir),
+            Some(_) | None => Founders::Listed(key::founders(&args.founder)?),
+        },
+        name: args.name.as_ref().unwrap_or(&old.name),
+        out: &out,
+        show: terminal::bytes,
+    };
+    let verify = || -> Result<_, Failure> {
+        let (report, legacy) = source.newest_state(common, old)?;
+        let damage = report.faults.into_iter().next().map(|found| Damage {
+            file: found.file,
+            what: found.what,
+        });
+        Ok((legacy, damage))
+    };
+
+    let mut meter = None;
+    let mut print = |event| print_event(common, source, &mut meter, event);
+    let restored = Restore::new(request, &verify).run_blocking(&mut print);
+    let restored =
+        restored.map_err(|error| procedure::failure(error, |error| explain(error, source)))?;
+
+    let genesis = restored.genesis;
+    Ok(Restored {
+        state: PredecessorState::path(&out),
+        genesis: out,
+        chain: genesis.chain(),
+        members: key::created_members(&genesis),
+        name: genesis.name,
+        successor_of: genesis.successor_of.expect("it is a successor"),
+        certified: restored.certified,
+        clients: restored.clients,
+        losses: restored.losses,
+    })
+}
+
+fn print_event(common: &Common, source: StoredLedger<'_>, meter: &mut Option<Meter>, event: Event) {
+    match event {
+        Event::Loss(loss) => say(format!("warning: {}", terminal::line(&loss.what))),
+        Event::Founder(event) => {
+            let dir = common.dir.as_deref().expect("the only founder is in --dir");
+            key::print_event(dir, event);
+        }
+        Event::Writing { total, .. } if total < LONG_WRITE_BYTES => {}
+        Event::Writing { done, total } => {
+            let new = || Meter::new(common, "bytes of the new state file", total);
+            meter.get_or_insert_with(new).set(done);
+        }
+        Event::StateWritten => *meter = None,
+        Event::Copied { folder, values } => note_values(source, &folder, values),
+        Event::SetAside { path } => say(format!(
+            "note: another list of clients was in the way, and is now in {}",
+            word(&path)
+        )),
+    }
+}
+
+fn note_values(source: StoredLedger<'_>, folder: &Path, Carried { written, lacking }: Carried) {
+    if written > 0 {
+        say(format!(
+            "note: {written} forgettable values were written to {}. One founder needs that \
+             directory as genesis.forgettable next to its genesis.json. It imports and deletes \
+             them, and the others fetch them from it. Keep no copy, because `forget` on the \
+             successor erases neither a copy nor the values in {source}",
+            word(folder)
+        ));
+    }
+    if lacking > 0 {
+        say(format!(
+            "warning: {source} lacks the contents of {lacking} forgettable values. Another \
+             surviving member may have them"
+        ));
+    }
+}
+
+fn explain(error: Error<Failure>, source: StoredLedger<'_>) -> Failure {
+    match error {
+        Error::Unverified(failure) => failure,
+        Error::Running => Failure::refused(
+            format!("a member is still running in {source}"),
+            "stop it first, so that its data does not change during the restore",
+        ),
+        Error::Damaged(_) => Failure::violation(error, advice_for_damage(source)),
+        Error::ReusedKey { .. } => Failure::refused(
+            error,
+            "that founder must copy only its identity.key into a new directory, and run \
+             `consortium key generate --name NAME --dir NEW`",
+        ),
+        Error::State(error) => Failure::refused(
+            error,
+            "give --out a writable directory with room for the whole state",
+        ),
+        Error::Output(error) => error.into(),
+        Error::Founder(error) => error.into(),
+        Error::Genesis(error) => error.into(),
+        Error::Archive(error) => error.into(),
+        Error::List(error) => error.into(),
+        Error::File(error) => error.into(),
+        Error::Rights(error) => error.into(),
+    }
+}
+
+impl From<OutputError> for Failure {
+    fn from(error: OutputError) -> Self {
+        match error {
+            OutputError::Reserved { .. } => {
+                Self::usage(error, "give --out a name that ends in .json")
+            }
+            OutputError::GenesisExists { .. } => Self::refused(error, "choose a different --out"),
+            OutputError::StateExists { .. } => Self::refused(
+                error,
+                "choose a different --out. Delete this state file only if it is left over from an \
+                 interrupted restore, because a ledger that uses it cannot start without it",
+            ),
+        }
+    }
+}
+
+impl From<ListError> for Failure {
+    fn from(error: ListError) -> Self {
+        match error {
+            ListError::Unreadable { .. } => Self::refused(
+                error,
+                "copy the .clients file that `consortium restore` wrote to that path, or name \
+                 each client with `consortium client add`",
+            ),
+            ListError::Unwritable(error) => error.into(),
+            ListError::Unmovable(error) => error.into(),
+        }
+    }
+}
+
+impl Restored {
+    fn table(&self) -> String {
+        let members: Vec<&str> = self
+            .members
+            .iter()
+            .map(|member| member.name.as_str())
+            .collect();
+        let old = &self.successor_of;
+        pairs(&[
+            ("genesis", self.genesis.display().to_string()),
+            ("state", self.state.display().to_string()),
+            ("chain", self.chain.to_string()),
+            ("name", self.name.clone()),
+            ("members", members.join(" ")),
+            ("successor of", old.chain.to_string()),
+            ("height", old.height.to_string()),
+            ("certified", self.certified.to_string()),
+            ("digest", old.digest.to_string()),
+            ("state_digest", old.state_digest.to_string()),
+        ])
+    }
+}

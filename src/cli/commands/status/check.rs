@@ -1,0 +1,163 @@
+//! `status --check`, which prints one line and reports the ledger's health in its exit code.
+//!
+//! The codes are those of Nagios plug-ins, which most monitoring systems understand.
+
+use std::process::ExitCode;
+
+use futures_util::future::join_all;
+use serde::Serialize;
+
+use crate::api::{Health, HealthLevel, Standing};
+use crate::cli::args::Common;
+use crate::cli::commands::status;
+use crate::cli::commands::status::ledger_health::{margin, representative};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::Output;
+use crate::cli::shell::target::{Target, Targets};
+use crate::cli::shell::terminal;
+use crate::client::AskError;
+
+/// The result of the check.
+#[derive(Serialize)]
+struct Verdict {
+    level: HealthLevel,
+    problems: Vec<String>,
+    /// The report on which the result is based, if a member has sent one.
+    health: Option<Health>,
+}
+
+/// The reason why a member has sent no report, and the level that applies if no member has.
+struct NoReport {
+    level: HealthLevel,
+    problem: String,
+}
+
+pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
+    let answers = match Targets::find(common) {
+        Ok(targets) => join_all(targets.members.iter().map(|target| ask(&targets, target))).await,
+        Err(failure) => vec![Err(NoReport {
+            level: HealthLevel::Unknown,
+            problem: format!("{}; {}", failure.what, failure.next),
+        })],
+    };
+
+    let verdict = Verdict::of(answers);
+    match Output::new(common).document(&verdict, Verdict::line) {
+        // A closed output normally ends a command with 0, which would mean that all is well.
+        Err(failure) if !failure.is_output_closed => Err(failure),
+        Ok(()) | Err(_) => Ok(ExitCode::from(verdict.level.exit_code())),
+    }
+}
+
+async fn ask(targets: &Targets, target: &Target) -> Result<Health, NoReport> {
+    let limit = targets.limit.min(status::CHECK_LIMIT);
+    let (standing, health) =
+        tokio::join!(targets.standing(target, limit), target.api.health(limit));
+
+    let (level, what) = match (standing, health) {
+        (Ok(Standing::Serving(_)), Ok(health)) => return Ok(health),
+        (Ok(Standing::Starting(_)), _) => (HealthLevel::Warning, "is still starting".into()),
+        (Ok(Standing::Serving(_)), Err(error)) => (HealthLevel::Unknown, why_no_report(&error)),
+        (Err(error), _) if error.is_access_denied() => {
+            (HealthLevel::Unknown, format!("denies access: {error}"))
+        }
+        (Err(error), _) => (HealthLevel::Critical, format!("does not respond: {error}")),
+    };
+
+    let problem = format!("the member at {} {what}", target.api.base());
+    Err(NoReport { level, problem })
+}
+
+/// Explains why a running member has sent no report. The text follows the member's name.
+pub(super) fn why_no_report(error: &AskError) -> String {
+    if matches!(error, AskError::Problem(problem) if problem.status == 404) {
+        return "runs an earlier release, which does not report on the other members".into();
+    }
+    format!("did not report on the other members: {error}")
+}
+
+impl Verdict {
+    fn of(answers: Vec<Result<Health, NoReport>>) -> Self {
+        let mut reports = Vec::new();
+        let mut missing = Vec::new();
+        for answer in answers {
+            match answer {
+                Ok(health) => reports.push(health),
+                Err(no_report) => missing.push(no_report),
+            }
+        }
+
+        let health = representative(reports);
+        let mildest = missing.iter().map(|no_report| no_report.level).min();
+        let level = match (&health, mildest) {
+            (Some(health), None) => health.level,
+            (Some(health), Some(_)) => health.level.max(HealthLevel::Warning),
+            (None, mildest) => mildest.unwrap_or(HealthLevel::Unknown),
+        };
+
+        let reported = health.iter().flat_map(|health| health.problems.clone());
+        let problems = reported.chain(missing.into_iter().map(|no_report| no_report.problem));
+        Self {
+            level,
+            problems: problems.collect(),
+            health,
+        }
+    }
+
+    fn line(&self) -> String {
+        let mut parts = self.problems.clone();
+        parts.extend(self.health.iter().map(|health| margin(&health.committee)));
+        // Monitoring systems read the text after a bar as measurements, and a name may contain one.
+        let text = parts.join("; ").replace('|', "\\u007c");
+        terminal::line(&format!("{}: {text}", self.level.name().to_uppercase()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use HealthLevel::{Critical, Unknown, Warning};
+
+    use super::*;
+    use crate::committee::MemberId;
+    use crate::crypto::Digest;
+
+    fn reports(level: HealthLevel) -> Result<Health, NoReport> {
+        let mut health = Health::new(MemberId(Digest::ZERO), "alice".into(), String::new());
+        health.committee.has_quorum = true;
+        health.add_problem(level, "a|b\nOK".into());
+        Ok(health)
+    }
+
+    fn fails(level: HealthLevel) -> Result<Health, NoReport> {
+        let problem = String::new();
+        Err(NoReport { level, problem })
+    }
+
+    #[test]
+    fn the_exit_code_follows_the_majority_of_the_members_that_were_asked() {
+        let ok = || reports(HealthLevel::Ok);
+        for (case, answers, code) in [
+            ("healthy", vec![ok()], 0),
+            ("a false alarm", vec![ok(), reports(Critical), ok()], 0),
+            (
+                "a false calm",
+                vec![ok(), reports(Critical), reports(Critical)],
+                2,
+            ),
+            ("one API is down", vec![ok(), fails(Critical)], 1),
+            ("starting", vec![fails(Warning)], 1),
+            ("the only member is down", vec![fails(Critical)], 2),
+            ("no access", vec![fails(Unknown)], 3),
+        ] {
+            assert_eq!(Verdict::of(answers).level.exit_code(), code, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_problem_cannot_add_a_line_or_measurements() {
+        assert_eq!(
+            Verdict::of(vec![reports(Warning)]).line(),
+            "WARNING: a\\u007cb\\nOK; the ledger is not certain to survive another failure"
+        );
+    }
+}

@@ -1,0 +1,37 @@
+//! `submit --dry-run`, which tells whether a write would pass now.
+
+use crate::cli::args::Common;
+use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shared::rejection::{at_key, rejection};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, pairs, say};
+use crate::client::{Client, failed_key_of};
+
+/// Prints the result that `operation` would have, and fails if that is a rejection. `plain` is
+/// the same operation before its encryption.
+pub(crate) async fn run(
+    common: &Common,
+    client: &Client,
+    operation: &[u8],
+    plain: &[u8],
+) -> Result<(), Failure> {
+    let tried = client.dry_run(operation).await?;
+    let result = describe(Kind::of(operation), &tried.result);
+    Output::new(common).document(&tried, |tried| {
+        pairs(&[
+            ("height", tried.height.to_string()),
+            ("result", result.clone()),
+        ])
+    })?;
+
+    if tried.result.code != 0 {
+        let failure = Failure {
+            what: format!("nothing was submitted, and the write would be rejected: {result}"),
+            ..rejection(client, operation, &tried.result).await
+        };
+        return Err(at_key(failure, failed_key_of(plain, &tried)));
+    }
+
+    say("note: nothing was submitted. The write would pass now, unless another one comes first");
+    Ok(())
+}

@@ -1,0 +1,304 @@
+//! The `submit` command for a single operation. `submit_lines` handles standard input.
+//!
+//! If the transaction executes but is rejected, the command prints its result and then exits with
+//! code 1.
+
+mod check;
+mod dry_run;
+pub(crate) mod line;
+mod lines;
+pub(crate) mod retry;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::ExitCode;
+
+use bytes::Bytes;
+
+use self::line::operation_of_json;
+use self::lines::Sender;
+use crate::api::{Submitted, Wait};
+use crate::application::kv::{KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX};
+use crate::application::records;
+use crate::blocks::Chance;
+use crate::cli::args::{Common, SubmitArgs, WaitFor};
+use crate::cli::commands::records::{key_of, quota};
+use crate::cli::shared::error_probability;
+use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shared::rejection::judge;
+use crate::cli::shared::rules::revision;
+use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::{Failure, SIZE_LIMIT};
+use crate::cli::shell::output::{Output, or_dash, pairs, say};
+use crate::cli::shell::target::Targets;
+use crate::client::{Keystore, Options, new_forgettable_space};
+
+impl From<WaitFor> for Wait {
+    fn from(wait: WaitFor) -> Self {
+        match wait {
+            WaitFor::Ordered => Wait::Ordered,
+            WaitFor::Executed => Wait::Executed,
+            WaitFor::Durable => Wait::Durable,
+        }
+    }
+}
+
+pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, Failure> {
+    let is_lines = args.words == ["-"];
+    if is_lines && args.proof.is_some() {
+        let what = "--proof needs a single operation, so it cannot be used with '-'";
+        return Err(Failure::usage(
+            what,
+            "submit the operation that needs a proof on its own",
+        ));
+    }
+    if is_lines && args.dry_run {
+        let what = "--dry-run needs a single operation, so nothing was sent";
+        return Err(Failure::usage(what, "try each operation on its own"));
+    }
+
+    let as_json = match args.words.as_slice() {
+        [word] if word.starts_with(['{', '[', '"']) => Some(word),
+        _ => None,
+    };
+    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
+        return Err(Failure::usage(
+            "--absent applies only to 'cas', so nothing was sent",
+            "to write a key only if it does not exist, use `cas --absent KEY VALUE`",
+        ));
+    }
+    let is_plain = !is_lines && as_json.is_none();
+    if args.hex && !is_plain {
+        let next = r#"in JSON, add "encoding": "hex" to the operation instead"#;
+        return Err(Failure::usage(
+            "--hex cannot be used with JSON or with '-'",
+            next,
+        ));
+    }
+
+    let value = value_in_file(args)?;
+    let mut operation = None;
+    if is_plain {
+        operation = Some(operation_with(&args.words, value, args.absent, args.hex)?);
+    }
+    let targets = Targets::find(common)?;
+    if let Some(text) = as_json {
+        operation = Some(operation_of_json(text, targets.application())?);
+    }
+
+    let options = Options {
+        limit: targets.limit,
+        expiry_blocks: args.expiry,
+        ..Options::default()
+    };
+    let client = targets
+        .client_of(args.signing.secret(common)?, options)
+        .await?;
+    let client = args.near_miss.apply(client);
+    let chance = error_probability::current(&targets).await;
+    let keystore = match args.id {
+        Some(_) => Some(Keystore::from_environment()?),
+        None => None,
+    };
+
+    let Some(operation) = operation else {
+        let sender = Sender {
+            // Each line is checked when it is read.
+            writer: Writer::new(&targets, &client.without_lookups(), &args.signing),
+            client,
+            chance,
+            wait: args.wait.into(),
+            application: targets.application().to_owned(),
+            named: keystore.zip(args.id.clone()),
+        };
+        return lines::submit(common, &sender).await;
+    };
+
+    let writer = Writer::new(&targets, &client, &args.signing);
+    if args.dry_run {
+        let sealed = writer.seal_for_dry_run(operation.clone()).await?;
+        dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    // The next command must find a new forgettable space, or it would send a plain value there.
+    let creation = records::Operation::from_bytes(&operation).ok();
+    let creation = creation.filter(|operation| new_forgettable_space(operation).is_some());
+    let wait = if args.proof.is_some() || creation.is_some() {
+        Wait::Durable
+    } else {
+        args.wait.into()
+    };
+
+    let checked = writer.check(operation.clone()).await?;
+    revision::warn_of_fractions(&targets, &operation).await;
+    let named = keystore.as_ref().zip(args.id.as_deref());
+    let submitted = writer.submit(&checked, named, wait);
+    let submitted = match submitted.await {
+        Err(failure) if args.proof.is_none() && retry::has_succeeded(&failure) => {
+            return retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
+        }
+        result => result?,
+    };
+
+    if let Some(path) = &args.proof {
+        let genesis = targets.genesis.as_ref();
+        let proof = client.prove(&submitted, genesis, targets.limit).await?;
+        if genesis.is_none() {
+            say("note: the proof was not verified, because --genesis was not given");
+        }
+        error_probability::write_proof(path, &proof, &targets).await?;
+    }
+
+    error_probability::print(common, &submitted, chance, || {
+        table(Kind::of(&operation), &submitted)
+    })?;
+    judge(&client, &operation, &submitted).await?;
+
+    if let Some(records::Operation::ClaimSpace(..)) = creation {
+        quota::finish(&targets, &client).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Encodes an operation such as `["put", "KEY", "VALUE"]`.
+pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
+    operation_in(words, is_absent, false)
+}
+
+/// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
+pub(crate) fn operation_in(
+    words: &[String],
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
+    operation_with(words, None, is_absent, is_hex)
+}
+
+/// Reads the file in `--value-file`, if that option was given.
+fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
+    let words = Vec::from_iter(args.words.iter().map(String::as_str));
+    let path = match (&args.value_file, &words[..]) {
+        (None, ["put", _, "-"]) => {
+            say("note: the value is a hyphen. To read standard input, use --value-file -");
+            return Ok(None);
+        }
+        (None, _) => return Ok(None),
+        (Some(path), ["put", _]) => path,
+        (Some(path), ["cas", rest @ ..]) if rest.len() + usize::from(args.absent) == 2 => path,
+        (Some(_), _) => {
+            return Err(Failure::usage(
+                "--value-file takes the place of the last word of put or cas, so nothing was sent",
+                "use put KEY --value-file FILE, or cas KEY OLD --value-file FILE",
+            ));
+        }
+    };
+
+    let mut value = Vec::new();
+    let most = VALUE_BYTES_MAX as u64 + 1;
+    let read = if path == Path::new("-") {
+        io::stdin().take(most).read_to_end(&mut value)
+    } else {
+        File::open(path).and_then(|file| file.take(most).read_to_end(&mut value))
+    };
+
+    if read.map_err(|error| Failure::file(path, &error))? > VALUE_BYTES_MAX {
+        let what = format!("{} is too long for a value", path.display());
+        let next = format!("record it with `consortium file put KEY FILE`; {SIZE_LIMIT}");
+        return Err(Failure::usage(what, next));
+    }
+
+    Ok(Some(value.into()))
+}
+
+/// Like [`operation_in`], with `value` after the last word.
+fn operation_with(
+    words: &[String],
+    value: Option<Bytes>,
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
+    let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
+    let parts = parts.chain(value.map(Ok)).collect::<Result<Vec<_>, _>>()?;
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+
+    let raw;
+    let operation = match (words.as_slice(), parts.as_slice()) {
+        (["put", ..], [key, value]) => Operation::Put { key, value },
+        (["del", ..], [key]) => Operation::Delete { key },
+        (["cas", ..], [key, old, new]) if !is_absent => Operation::CompareAndSet {
+            key,
+            old: Some(old),
+            new,
+        },
+        (["cas", ..], [key, new]) if is_absent => Operation::CompareAndSet {
+            key,
+            old: None,
+            new,
+        },
+        (["raw", digits], _) => {
+            raw = hex::decode(digits).map_err(|error| {
+                Failure::usage(
+                    format!("raw: {error}"),
+                    "give two hexadecimal digits for each byte",
+                )
+            })?;
+            Operation::Raw { bytes: &raw }
+        }
+        _ => {
+            return Err(Failure::usage(
+                format!("'{}' is not a valid operation", words.join(" ")),
+                "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, raw HEX, or \
+                 JSON. Quote a key or value that contains spaces",
+            ));
+        }
+    };
+
+    let bytes = operation.to_bytes();
+    let next = format!("a key must have 1 to {KEY_BYTES_MAX} bytes, and {SIZE_LIMIT}");
+    bytes
+        .map(Bytes::from)
+        .map_err(|error| Failure::usage(error, next))
+}
+
+pub(crate) fn row(kind: Kind, submitted: &Submitted, chance: Option<Chance>) -> String {
+    let result = submitted.result.as_ref();
+    format!(
+        "{}  height {}  {}  {}{}",
+        submitted.sequence,
+        submitted.height,
+        persistence(submitted.persistence),
+        result.map_or_else(String::new, |result| describe(kind, result)),
+        chance.map_or_else(String::new, |chance| format!("  ({chance})")),
+    )
+}
+
+pub(crate) fn table(kind: Kind, submitted: &Submitted) -> String {
+    let result = submitted
+        .result
+        .as_ref()
+        .map(|outcome| describe(kind, outcome));
+    table_with(submitted, result)
+}
+
+/// Like [`table`], with `result` as the description of the outcome.
+pub(crate) fn table_with(submitted: &Submitted, result: Option<String>) -> String {
+    pairs(&[
+        ("client", submitted.client.to_string()),
+        ("sequence", submitted.sequence.to_string()),
+        ("height", submitted.height.to_string()),
+        ("index", or_dash(submitted.index)),
+        ("block", or_dash(submitted.block)),
+        ("result", or_dash(result)),
+        ("persistence", persistence(submitted.persistence).to_owned()),
+    ])
+}
+
+fn persistence(wait: Wait) -> &'static str {
+    match wait {
+        Wait::Ordered => "ordered",
+        Wait::Executed => "executed",
+        Wait::Durable => "durable",
+    }
+}

@@ -1,0 +1,112 @@
+//! `tail --changes`, which prints the client's feed of changes.
+
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::blocks::time;
+use crate::cli::shared::entry_advice;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Output, or_dash, say, short};
+use crate::cli::shell::spreadsheet::{Separator, Sheet};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal::bytes as text;
+use crate::client::AskError;
+use crate::client::entries::Follower;
+use crate::client::feed::Change;
+
+const CSV_HEADINGS: [&str; 9] = [
+    "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
+];
+
+/// Prints the changes of the transactions below the sequence number `end`, or all future ones too.
+pub(crate) async fn print(
+    targets: &Targets,
+    mut feed: Follower,
+    end: Option<u64>,
+    output: Output,
+    separator: Separator,
+) -> Result<(), Failure> {
+    let mut sheet = None;
+    if output.is_csv() {
+        // Writing no rows prints the headings.
+        let sheet = sheet.insert(Sheet::new(output, separator, &CSV_HEADINGS));
+        sheet.write([])?;
+    }
+
+    while end.is_none_or(|end| feed.position().sequence() < end) {
+        let step = match end {
+            None => feed.step().await,
+            Some(_) => match timeout(targets.limit, feed.step()).await {
+                Ok(step) => step,
+                Err(_) => Err(feed.trouble().cloned().unwrap_or(AskError::Silent).into()),
+            },
+        };
+        let step = step.map_err(|error| entry_advice::of_entries(error, Some(targets), None));
+        let Some(change) = step? else {
+            continue;
+        };
+
+        let json = change.to_json();
+        match &mut sheet {
+            Some(sheet) => sheet.write([csv_row(&change, &json)])?,
+            None => output.line(&json, |json| line(&change, json))?,
+        }
+    }
+
+    say(format!("note: continue with --from {}", feed.position()));
+    Ok(())
+}
+
+fn line(change: &Change, json: &Value) -> String {
+    let signers = if change.signers.is_empty() {
+        or_dash(change.client.map(short))
+    } else {
+        text(change.signers.join(",").as_bytes())
+    };
+    let position = change.position;
+    let time = time::write(change.time_us);
+    let kind = json["kind"].as_str().unwrap_or_default();
+    let mut line = format!("{position}  {time}  {signers}  {kind}");
+
+    let value = change.value.as_deref().unwrap_or_default();
+    // The value comes last, so that it cannot be followed by something that it could imitate.
+    let details = change.value.is_none().then(|| details(change, json));
+    for part in [
+        &change.key[..],
+        details.unwrap_or_default().as_bytes(),
+        value,
+    ] {
+        if !part.is_empty() {
+            line = format!("{line}  {}", text(part));
+        }
+    }
+    line
+}
+
+fn csv_row(change: &Change, json: &Value) -> Vec<Vec<u8>> {
+    let field = |name: &str| json[name].as_str().unwrap_or_default().into();
+    vec![
+        field("position"),
+        change.height.to_string().into(),
+        field("time"),
+        change.signers.join(",").into(),
+        field("client"),
+        field("kind"),
+        change.key.to_vec(),
+        change.value.clone().unwrap_or_default().into(),
+        details(change, json).into(),
+    ]
+}
+
+fn details(change: &Change, json: &Value) -> String {
+    let field = |name: &str| Some(format!("{name}: {}", json[name].as_str()?));
+    let mut parts = Vec::from_iter(
+        ["agreement", "cause", "problem"]
+            .into_iter()
+            .filter_map(field),
+    );
+    if !change.waiting_for.is_empty() {
+        parts.push(format!("waiting for {}", change.waiting_for.join(",")));
+    }
+    parts.join(", ")
+}

@@ -1,0 +1,173 @@
+//! The `upgrade` commands, which move a running ledger to newer rules.
+
+mod report;
+
+use clap::Subcommand;
+use consortium_datadir::shell_quoting::word;
+use consortium_procedures::upgrade::consent::{self, Consent};
+use consortium_procedures::upgrade::switch::{self, Switch};
+use consortium_procedures::upgrade::{self, Event, StatusError};
+
+use crate::blocks::{GENESIS_VERSION, LedgerRules};
+use crate::cli::args::Common;
+use crate::cli::commands::member::folders;
+use crate::cli::shared::founding::newest_revision;
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::target::Targets;
+
+/// The advice for a member that cannot consent with the program that it runs.
+const INSTALL_FIRST: &str = "install the new release on that member and start it, then repeat this \
+                             command. Nothing was changed";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Show the rules in effect, and whose consent to an upgrade is missing.
+    #[command(after_help = "Example:  consortium upgrade status --dir ledger")]
+    Status,
+    /// Let the running member in --dir consent to an upgrade. This cannot be withdrawn.
+    ///
+    /// The ledger switches as soon as all members have consented. From now on, programs that lack
+    /// the new rules refuse to start on this member's data.
+    #[command(after_help = "Example:  consortium upgrade consent --dir ledger/alice")]
+    Consent {
+        /// The ledger format to consent to [default: the newest that this program supports].
+        #[arg(long, value_name = "VERSION")]
+        format: Option<u8>,
+        /// The application revision to consent to [default: the newest that this program supports].
+        #[arg(long, value_name = "N")]
+        revision: Option<u32>,
+    },
+    /// Switch with the consent of n − f members. The others pause until they are upgraded.
+    #[command(after_help = "Example:  consortium upgrade now --dir ledger/alice")]
+    Now,
+}
+
+pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(), Failure> {
+    let targets = &Targets::find(common)?;
+    let warn = &mut |event: Event| say(report::warning(&event));
+    let report = match command {
+        UpgradeCommand::Status => upgrade::status(targets, warn).await?,
+        UpgradeCommand::Consent { format, revision } => {
+            let wanted = LedgerRules::new(
+                format.unwrap_or(GENESIS_VERSION),
+                revision.unwrap_or_else(|| newest_revision(targets.application())),
+            );
+            let consent = Consent::new(targets, &folders(common)?, wanted).await?;
+            consortium_procedures::run(consent, warn).await?
+        }
+        UpgradeCommand::Now => {
+            let folders = folders(common)?;
+            let switch = Switch::new(targets, &folders).await?;
+            consortium_procedures::run(switch, &mut drop).await?
+        }
+    };
+
+    Output::new(common).document(&report, report::describe)?;
+    report::advice(&report).into_iter().for_each(say);
+    Ok(())
+}
+
+/// Fails unless the ledger has at least this format. `what` names the feature that needs it.
+pub(crate) async fn require_format(
+    targets: &Targets,
+    format: u8,
+    what: &str,
+) -> Result<(), Failure> {
+    let rules = upgrade::require_format(targets, format).await;
+    rules.map(drop).map_err(|error| explain(error, what))
+}
+
+/// Converts `error`. `what` names the feature that needs a certain format.
+pub(crate) fn explain(error: StatusError, what: &str) -> Failure {
+    match error {
+        StatusError::OldProgram => Failure::refused(
+            error,
+            "install this release on the member and restart it, then repeat this command",
+        ),
+        StatusError::OldFormat { rules, needed } => Failure::refused(
+            format!("this ledger uses {rules}, but {what} needs format {needed}"),
+            next!["upgrade it first; see ", on_ledger("upgrade status")],
+        ),
+        StatusError::Request(error) => error.into(),
+    }
+}
+
+impl From<StatusError> for Failure {
+    fn from(error: StatusError) -> Self {
+        explain(error, "this command")
+    }
+}
+
+impl From<consent::Error> for Failure {
+    fn from(error: consent::Error) -> Self {
+        use consent::Error;
+
+        let not_running = |place: &str| {
+            let what = format!("the member in {place} is not running, or its program is too old");
+            Self::refused(what, INSTALL_FIRST)
+        };
+        match error {
+            Error::NoneRunning => not_running("--dir"),
+            Error::NotRunning { dir } => not_running(&word(&dir)),
+            Error::Unsupported {
+                dir,
+                supported,
+                wanted,
+            } => Self::refused(
+                format!(
+                    "the member in {} runs a program that supports only {supported}, not {wanted}",
+                    word(&dir)
+                ),
+                INSTALL_FIRST,
+            ),
+            Error::NoUpgrade { .. } => Self::refused(
+                error,
+                "format 1 has no upgrade, and revisions of the application need format 3",
+            ),
+            Error::NotAMember => Self::refused(
+                format!("{error}, and --dir does not belong to one"),
+                "name the directory of a current member with --dir. An observer needs no consent",
+            ),
+            Error::TimedOut => timed_out(error),
+            Error::Status(error) => error.into(),
+            Error::Identity(error) => error.into(),
+            Error::Config(error) => error.into(),
+        }
+    }
+}
+
+impl From<switch::Error> for Failure {
+    fn from(error: switch::Error) -> Self {
+        use switch::Error;
+
+        match error {
+            Error::TooFewConsents { report } => Self::refused(
+                report::why_not(&report),
+                next![
+                    "each missing operator installs the release and runs ",
+                    on_member("upgrade consent")
+                ],
+            ),
+            Error::NotAccepted => Self::refused(
+                error,
+                next![
+                    "check that --dir is the directory of a voting member. If it is, another \
+                     switch may have come first or the membership may have changed; see ",
+                    on_ledger("upgrade status")
+                ],
+            ),
+            Error::TimedOut => timed_out(error),
+            Error::Status(error) => error.into(),
+        }
+    }
+}
+
+fn timed_out(what: impl std::fmt::Display) -> Failure {
+    let next = next![
+        "the member keeps trying. Check that the ledger is ordering with ",
+        on_ledger("status")
+    ];
+    Failure::new(Exit::TimedOut, what, next)
+}

@@ -1,0 +1,28 @@
+//! Advice for the errors of the closed books in an archive.
+
+use consortium_datadir::books::BookError;
+
+use crate::cli::shell::failure::Failure;
+
+/// The advice for a book with a missing or damaged object.
+pub(crate) const REPAIR: &str = "copy the directory `books` from another member's archive, or \
+    repeat `consortium space close PREFIX --archive URL` while a member can still serve the keys";
+
+impl From<BookError> for Failure {
+    fn from(error: BookError) -> Self {
+        match error {
+            BookError::Objects(error) => error.into(),
+            BookError::Invalid { .. } => {
+                Self::violation(format!("the archive is invalid: {error}"), REPAIR)
+            }
+            BookError::Absent => Self::refused(
+                error,
+                "use one of the archives that `consortium space show PREFIX` lists",
+            ),
+            BookError::Unanswered(_) => Self::refused(
+                error,
+                "closed books have only the keys under their prefix, so ask the members instead",
+            ),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Turns the errors of confidential spaces into failures with a next step.
+
+use std::path::Path;
+
+use consortium_datadir::shell_quoting;
+
+use crate::application::records::Who;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{NextStep, next, on_ledger};
+use crate::cli::shell::terminal;
+use crate::client::confidential::ConfidentialError;
+
+/// Returns `prefix` as the argument of a command.
+pub(crate) fn word(prefix: &[u8]) -> String {
+    let text = str::from_utf8(prefix).ok();
+    match text.filter(|text| terminal::is_plain(text)) {
+        Some(text) => shell_quoting::word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(prefix)),
+    }
+}
+
+pub(crate) fn name(who: &Who) -> String {
+    shell_quoting::word(Path::new(&who.to_string()))
+}
+
+impl<E: Into<Failure> + std::fmt::Display> From<ConfidentialError<E>> for Failure {
+    fn from(error: ConfidentialError<E>) -> Self {
+        explain(error, None)
+    }
+}
+
+/// Converts `error`. `signer` is the name that the user gave for the key, if any.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some errors and readers have specific advice"
+)]
+pub(crate) fn explain<E>(error: ConfidentialError<E>, signer: Option<&str>) -> Failure
+where
+    E: Into<Failure> + std::fmt::Display,
+{
+    let change = |prefix: &[u8], options: &str| {
+        on_ledger(format!("space change {} {options}", word(prefix)))
+    };
+    let readers = |prefix: &[u8]| on_ledger(format!("space readers {}", word(prefix)));
+
+    let mut what = error.to_string();
+    let next: NextStep = match error {
+        ConfidentialError::Client(error) => return error.into(),
+        ConfidentialError::NoSpace { .. } => next![
+            "check the prefix with ",
+            on_ledger("space show _private/"),
+            ", or create a space with ",
+            on_ledger("space create PREFIX --readers WHO --writers WHO"),
+        ],
+        ConfidentialError::NotReader { prefix } => {
+            if let Some(signer) = signer {
+                what = format!("{signer} is not a reader of this space");
+            }
+            next![
+                "name a reader with --as MEMBER or --key NAME. See who may read with ",
+                readers(&prefix),
+                ". If a reader's key was replaced, the owner must run `consortium client accept`",
+            ]
+        }
+        ConfidentialError::NoGrant { prefix, .. } => next![
+            "ask a writer to write the value again, or the owner to give access to the past with ",
+            change(&prefix, "--add-readers WHO"),
+        ],
+        ConfidentialError::BadGrant { prefix, .. } => next![
+            "ask the owner to run ",
+            change(&prefix, "--new-epoch"),
+            ", and the writers to write the values again",
+        ],
+        ConfidentialError::OtherLedger { .. } => "ask its owner to create a new space".into(),
+        ConfidentialError::Unreadable { .. } => "ask the signer to write the value again".into(),
+        ConfidentialError::Unnamed { .. } => {
+            "ask the proposer to name only keys that the agreement writes or that have a value"
+                .into()
+        }
+        ConfidentialError::UnknownName { .. } => {
+            next!["check the spelling with ", on_ledger("client list")]
+        }
+        ConfidentialError::NoReadingKey { who } => {
+            let option = match &who {
+                Who::Member(_) => format!("--as {}", name(&who)),
+                _ => "--key NAME".to_owned(),
+            };
+            next![
+                format!("ask {who} to run "),
+                on_ledger(format!("reading-key announce {option}")),
+                ", and then repeat this command",
+            ]
+        }
+        ConfidentialError::UnsignedReadingKey { who } => next![
+            format!("ask {who} to run "),
+            on_ledger("reading-key announce"),
+            " with this release. If that changes nothing, the members that you asked are lying",
+        ],
+        ConfidentialError::OtherKey { who, .. } => format!(
+            "ask {who}, outside the ledger, whether that key is right. If so, give the key in \
+             place of the name"
+        )
+        .into(),
+        ConfidentialError::Forgotten { .. } => {
+            next![
+                on_ledger("history KEY"),
+                " still shows who wrote the key and when"
+            ]
+        }
+        ConfidentialError::Undelivered { .. } => {
+            "try again, or list more members with --api. If the write was interrupted, its author \
+             must repeat it with its id and key on the same machine, or else put only this value \
+             again"
+                .into()
+        }
+        ConfidentialError::RevokedReader { .. } => next![
+            "ask the owner to run `consortium client accept` if that key was replaced, and \
+             otherwise ",
+            on_ledger("space repair"),
+            ". If you sign with that key, use the one that replaced it",
+        ],
+        ConfidentialError::Changed { prefix, .. } => next![
+            "if a reader has replaced its key, get the new one from its company, outside the \
+             ledger, and run ",
+            on_ledger("client accept READER KEY"),
+            ". Otherwise ask the owner, outside the ledger, whether that is intended. If so, run ",
+            on_ledger(format!("space trust {}", word(&prefix))),
+        ],
+        ConfidentialError::Absent { .. } => {
+            next!["list the retained versions with ", on_ledger("history KEY")]
+        }
+        _ => "".into(),
+    };
+
+    Failure::refused(terminal::line(&what), next)
+}

@@ -1,0 +1,214 @@
+//! `space repair`, and the text for the spaces that a repair leaves blocked.
+
+use consortium_procedures::handover;
+use consortium_procedures::home::Home;
+use consortium_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scope};
+use consortium_procedures::survey::Lost;
+use serde::Serialize;
+
+use crate::cli::args::Common;
+use crate::cli::shared::confidential::{accept, advice, blocked};
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::Signing;
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+use crate::client::confidential::ConfidentialError;
+use crate::crypto::PublicKey;
+
+/// The output of `space repair`.
+#[derive(Serialize)]
+struct Repairs {
+    repaired: Vec<String>,
+    /// One sentence for each space that still needs a person.
+    remains: Vec<String>,
+}
+
+pub(crate) async fn run(
+    common: &Common,
+    targets: &Targets,
+    signing: &Signing,
+    trusted: &[PublicKey],
+) -> Result<(), Failure> {
+    let signer = signing.or_member(common, None)?;
+    let home = Home::from_environment(None);
+    let trusted = trusted.to_vec();
+
+    let report = &mut |event: Event| {
+        note(&event);
+        note_new_keys(&event);
+    };
+    let repair = Repair::new(targets, &home, &signer, Scope::All { trusted }, report).await?;
+    let repairs = consortium_procedures::run(repair, report).await?;
+
+    let repairs = Repairs {
+        repaired: Vec::from_iter(
+            repairs
+                .repaired
+                .iter()
+                .map(|prefix| terminal::bytes(prefix)),
+        ),
+        remains: repairs.remains.iter().map(describe).collect(),
+    };
+    Output::new(common).document(&repairs, |repairs| {
+        format!(
+            "{} repaired, {} remaining",
+            repairs.repaired.len(),
+            repairs.remains.len()
+        )
+    })?;
+    for step in &repairs.remains {
+        say(format!("next: {step}"));
+    }
+
+    if repairs.remains.is_empty() {
+        return Ok(());
+    }
+    Err(unfinished())
+}
+
+pub(crate) fn unfinished() -> Failure {
+    Failure::refused(
+        "not all spaces were repaired",
+        "follow the steps above, and repeat this command",
+    )
+}
+
+pub(crate) fn note(event: &Event) {
+    match event {
+        Event::UnreadableKey(error) => say(format!("note: {error}")),
+        Event::Repaired {
+            prefix, readers, ..
+        } => say(format!(
+            "note: repaired {}, whose readers are now {}",
+            advice::word(prefix),
+            terminal::line(&readers.join(", "))
+        )),
+    }
+}
+
+fn note_new_keys(event: &Event) {
+    let Event::Repaired { lost, .. } = event else {
+        return;
+    };
+
+    for Lost { who, new, .. } in lost {
+        if let Some(new) = new {
+            say(format!(
+                "note: a reader has a new key, so each writer on another machine must run `{}` \
+                 once",
+                accept::command(who, new)
+            ));
+        }
+    }
+}
+
+/// Returns one sentence that says why a space still needs a person, and what to do.
+pub(crate) fn describe(remainder: &Remainder) -> String {
+    let prefix = advice::word(&remainder.prefix);
+    let owner = &remainder.owner;
+
+    let Failure { what, next, .. } = match &remainder.cause {
+        Cause::Unrepairable(space) => return blocked::problem(space),
+        Cause::Ungranted { who } => {
+            let name = advice::name(who);
+            return terminal::line(&format!(
+                "{name} cannot read anything yet. Run `consortium space change {prefix} \
+                 --add-readers {name}` with the key of {owner}, and add --from-now if it must not \
+                 read the past"
+            ));
+        }
+        Cause::NoManager => Failure::refused(
+            format!("the key of its owner {owner} is not on this machine"),
+            "run `consortium client accept` for a replaced key, or else `consortium space repair \
+             --key NAME`, on the machine that has it",
+        ),
+        Cause::Unconfirmed { first, all } => unconfirmed(&prefix, first, all),
+        Cause::JointOwners { waiting } => Failure::refused(
+            format!("it is owned jointly, and is {waiting}"),
+            "ask the other owners to run the same command",
+        ),
+        // This machine has accepted the new key, and has not seen the latest list with the old one.
+        Cause::Failed(Error::Confidential(error @ ConfidentialError::RevokedReader { .. })) => {
+            let next = format!("check its readers with `consortium space trust {prefix}`");
+            Failure::refused(error, next)
+        }
+        Cause::Failed(Error::Confidential(error @ ConfidentialError::Changed { .. })) => {
+            let next = format!(
+                "ask the owner, outside the ledger, whether that is intended. If so, run \
+                 `consortium client accept` for another replaced key, or else `consortium space \
+                 trust {prefix}`"
+            );
+            Failure::refused(error, next)
+        }
+        Cause::Failed(error) => error.clone().into(),
+    };
+    terminal::line(&format!("cannot repair {prefix}: {what}; {next}"))
+}
+
+fn unconfirmed(prefix: &str, first: &Lost, all: &[Lost]) -> Failure {
+    // The ledger starts an epoch only if all lost readers are dealt with at once.
+    let keys = all.iter().filter_map(|lost| Some(lost.new?.to_string()));
+    let repair = format!(
+        "`consortium space repair --trust {}`",
+        Vec::from_iter(keys).join(",")
+    );
+
+    let who = &first.who;
+    let Some(new) = &first.new else {
+        return Failure::refused(
+            format!("its reader {who} has no key any more"),
+            format!("if it is to be removed, check each new key with its holder, and run {repair}"),
+        );
+    };
+
+    let confirm = match all {
+        [_] => format!(
+            "the key is right, and run `{}` or {repair}",
+            accept::command(who, new)
+        ),
+        _ => format!("the key is right, check the others likewise, and run {repair}"),
+    };
+    Failure::refused(
+        format!("{who} now has the key {new}, which could then read the space's past"),
+        format!(
+            "ask its holder whether {confirm}. Otherwise run `consortium space change {prefix} \
+             --remove-readers {}`",
+            advice::name(who)
+        ),
+    )
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Unnamed => Self::refused(
+                error,
+                "name the owner with --dir, --as MEMBER or --key NAME",
+            ),
+            Error::OtherKey { .. } => Self::refused(
+                terminal::line(&error.to_string()),
+                next![
+                    "check the name and the key with their company, outside the ledger. If they \
+                     are right, do not accept the key in ",
+                    on_ledger("client list"),
+                    ", because someone else may have taken the name",
+                ],
+            ),
+            Error::Stalled { .. } => Self::new(Exit::TimedOut, error, "repeat this command"),
+            Error::Request(error) => error.into(),
+            Error::Confidential(error) => error.into(),
+            Error::Rejected(rejection) => (*rejection).into(),
+        }
+    }
+}
+
+impl From<handover::Error> for Failure {
+    fn from(error: handover::Error) -> Self {
+        match error {
+            handover::Error::Clients(error) => error.into(),
+            handover::Error::Spaces(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Advice for the errors of reading and writing entries, at the members or in an archive.
+
+use consortium_datadir::books::BookError;
+use consortium_offline::{ArchiveQueryError, ReadArchiveError};
+
+use crate::application::QueryError;
+use crate::cli::shared::closing::book::REPAIR;
+use crate::cli::shared::confidential::advice::explain;
+use crate::cli::shared::reads::proved;
+use crate::cli::shared::reads::source::KEY_LIMITS;
+use crate::cli::shared::verification::stored;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+use crate::client::entries::Error;
+
+const ADD_BLOCKS: &str = "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`";
+const READ_EVENTS: &str =
+    "read its transactions with `consortium tail --genesis FILE --archive URL`";
+
+/// Converts `error`. `targets` are the members that were asked, if any, and `signer` is the name
+/// that the user gave for the key.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some errors have specific advice"
+)]
+pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option<&str>) -> Failure {
+    let what = terminal::line(&error.to_string());
+    match error {
+        Error::Client(error) => error.into(),
+        Error::Read(error) if let Some(targets) = targets => proved::failure(targets, &error),
+        Error::Confidential(error) => explain(error, signer),
+        Error::Archive(error) => match error.downcast::<ArchiveQueryError>() {
+            Ok(error) => Failure::from(*error),
+            Err(_) => Failure::refused(what, ""),
+        },
+        Error::NoBook => BookError::Absent.into(),
+        Error::NeverWritten { .. } => Failure::refused(
+            what,
+            next!["check the spelling with ", on_ledger("list PREFIX")],
+        ),
+        Error::NeedsGenesis => {
+            Failure::usage("this command needs the genesis file", "add --genesis FILE")
+        }
+        Error::Invalid { .. } => Failure::usage(what, KEY_LIMITS),
+        _ => Failure::refused(what, ""),
+    }
+}
+
+impl From<ArchiveQueryError> for Failure {
+    fn from(error: ArchiveQueryError) -> Self {
+        match error {
+            ArchiveQueryError::Genesis(error) => Self::from(*error),
+            ArchiveQueryError::Objects(error) => error.into(),
+            ArchiveQueryError::Book(error) => error.into(),
+            ArchiveQueryError::Unproved(error) => error.into(),
+            ArchiveQueryError::Blocks(ReadArchiveError::Unreadable(error)) => {
+                stored::archive_failure(error)
+            }
+            ArchiveQueryError::Blocks(ReadArchiveError::Invalid { .. }) => Self::violation(
+                format!("the archive is invalid: {error}"),
+                "list all of its faults with `consortium verify --genesis FILE --archive URL`",
+            ),
+            ArchiveQueryError::Anchor { .. } => Self::violation(error, REPAIR),
+            ArchiveQueryError::Uncertified | ArchiveQueryError::AboveArchive { .. } => {
+                Self::refused(error, ADD_BLOCKS)
+            }
+            ArchiveQueryError::AboveBook { certified, .. } => {
+                let next = format!("closed keys never change, so use the height {certified}");
+                Self::refused(error, next)
+            }
+            ArchiveQueryError::Unanswered(QueryError::Malformed { .. }) => {
+                Self::usage(error, "a key must have 1 to 1024 bytes")
+            }
+            ArchiveQueryError::NoQueries { .. } | ArchiveQueryError::Unanswered(_) => {
+                Self::refused(error, READ_EVENTS)
+            }
+        }
+    }
+}

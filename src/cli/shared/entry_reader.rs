@@ -1,0 +1,444 @@
+//! The options that name a reader, and the notes and errors for values that it cannot read.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::api::{self, DetailedEvent, Encoding};
+use crate::application::records::{Moment, Query, Range};
+use crate::blocks::{Chance, Genesis};
+use crate::cli::args::Common;
+use crate::cli::shared::closing::listing::closings;
+use crate::cli::shared::entry_advice;
+use crate::cli::shared::reads::proved::Progress;
+use crate::cli::shared::reads::source::ReadSource;
+use crate::cli::shared::value::{GetArgs, Printed};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{say, short, warn};
+use crate::cli::shell::signing::Signing;
+use crate::cli::shell::terminal;
+use crate::client::confidential::{ConfidentialError, PRIVATE, is_private};
+use crate::client::entries::{Content, Entries, Entry, Error, Listing, QueryOptions, Unreadable};
+use crate::client::{Page, Proved};
+use crate::committee::Height;
+use crate::crypto::{PublicKey, SecretKey};
+
+/// How many different notes on unreadable values one command prints.
+const NOTES_MAX: usize = 20;
+/// How many unreadable versions the JSON of one command lists.
+const LISTED_MAX: usize = 10_000;
+
+const USE_BOOKS: &str = "use an archive that `consortium space close` has written for this ledger";
+
+/// The options that name the reader of confidential values.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ReadAs {
+    /// Decrypt confidential values with the identity key of this member, which must be in --dir.
+    #[arg(long = "as", value_name = "MEMBER")]
+    reader: Option<String>,
+    /// Decrypt confidential values with this client key in $CONSORTIUM_HOME.
+    #[arg(long = "key", value_name = "NAME")]
+    reader_key: Option<String>,
+}
+
+impl ReadAs {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.reader.as_deref().or(self.reader_key.as_deref())
+    }
+
+    pub(crate) fn signing(&self) -> Signing {
+        Signing {
+            key: self.reader_key.clone(),
+            member: self.reader.clone(),
+        }
+    }
+
+    pub(crate) fn required(&self) -> Result<&Self, Failure> {
+        if self.name().is_none() {
+            let next = "name a reader of the space with --as MEMBER or --key NAME";
+            return Err(Failure::usage("this command must decrypt the value", next));
+        }
+
+        Ok(self)
+    }
+
+    /// Returns the reader's key, if one is named and the keys under `prefix` may need it.
+    ///
+    /// The environment can name a key for signing, which these options then inherit. They therefore
+    /// cause an error only if `prefix` lies under `_private/`.
+    pub(crate) fn secret(
+        &self,
+        common: &Common,
+        genesis: Option<&Genesis>,
+        prefix: &[u8],
+    ) -> Result<Option<SecretKey>, Failure> {
+        if self.name().is_none() || !self.concerns(prefix) {
+            return Ok(None);
+        }
+
+        let secret = if genesis.is_some() {
+            self.signing().secret(common)
+        } else {
+            let what = "decrypting needs the genesis file, to verify the keys that members send";
+            Err(Failure::usage(what, "add --genesis FILE"))
+        };
+
+        match secret {
+            Ok(secret) => Ok(Some(secret)),
+            Err(failure) if is_private(prefix) => Err(failure),
+            Err(failure) => {
+                say(format!("note: nothing is decrypted: {}", failure.what));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Returns the reader for the keys of `source` that begin with `prefix`. It sees what the
+    /// members have executed by now.
+    pub(crate) async fn of<'a>(
+        &self,
+        common: &Common,
+        source: &'a ReadSource,
+        prefix: &[u8],
+    ) -> Result<EntryReader<'a>, Failure> {
+        let reader = self.of_events(common, source, prefix)?;
+        if let Some(targets) = source.targets() {
+            let progress = Progress::ask(targets).await?;
+            reader.entries.include_executed(progress.executed);
+        }
+        Ok(reader)
+    }
+
+    /// Like [`ReadAs::of`], but contacts no member, because `tail` can wait for one to start.
+    pub(crate) fn of_events<'a>(
+        &self,
+        common: &Common,
+        source: &'a ReadSource,
+        prefix: &[u8],
+    ) -> Result<EntryReader<'a>, Failure> {
+        let mut reader = EntryReader {
+            source,
+            entries: source.entries(),
+            name: None,
+            notes: RefCell::default(),
+            unreadable: RefCell::default(),
+        };
+
+        if let Some(secret) = self.secret(common, source.genesis(), prefix)? {
+            reader.entries = reader.entries.read_as(secret);
+            reader.name = self.name().map(str::to_owned);
+        }
+        Ok(reader)
+    }
+
+    /// Returns whether keys that begin with `prefix` may have to be decrypted or translated.
+    pub(crate) fn concerns(&self, prefix: &[u8]) -> bool {
+        is_private(prefix) || self.name().is_some() && PRIVATE.as_bytes().starts_with(prefix)
+    }
+}
+
+/// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.
+pub(crate) async fn get(
+    common: &Common,
+    key: &Bytes,
+    args: &GetArgs,
+) -> Result<Option<(Printed, Option<Chance>)>, Failure> {
+    if !is_private(key) {
+        return Ok(None);
+    }
+
+    let source = ReadSource::of_keys(common, &args.source, false, key).await?;
+    let reader = args.reader.of(common, &source, key).await?;
+    let is_confidential = reader.confidential_prefix(key).await?.is_some();
+    if !is_confidential && reader.public_prefix(key).await? == *key {
+        return Ok(None);
+    }
+
+    let mut options = QueryOptions::default();
+    options.is_for_proof = args.proof.is_some();
+    let page = reader.only(key, None, options).await?;
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &page.proof).await?;
+    }
+    if is_confidential && args.proof.is_some() {
+        say(
+            "note: the proof shows only the encrypted value. The command 'disclose' proves its \
+             content",
+        );
+    }
+
+    let entry = page.answer.entries.first();
+    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
+    let (value, encoding) = value.map(Encoding::write).unzip();
+    let value = api::Value {
+        key: Encoding::write(key).0,
+        value,
+        encoding: encoding.unwrap_or_default(),
+        height: page.height,
+        state_root: page.header().state,
+        certified: true,
+        proof: None,
+    };
+
+    let stale_seconds = page.stale_for.map(|age| age.as_secs());
+    let printed = Printed {
+        value,
+        stale_seconds,
+    };
+    Ok(Some((printed, source.chance().await)))
+}
+
+/// The entries of a source, as the reader that the user has named sees them.
+pub(crate) struct EntryReader<'a> {
+    pub(crate) source: &'a ReadSource,
+    pub(crate) entries: Entries,
+    name: Option<String>,
+    notes: RefCell<BTreeSet<String>>,
+    unreadable: RefCell<Vec<Value>>,
+}
+
+impl EntryReader<'_> {
+    /// Reads the first page of `query`.
+    pub(crate) async fn query(
+        &self,
+        query: Query,
+        options: QueryOptions,
+    ) -> Result<Listing, Failure> {
+        let pages = self.entries.query(query, options).await;
+        let pages = pages.map_err(|error| self.failure(error))?;
+        self.source.note_state(pages.page());
+        Ok(pages)
+    }
+
+    /// Reads the version that `key` has now or had `at` a moment. Fails if it has a value that the
+    /// page cannot show.
+    pub(crate) async fn only(
+        &self,
+        key: &Bytes,
+        at: Option<Moment>,
+        options: QueryOptions,
+    ) -> Result<Page, Failure> {
+        let pages = self.query(Query::Get(key.clone(), at), options).await?;
+        let Some(entry) = pages.page_entries().first() else {
+            return Ok(pages.page().clone());
+        };
+
+        let is_shown = match &entry.content {
+            Content::Value(_) | Content::Absent | Content::Withheld => true,
+            Content::Unreadable(Unreadable::NotRetained) => true,
+            Content::Unreadable(Unreadable::NoReader) => self.source.genesis().is_none(),
+            Content::Forgotten => options.keeps_digests && !is_private(key),
+            Content::Unreadable(_) | Content::Closed | _ => false,
+        };
+        if !is_shown {
+            return Err(self.no_value(entry).await?);
+        }
+        Ok(pages.page().clone())
+    }
+
+    /// Returns the value that `stored` stands for, which `key` has in the state at `height`.
+    pub(crate) async fn open(
+        &self,
+        key: &Bytes,
+        stored: Bytes,
+        height: Height,
+    ) -> Result<Bytes, Failure> {
+        let entry = self.entries.open(key, &stored, None, height).await;
+        let entry = entry.map_err(|error| self.failure(error))?;
+        if let Content::Value(value) = entry.content {
+            return Ok(value);
+        }
+
+        // Nobody has asked to decrypt, and before format 3 a plain value can look like ciphertext.
+        if entry.content == Content::Unreadable(Unreadable::NoReader) {
+            return Ok(stored);
+        }
+        Err(self.no_value(&entry).await?)
+    }
+
+    async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let prefix = self.entries.confidential_prefix(key).await;
+        prefix.map_err(|error| self.failure(error))
+    }
+
+    /// Returns the part of `prefix` that the members may see.
+    pub(crate) async fn public_prefix(&self, prefix: &Bytes) -> Result<Bytes, Failure> {
+        let public = self.entries.public_prefix(prefix).await;
+        public.map_err(|error| self.failure(error))
+    }
+
+    /// Decrypts an event. Returns `None` if it has no key under `prefix`.
+    pub(crate) async fn event(
+        &self,
+        mut event: DetailedEvent,
+        prefix: &[u8],
+    ) -> Result<Option<DetailedEvent>, Failure> {
+        let opened = self.entries.open_event(&mut event, prefix).await;
+        let Some(errors) = opened.map_err(|error| self.failure(error))? else {
+            return Ok(None);
+        };
+
+        for error in errors {
+            if let ConfidentialError::Unreadable { key, signer } = &error {
+                self.note(does_not_open(key, event.signer.as_deref(), signer));
+            } else {
+                self.note(self.failure(Error::Confidential(error)).what);
+            }
+        }
+        Ok(Some(event))
+    }
+
+    /// Says which values on the current page of `pages` were asked for and could not be read. This
+    /// fails no command, because one writer must not be able to block the export of a whole space.
+    pub(crate) fn report(&self, pages: &Listing) {
+        for entry in pages.page_entries() {
+            let Some(Failure { what, .. }) = self.why_unreadable(entry) else {
+                continue;
+            };
+
+            let (key, encoding) = Encoding::write(&entry.key);
+            let mut listed = self.unreadable.borrow_mut();
+            if listed.len() < LISTED_MAX {
+                listed.push(json!({
+                    "key": key,
+                    "encoding": encoding,
+                    "version": entry.version,
+                    "client": entry.client,
+                    "signer": signer_of(entry),
+                    "error": what,
+                }));
+            }
+
+            if is_private(&entry.key) {
+                self.note(what);
+            } else {
+                warn(&what);
+            }
+        }
+    }
+
+    /// Returns the versions that could not be read, for JSON output.
+    pub(crate) fn unreadable(&self) -> Vec<Value> {
+        self.unreadable.take()
+    }
+
+    /// Prints why a value stays encrypted, unless the same reason has been given.
+    fn note(&self, what: String) {
+        let mut notes = self.notes.borrow_mut();
+        if notes.len() < NOTES_MAX && !notes.contains(&what) {
+            say(format!("note: a value stays encrypted: {what}"));
+            notes.insert(what);
+        }
+    }
+
+    /// Explains why a command that needs the value of `entry` cannot have it.
+    pub(crate) async fn no_value(&self, entry: &Entry) -> Result<Failure, Failure> {
+        if entry.content == Content::Unreadable(Unreadable::NoReader) {
+            let key = entry.key.clone();
+            let error = match self.confidential_prefix(&key).await? {
+                Some(prefix) => ConfidentialError::NotReader { prefix },
+                None => ConfidentialError::NoSpace { key },
+            };
+            return Ok(self.failure(Error::Confidential(error)));
+        }
+
+        if entry.content == Content::Closed {
+            let range = Range::of(entry.stored_key.clone());
+            if let Some(closing) = closings(self.source, range).await?.first() {
+                let what = format!(
+                    "the values under {} are closed",
+                    terminal::bytes(&closing.prefix)
+                );
+                return Ok(Failure::refused(what, USE_BOOKS));
+            }
+        }
+
+        let what = format!("the value of {} was forgotten", terminal::bytes(&entry.key));
+        let next = match self.source.targets() {
+            Some(_) => next![
+                on_ledger("history KEY"),
+                " still shows who wrote the key and when"
+            ],
+            None => "the command 'history' still shows who wrote the key and when".into(),
+        };
+        Ok(self
+            .why_unreadable(entry)
+            .unwrap_or(Failure::refused(what, next)))
+    }
+
+    /// Returns the failure for an entry whose value was looked for in vain.
+    fn why_unreadable(&self, entry: &Entry) -> Option<Failure> {
+        match &entry.content {
+            Content::Unreadable(Unreadable::Encrypted(error)) => {
+                let mut failure = self.failure(Error::Confidential((**error).clone()));
+                if let ConfidentialError::Unreadable { signer, .. } = &**error {
+                    failure.what = does_not_open(&entry.key, signer_of(entry).as_deref(), signer);
+                }
+                Some(failure)
+            }
+            Content::Unreadable(Unreadable::Undelivered) => Some(self.undelivered(entry)),
+            Content::Closed => {
+                let what = format!("the value of {} is closed", terminal::bytes(&entry.key));
+                Some(Failure::refused(what, USE_BOOKS))
+            }
+            Content::Value(_)
+            | Content::Absent
+            | Content::Forgotten
+            | Content::Unreadable(_)
+            | Content::Withheld
+            | _ => None,
+        }
+    }
+
+    fn undelivered(&self, entry: &Entry) -> Failure {
+        if is_private(&entry.key) {
+            let key = entry.stored_key.clone();
+            return self.failure(Error::Confidential(ConfidentialError::Undelivered { key }));
+        }
+
+        let key = terminal::bytes(&entry.key);
+        let not_archived = format!("the archive does not have the forgettable value of {key}");
+        match self.source {
+            ReadSource::Members(_) => Failure::refused(
+                format!("none of the contacted members has the value of {key} yet"),
+                "try again, or list more members with --api. If the write was interrupted, its \
+                 author must repeat it",
+            ),
+            ReadSource::Archive(..) => Failure::refused(
+                not_archived,
+                "add the newest values with `consortium archive URL --dir MEMBER_DIR`",
+            ),
+            ReadSource::Book(_) => Failure::refused(not_archived, "try another member's archive"),
+        }
+    }
+
+    pub(crate) fn failure(&self, error: Error) -> Failure {
+        let is_unnamed = self.name.is_none()
+            && matches!(
+                error,
+                Error::Confidential(ConfidentialError::NotReader { .. })
+            );
+
+        let mut failure =
+            entry_advice::of_entries(error, self.source.targets(), self.name.as_deref());
+        if is_unnamed {
+            "this space is confidential, and no reader was named".clone_into(&mut failure.what);
+        }
+        failure
+    }
+}
+
+/// Returns the names of all who signed `entry`, as the ledger writes them.
+fn signer_of(entry: &Entry) -> Option<String> {
+    (!entry.signers.is_empty()).then(|| entry.signers.join(","))
+}
+
+fn does_not_open(key: &[u8], signer: Option<&str>, client: &PublicKey) -> String {
+    let signer = signer.map_or_else(|| short(client), |name| terminal::bytes(name.as_bytes()));
+    let key = terminal::bytes(key);
+    format!("what {signer} wrote to {key} does not open with the keys of its space")
+}

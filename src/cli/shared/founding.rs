@@ -1,0 +1,167 @@
+//! The options with which `dev` and `init` choose a new ledger's format, application and member
+//! names.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, ValueEnum};
+use consortium_datadir::init::Founding;
+use consortium_datadir::member_dir::is_dir_name;
+
+use crate::application::{Registry, kv, records};
+use crate::blocks::{Clients, GENESIS_VERSION, Genesis, Parameters};
+use crate::cli::commands::plugins;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::lists;
+
+/// The maximum number of names in `--names`.
+const NAMES_MAX: usize = 64;
+
+/// The values of `init --clients`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ClientPolicy {
+    /// Any key.
+    Open,
+    /// The members, and the clients that they name with `client add`.
+    Members,
+}
+
+/// Returns the newest revision of the application `name`, or 0 if this program lacks it.
+pub(crate) fn newest_revision(name: &str) -> u32 {
+    let plugin = Registry::standard().and_then(|registry| registry.get(name));
+    plugin.map_or(0, |plugin| (plugin.make)().revision())
+}
+
+/// The options that `dev` and `init` share.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct FoundingArgs {
+    /// Names of the members and of their directories, separated by commas (implies --members).
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(value_parser = lists::item::<String>)]
+    pub(crate) names: Vec<String>,
+    /// Application that the ledger runs [default: records, or kv with --format 1].
+    #[arg(long)]
+    application: Option<String>,
+    /// Format of the ledger. Formats 1 and 2 work with older programs, but have no quotas. Format 1
+    /// also has no named clients and no ballots on application operations.
+    #[arg(
+        long,
+        value_name = "VERSION",
+        default_value_t = GENESIS_VERSION,
+        value_parser = clap::value_parser!(u8).range(1..=i64::from(GENESIS_VERSION))
+    )]
+    format: u8,
+}
+
+impl FoundingArgs {
+    /// Returns the validated name of the application, with its newest revision if it has one.
+    pub(crate) fn application(&self) -> Result<String, Failure> {
+        let usual = match self.format {
+            1 => kv::PLUGIN.name,
+            _ => records::PLUGIN.name,
+        };
+        let mut parameters = Parameters {
+            application: plugins::known_application(self.application.as_deref().unwrap_or(usual))?,
+            ..Parameters::default()
+        };
+
+        if self.format >= 3 {
+            parameters.set_application_revision(newest_revision(&parameters.application));
+        }
+        Ok(parameters.application)
+    }
+
+    /// Returns who may submit, given `--clients` (`policy`) and the keys in `--client` (`listed`).
+    pub(crate) fn clients(
+        &self,
+        policy: Option<ClientPolicy>,
+        listed: Clients,
+    ) -> Result<Clients, Failure> {
+        match (policy, listed) {
+            (None, listed) | (Some(ClientPolicy::Open), listed @ Clients::Open) => Ok(listed),
+            (Some(ClientPolicy::Open), Clients::Listed(_)) => Err(Failure::usage(
+                "--clients open admits any key, but --client admits only the given keys",
+                "omit one of them",
+            )),
+            (Some(ClientPolicy::Members), _) if self.format < 3 => Err(Failure::usage(
+                format!(
+                    "--clients members needs format 3, but --format is {}",
+                    self.format
+                ),
+                "omit --format, or list the permitted keys with --client",
+            )),
+            (Some(ClientPolicy::Members), Clients::Open) => Ok(Clients::members()),
+            (Some(ClientPolicy::Members), Clients::Listed(keys)) => {
+                Ok(Clients::Listed([vec![Clients::MEMBERS], keys].concat()))
+            }
+        }
+    }
+
+    /// Returns the number of members: the number of names in `--names`, or else the value of
+    /// `--members` (`given`). Fails if both options are present and disagree.
+    pub(crate) fn members(&self, given: Option<u16>) -> Result<Option<u16>, Failure> {
+        let count = u16::try_from(self.names.len()).unwrap_or(u16::MAX);
+        match given {
+            _ if count == 0 => Ok(given),
+            Some(given) if given != count => Err(Failure::usage(
+                format!("--members is {given}, but --names has {count} names"),
+                "omit --members",
+            )),
+            Some(_) | None => Ok(Some(count)),
+        }
+    }
+
+    /// Returns the ledger format and the member names. Fails if a name is invalid or is used twice.
+    pub(crate) fn founding(&self) -> Result<Founding, Failure> {
+        let wrong = |what: String| {
+            Err(Failure::usage(
+                what,
+                "use for example --names alice,bob,carol,dave",
+            ))
+        };
+
+        if self.names.len() > NAMES_MAX {
+            return wrong(format!("--names can list at most {NAMES_MAX} names"));
+        }
+
+        let mut taken = BTreeSet::new();
+        for name in &self.names {
+            if !is_dir_name(name) {
+                return wrong(format!(
+                    "{name:?} is not a valid member name. A name has 1 to 64 bytes without '/' or \
+                     '#', and it must not be 'everybody', be a public key, start with '.' or \
+                     'observer-', or end with '.json'"
+                ));
+            }
+            if !taken.insert(name.to_ascii_lowercase()) {
+                return wrong(format!(
+                    "two members would be named {name:?}, ignoring case"
+                ));
+            }
+        }
+
+        let mut founding = Founding::default();
+        founding.version = self.format;
+        founding.names.clone_from(&self.names);
+        Ok(founding)
+    }
+
+    /// Fails if `--names` differs from the founders' names in the existing ledger.
+    pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
+        let names: Vec<&str> = founded
+            .founders
+            .iter()
+            .map(|founder| founder.name.as_str())
+            .collect();
+        if self.names.is_empty() || self.names == names {
+            Ok(())
+        } else {
+            Err(Failure::usage(
+                format!(
+                    "--names: this ledger was created with the members {}",
+                    names.join(",")
+                ),
+                "omit --names, or create a new ledger in a different --dir",
+            ))
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Prints the pages of a query as they arrive, as one table, JSON document or CSV file.
+//!
+//! Only the current page is in memory, however long the listing is. If a later page fails, the
+//! output so far stays, a JSON document is left unclosed, and the command exits with an error.
+
+use consortium_sheets::{Fields, HEADINGS, Locale};
+use serde_json::{Map, Value};
+
+use crate::application::records::{Entry, Version};
+use crate::blocks::{Chance, WithChance, time};
+use crate::cli::shared::page_tables;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::{Columns, Output};
+use crate::cli::shell::spreadsheet::Sheet;
+use crate::cli::shell::terminal;
+use crate::client::Page;
+
+/// The output of one query.
+pub(crate) struct Listing {
+    output: Output,
+    form: Form,
+    /// The fields of the JSON document that follow its items.
+    fields: Map<String, Value>,
+}
+
+enum Form {
+    Table(Columns),
+    /// The number of items printed so far, or `None` if their list has not been opened.
+    Json(Option<usize>),
+    Csv(Box<Sheet>),
+}
+
+impl Listing {
+    /// Starts the listing whose first page is `first`, without printing that page yet.
+    pub(crate) fn new(output: Output, locale: Locale, first: &Page, is_certified: bool) -> Self {
+        let mut fields = Map::new();
+        fields.insert("height".into(), first.height.0.into());
+        fields.insert("time".into(), time::write(first.time_us).into());
+        fields.insert("sequence".into(), first.sequence.into());
+        fields.insert("certified".into(), is_certified.into());
+        if let Some(age) = first.stale_for {
+            fields.insert("stale_seconds".into(), age.as_secs().into());
+        }
+
+        let form = if output.is_json() {
+            Form::Json(None)
+        } else if output.is_csv() {
+            Form::Csv(Box::new(Sheet::new(output, locale, &HEADINGS)))
+        } else {
+            Form::Table(Columns::default())
+        };
+
+        Self {
+            output,
+            form,
+            fields,
+        }
+    }
+
+    /// Gives each of `fields` a column, if the listing is CSV.
+    pub(crate) fn spread(&mut self, fields: Fields) {
+        if let Form::Csv(sheet) = &mut self.form {
+            sheet.spread(fields);
+        }
+    }
+
+    /// Prints the items of `page`.
+    pub(crate) fn page(&mut self, page: &Page) -> Result<(), Failure> {
+        let query = &page.query;
+        let answer = &page.answer;
+
+        match &mut self.form {
+            Form::Csv(sheet) => sheet.write(answer.entries.iter().map(csv_row)),
+            Form::Table(columns) => {
+                let text = match page_tables::rows(query, answer) {
+                    Some((headings, rows)) => columns.format(headings, &rows),
+                    None => page_tables::page(query, answer),
+                };
+                if text.is_empty() {
+                    return Ok(());
+                }
+                self.output.lines(&text)
+            }
+            Form::Json(printed) => {
+                let mut fields = answer.to_json(query);
+                let name = fields
+                    .iter()
+                    .find(|(_, value)| value.is_array())
+                    .map(|(name, _)| name.clone());
+
+                let mut text = String::new();
+                if let Some((name, Value::Array(items))) =
+                    name.and_then(|name| fields.remove_entry(&name))
+                {
+                    if printed.is_none() {
+                        text = format!("{{\n  {}: [", Value::from(name));
+                    }
+                    let count = printed.get_or_insert(0);
+                    for item in items {
+                        text += if *count == 0 { "\n    " } else { ",\n    " };
+                        text += &format!("{item:#}").replace('\n', "\n    ");
+                        *count += 1;
+                    }
+                }
+
+                self.fields.remove("next_encoding");
+                self.fields.append(&mut fields);
+                self.output.bytes(terminal::block(&text).as_bytes())
+            }
+        }
+    }
+
+    /// Adds a field to the JSON document.
+    pub(crate) fn add_field(&mut self, name: &str, value: Value) {
+        self.fields.insert(name.into(), value);
+    }
+
+    /// Ends the listing. `chance` is the error probability of finality, if it is probabilistic.
+    pub(crate) fn finish(self, chance: Option<Chance>) -> Result<(), Failure> {
+        let document = WithChance::new(Value::from(self.fields), chance);
+        match (self.form, chance) {
+            (Form::Json(None), _) => self.output.document(&document, |_| String::new()),
+            (Form::Json(Some(count)), _) => {
+                let fields = serde_json::to_string_pretty(&document);
+                let fields = fields.expect("a page should serialize to JSON");
+                let gap = if count == 0 { "" } else { "\n  " };
+                self.output.lines(&format!("{gap}],{}", &fields[1..]))
+            }
+            (Form::Table(_), Some(chance)) => self
+                .output
+                .lines(&format!("finality is {}: {chance}", Chance::FINALITY)),
+            (Form::Table(_), None) | (Form::Csv(_), _) => Ok(()),
+        }
+    }
+}
+
+fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
+    let version = entry.version.as_ref();
+    let cell = |of: fn(&Version) -> String| version.map(of).unwrap_or_default().into_bytes();
+    let is_encrypted = page_tables::is_encrypted(entry);
+    let state = if is_encrypted {
+        "encrypted"
+    } else {
+        entry.state()
+    };
+    let value = version
+        .filter(|version| !version.is_forgotten && !is_encrypted)
+        .and_then(|version| version.value.as_deref());
+
+    vec![
+        entry.key.to_vec(),
+        cell(|version| version.number.to_string()),
+        cell(|version| version.height.to_string()),
+        cell(|version| time::write(version.time_us)),
+        cell(|version| version.signer.clone().unwrap_or_default()),
+        cell(|version| version.client.to_string()),
+        state.into(),
+        value.unwrap_or_default().to_vec(),
+    ]
+}

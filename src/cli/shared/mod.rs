@@ -1,0 +1,24 @@
+//! The options, steps and texts that several commands have in common. These modules build on
+//! `shell`, and import no command.
+
+pub(crate) mod agreements;
+pub(crate) mod closing;
+pub(crate) mod confidential;
+pub(crate) mod document_report;
+pub(crate) mod entry_advice;
+pub(crate) mod entry_reader;
+pub(crate) mod error_probability;
+pub(crate) mod founding;
+pub(crate) mod job;
+pub(crate) mod listing;
+pub(crate) mod membership;
+pub(crate) mod operation_words;
+pub(crate) mod outcome;
+pub(crate) mod page_tables;
+pub(crate) mod quota;
+pub(crate) mod reads;
+pub(crate) mod rejection;
+pub(crate) mod rules;
+pub(crate) mod value;
+pub(crate) mod verification;
+pub(crate) mod writer;

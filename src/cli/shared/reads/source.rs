@@ -1,0 +1,227 @@
+//! Turns the options of a reading command into its source, which is the members or an archive.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use consortium_admin::Cluster;
+use consortium_datadir::member_dir::{genesis_file, has_settings, read_genesis};
+use consortium_offline::Book;
+use tokio::task::block_in_place;
+
+use crate::application::records::Query;
+use crate::blocks::proof::Proof;
+use crate::blocks::{Chance, Genesis, time};
+use crate::cli::args::Common;
+use crate::cli::commands::records::read::Reader;
+use crate::cli::shared::error_probability;
+use crate::cli::shared::reads::archive::Archive;
+use crate::cli::shared::reads::proved;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal;
+use crate::client::Page;
+use crate::client::entries::Entries;
+
+/// The advice for a key or a prefix that no query accepts.
+pub(crate) const KEY_LIMITS: &str =
+    "a key must have 1 to 1024 bytes, and a prefix at most 1024 bytes";
+
+/// The option with which a command reads an archive.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ArchiveOption {
+    /// Read this archive instead of asking the members. Needs --genesis or --dir.
+    // `CONSORTIUM_ARCHIVE` is often set for `verify` and `restore`, and must not make reads stale.
+    #[arg(long, value_name = "URL", env = "CONSORTIUM_READ_ARCHIVE")]
+    pub(crate) archive: Option<String>,
+}
+
+/// The members or the archive that a command reads.
+pub(crate) enum ReadSource {
+    Members(Box<Reader>),
+    /// An archive whose blocks have been executed, with the error probability of its finality.
+    Archive(Arc<consortium_offline::Archive>, Option<Chance>),
+    /// One closed prefix in an archive.
+    Book(Arc<Book>),
+}
+
+impl ReadSource {
+    /// Returns the archive in `from`, or else the members. If `is_certified` is set, the members'
+    /// responses must be verifiable. An archive's always are.
+    pub(crate) async fn find(
+        common: &Common,
+        from: &ArchiveOption,
+        is_certified: bool,
+    ) -> Result<Self, Failure> {
+        Ok(match &from.archive {
+            Some(url) => Archive::at_end(common, url)?.into_source(),
+            None => Self::Members(Box::new(Reader::find(common, is_certified).await?)),
+        })
+    }
+
+    /// Like [`ReadSource::find`], for a command that reads only keys that start with `prefix`. If
+    /// the archive has them as closed books, no block needs to be executed.
+    pub(crate) async fn of_keys(
+        common: &Common,
+        from: &ArchiveOption,
+        is_certified: bool,
+        prefix: &[u8],
+    ) -> Result<Self, Failure> {
+        if let Some(url) = &from.archive {
+            let archive = open_archive(common, url)?;
+            if let Some(book) = block_in_place(|| archive.book_of(prefix))? {
+                note_book(&book);
+                return Ok(Self::Book(book));
+            }
+        }
+
+        Self::find(common, from, is_certified).await
+    }
+
+    /// Returns the genesis file against which the pages are verified.
+    pub(crate) fn genesis(&self) -> Option<&Genesis> {
+        match self {
+            Self::Members(reader) => reader.targets.genesis.as_ref(),
+            Self::Archive(archive, _) => Some(archive.genesis()),
+            Self::Book(book) => Some(&book.genesis),
+        }
+    }
+
+    /// Returns the members, unless this is an archive.
+    pub(crate) fn targets(&self) -> Option<&Targets> {
+        match self {
+            Self::Members(reader) => Some(&reader.targets),
+            Self::Archive(..) | Self::Book(_) => None,
+        }
+    }
+
+    /// Returns the entries of this source, without a reader's key.
+    pub(crate) fn entries(&self) -> Entries {
+        match self {
+            Self::Members(reader) => reader.targets.asks().entries(&reader.rules),
+            Self::Archive(archive, _) => Entries::of_source(archive.clone()),
+            Self::Book(book) => Entries::of_source(book.clone()),
+        }
+    }
+
+    /// Returns the first page of `query` as the ledger stores it, from the newest state.
+    pub(crate) async fn first(&self, query: Query) -> Result<Page, Failure> {
+        encode(&query)?;
+        match self {
+            Self::Members(reader) => reader.first(query).await,
+            Self::Archive(archive, _) => {
+                Ok(block_in_place(|| archive.query(&query)).inspect(note_future)?)
+            }
+            Self::Book(book) => Ok(block_in_place(|| book.query(&query))?),
+        }
+    }
+
+    /// Returns the page after `page`, from the same state.
+    pub(crate) async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
+        if let Self::Members(reader) = self {
+            let next = reader.targets.asks().next_page(page, &reader.rules).await;
+            return next.map_err(|error| proved::failure(&reader.targets, &error));
+        }
+
+        match page.query.after(&page.answer) {
+            Some(query) => self.first(query).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Says so if the first `page` of an answer may be out of date, or is about the future.
+    pub(crate) fn note_state(&self, page: &Page) {
+        if let Some(targets) = self.targets() {
+            proved::note_stale(targets, page.height, page.stale_for);
+        }
+        if !matches!(self, Self::Book(_)) {
+            note_future(page);
+        }
+    }
+
+    /// Returns the error probability of finality, if it is probabilistic.
+    pub(crate) async fn chance(&self) -> Option<Chance> {
+        match self {
+            Self::Members(reader) => error_probability::current(&reader.targets).await,
+            Self::Archive(_, chance) => *chance,
+            Self::Book(book) => {
+                let members = Proof::State(book.anchor.clone()).members_count(&book.genesis);
+                error_probability::for_members(&book.genesis, members).ok()?
+            }
+        }
+    }
+
+    /// Writes `proof` to `path`.
+    pub(crate) async fn write_proof(&self, path: &Path, proof: &Proof) -> Result<(), Failure> {
+        let mut proof = proof.clone();
+        if let Some(targets) = self.targets() {
+            targets.complete(&mut proof).await?;
+        }
+        error_probability::write_proof_of(path, &proof, self.genesis())
+    }
+}
+
+/// Opens the archive at `url`, without reading any of it.
+pub(crate) fn open_archive(
+    common: &Common,
+    url: &str,
+) -> Result<consortium_offline::Archive, Failure> {
+    let file = genesis_for_archive(common)?;
+    let genesis = read_genesis(&file)?;
+    Ok(block_in_place(|| {
+        consortium_offline::Archive::open(url, genesis, &file)
+    })?)
+}
+
+/// Returns the genesis file against which an archive is read. It is the one that the command would
+/// use with the members, because the archive's own copy cannot be trusted.
+pub(crate) fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
+    if let Some(file) = &common.genesis {
+        return Ok(file.clone());
+    }
+
+    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let beside = dir.join("genesis.json");
+    match Cluster::read(dir)? {
+        Some(cluster) if cluster.genesis.exists() => Ok(cluster.genesis),
+        // The path in `cluster.json` is stale if the directory was moved.
+        Some(_) => Ok(beside),
+        None if has_settings(dir) => Ok(genesis_file(dir)?),
+        None if common.dir.is_some() && beside.exists() => Ok(beside),
+        None => Err(Failure::usage(
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust, or --dir \
+             with the directory of one of its members",
+        )),
+    }
+}
+
+fn note_book(book: &Book) {
+    let header = &book.anchor.header;
+    let prefix = terminal::bytes(&book.closing.prefix);
+    let height = header.height;
+    let time = time::write(header.timestamp_us);
+    say(format!(
+        "note: these are the closed books of {prefix}, certified in block {height} ({time})"
+    ));
+}
+
+/// Encodes `query`, or fails if the user's key or prefix is too long.
+pub(crate) fn encode(query: &Query) -> Result<Vec<u8>, Failure> {
+    query
+        .to_bytes()
+        .map_err(|why| Failure::usage(why, KEY_LIMITS))
+}
+
+/// Prints a note if the query of `page` asks about a time after the state that was read.
+pub(crate) fn note_future(page: &Page) {
+    if page.query.looks_beyond(page.time_us) {
+        let height = page.height;
+        let time = time::write(page.time_us);
+        say(format!(
+            "note: the requested point in history is after the newest block, so this shows the \
+             state at block {height} ({time})"
+        ));
+    }
+}

@@ -1,0 +1,157 @@
+//! Gives advice for a transaction that was recorded but rejected.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use consortium_datadir::shell_quoting::word;
+use consortium_procedures::rejection::{self, Denial, Rejection};
+
+use crate::api::{Outcome, Submitted};
+use crate::application::records::{Code, Space};
+use crate::application::{code_name, kv};
+use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{NextStep, next, on_ledger};
+use crate::cli::shell::terminal;
+use crate::client::Client;
+use crate::crypto::PublicKey;
+use crate::membership::register::LimitRefusal;
+
+/// How to choose another signer.
+const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
+
+/// Returns an error if the submitted transaction executed but was rejected.
+pub(crate) async fn judge(
+    client: &Client,
+    operation: &[u8],
+    submitted: &Submitted,
+) -> Result<(), Failure> {
+    Ok(rejection::judge(client, operation, submitted).await?)
+}
+
+/// Adds the key at which a transaction was rejected to `failure`, if that key is known.
+pub(crate) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
+    if let Some(key) = key {
+        let shown = str::from_utf8(&key).map_or_else(|_| terminal::bytes(&key), terminal::quoted);
+        failure.what += &format!(", at the key {shown}");
+    }
+    failure
+}
+
+/// Explains the unsuccessful `outcome` of an `operation` that `client` submitted.
+pub(crate) async fn rejection(client: &Client, operation: &[u8], outcome: &Outcome) -> Failure {
+    Rejection::of(client, operation, outcome).await.into()
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Self {
+        at_key(explain(&rejection), rejection.key)
+    }
+}
+
+fn explain(rejection: &Rejection) -> Failure {
+    let outcome = &rejection.outcome;
+    let result = describe(Kind::of(&rejection.operation), outcome);
+    let what = format!("the transaction was recorded but changed nothing: {result}");
+
+    if code_name(outcome.code) == Some(kv::Code::Full.name()) {
+        return Failure::refused(
+            what,
+            next![
+                "see who uses the room with ",
+                on_ledger("quota"),
+                ". Deleted keys free their room only in a space with --keep-for"
+            ],
+        );
+    }
+    if outcome.code == LimitRefusal::Limited.code() {
+        let next = next![
+            "sign with another key, or see its limit with ",
+            on_ledger("client list")
+        ];
+        return Failure::refused(what, next);
+    }
+
+    let Some(code) = rejection.code() else {
+        return Failure::refused(what, "");
+    };
+    let denial = rejection.denial.as_deref();
+    if matches!(denial, Some(Denial::Revoked)) {
+        return Failure::refused(
+            format!("{what}. This key was revoked"),
+            "sign with the key that replaced it, or ask your member's operator for a new one",
+        );
+    }
+
+    let spaces = || on_ledger("space show");
+    let next = match code {
+        // These reasons contain their own advice.
+        Code::Reserved => "".into(),
+        Code::Costly => "see the limits on work in docs/operate/quotas.md".into(),
+        Code::Denied => match denial {
+            Some(Denial::NotWriter { signer, space }) => denied(signer, space.as_deref()),
+            _ => next![
+                format!("sign {SIGN}; "),
+                spaces(),
+                " lists the owner of each space",
+            ],
+        },
+        Code::NeedsVote => "repeat the command with --vote to ask the members to vote on this \
+             change"
+            .into(),
+        Code::Occupied => next![
+            "choose a prefix that has no entries and overlaps none of the spaces in ",
+            spaces(),
+            ". From format 3, the option --evict removes the entries of keys without a name. \
+             Before that, a forgettable space can be removed only if nothing was written to it",
+        ],
+        Code::BadRules => next![
+            "check the names with ",
+            on_ledger("client list"),
+            " and the current writers with ",
+            spaces(),
+        ],
+        Code::StaleEpoch => next![
+            "repeat the command. If a reader has lost its name, the owner must first run \
+             `consortium client accept` or ",
+            on_ledger("space repair"),
+        ],
+        Code::Confidential => {
+            next!["see who may read with ", on_ledger("space readers PREFIX")]
+        }
+        Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
+        Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
+        Code::Rule => next!["see the rules with ", on_ledger("space show PREFIX")],
+        Code::Closed => next!["see the closed prefixes with ", spaces()],
+        Code::Unmet => "read the keys in the conditions again, then retry".into(),
+        Code::NoSpace | Code::Forgettable | _ => next!["list the spaces with ", spaces()],
+    };
+    Failure::refused(what, next)
+}
+
+fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
+    let Some(space) = space else {
+        return next!["see who may write with ", on_ledger("space show")];
+    };
+
+    let writers: Vec<String> = space
+        .rules
+        .writers
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let prefix = str::from_utf8(&space.prefix).ok();
+    let prefix = match prefix.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
+        Some(text) => word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(&space.prefix)),
+    };
+
+    next![
+        format!(
+            "only {} may write to this space. Sign as a writer {SIGN}, or ask its owner {} to run ",
+            writers.join(", "),
+            space.owner
+        ),
+        on_ledger(format!("space change {prefix} --add-writers {signer}")),
+    ]
+}

@@ -1,0 +1,133 @@
+//! Warns about rules that compile, but probably do not protect what their author thinks they do.
+//!
+//! The ledger accepts such rules, because it cannot know what is intended, and because the spaces
+//! that they read can change later.
+
+use consortium_confidential::PRIVATE;
+use consortium_rules::{Read, Revision, RuleSet};
+
+use crate::application::records::{self, Who};
+use crate::cli::shell::output::say;
+use crate::cli::shell::terminal;
+
+/// A space that exists or is about to be created: its prefix and its access rules.
+#[derive(Clone, Copy)]
+pub(crate) struct Access<'a> {
+    pub(crate) prefix: &'a [u8],
+    pub(crate) rules: &'a records::Rules,
+}
+
+impl Access<'_> {
+    pub(crate) fn hides_values(&self) -> bool {
+        self.rules.is_forgettable || self.prefix.starts_with(PRIVATE.as_bytes())
+    }
+}
+
+/// Prints the warnings that need no ledger. `is_hidden` says whether the values are hidden.
+pub(crate) fn offline(rules: &RuleSet, is_hidden: bool) {
+    of_divisions(rules);
+    if is_hidden {
+        of_hidden_values(rules);
+    }
+
+    // With any prefix for the rules' own space, only reads that can reach any key have none.
+    for read in rules
+        .reads(b"/")
+        .iter()
+        .filter(|read| read.prefix.is_empty())
+    {
+        of_read(rules, read, None).into_iter().for_each(say);
+    }
+}
+
+/// Prints a warning for each rule that would silently drop the cents of an amount such as `13.00`.
+/// The first revision fails on such a number instead.
+pub(crate) fn of_divisions(rules: &RuleSet) {
+    if rules.revision() < Revision::Second {
+        return;
+    }
+
+    for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
+        say(format!(
+            "warning: rule \"{}\" divides a value, which drops the remainder even for 13.00 / 2, \
+             and fails for 12.50. Multiply instead, or write int(x) / 2 if you mean that",
+            rule.message()
+        ));
+    }
+}
+
+/// Prints a warning for each rule that cannot work in a space whose values are hidden.
+pub(crate) fn of_hidden_values(rules: &RuleSet) {
+    for rule in rules.rules().iter().filter(|rule| rule.uses_contents()) {
+        say(format!(
+            "warning: rule \"{}\" uses the contents of old or new, which members cannot read in a \
+             confidential or forgettable space. It can only compare them with null",
+            rule.message()
+        ));
+    }
+}
+
+/// Returns the warning about a `read` of one of `rules`. `space` is the space that contains all the
+/// keys that it can reach, if there is one.
+pub(crate) fn of_read(rules: &RuleSet, read: &Read, space: Option<Access<'_>>) -> Option<String> {
+    let prefix = terminal::bytes(&read.prefix);
+    let keys = if read.is_exact {
+        format!("the key {prefix}")
+    } else {
+        format!("keys that begin with {prefix}")
+    };
+
+    let danger = "Anyone who writes there can change what the rule concludes";
+    let why = match space {
+        None if read.prefix.is_empty() => format!(
+            "any key, including those that anyone can write. {danger}, so begin the key with the \
+             prefix of a space, as in get(\"orders/\" + new.order)"
+        ),
+        None => {
+            format!("{keys}, which no single space protects. {danger}, so create a space first")
+        }
+        Some(space) if space.rules.writers.contains(&Who::Everybody) => {
+            format!("{keys}, which everybody may write. {danger}, so limit that space's writers")
+        }
+        Some(space) if space.hides_values() && read.uses_contents => {
+            format!("{keys}, whose values members cannot read. It can only compare them with null")
+        }
+        Some(_) => return None,
+    };
+
+    let message = rules.rules()[read.rule].message();
+    Some(format!("warning: rule \"{message}\" reads {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_safe_only_in_one_space_with_known_writers() {
+        let access = |writer: &str, is_forgettable| records::Rules {
+            writers: [writer.parse().expect("a name")].into(),
+            is_forgettable,
+            ..records::Rules::default()
+        };
+        let (open, closed) = (access("everybody", false), access("bob", false));
+        let hidden = access("bob", true);
+        for (source, space, expected) in [
+            ("get(new.order) != null", None, Some("reads any key")),
+            ("get('o/1') != null", None, Some("the key o/1, which no")),
+            ("get('o/' + key) == 1", Some(&open), Some("everybody may")),
+            ("get('o/' + key) == 1", Some(&hidden), Some("cannot read")),
+            ("get('o/' + key) == null", Some(&hidden), None),
+            ("get('o/' + key) == 1", Some(&closed), None),
+        ] {
+            let mut set = RuleSet::default();
+            set.add("a", source).expect("a valid rule");
+            let prefix = b"o/";
+            let space = space.map(|rules| Access { prefix, rules });
+            let warning = of_read(&set, &set.reads(b"i/")[0], space);
+            assert_eq!(warning.is_some(), expected.is_some(), "{source}");
+            let warning = warning.unwrap_or_default();
+            assert!(warning.contains(expected.unwrap_or_default()), "{warning}");
+        }
+    }
+}

@@ -1,0 +1,426 @@
+//! The commands `get`, `block` and `tail`.
+//!
+//! If a genesis file is available, the commands verify everything that they print against it.
+//! Otherwise `get` compares the responses of several members. It also compares responses if this
+//! program cannot verify state proofs for the ledger's application. With `--archive`, the commands
+//! read an archive instead of asking the members.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use serde::Serialize;
+use tokio::task::block_in_place;
+
+use crate::api::{CLOSED_CODE, DetailedBlock, DetailedTransaction, Encoding, Value};
+use crate::application::records::{Moment, Query};
+use crate::application::{QueryError, Registry};
+use crate::blocks::{Chance, Genesis, WithChance};
+use crate::cli::args::{BlockArgs, Command, Common};
+use crate::cli::commands::records::{self, RecordsCommand, read};
+use crate::cli::shared::entry_reader::{self, ReadAs};
+use crate::cli::shared::error_probability;
+use crate::cli::shared::outcome::describe_ordered;
+use crate::cli::shared::reads::agreed::agreed;
+use crate::cli::shared::reads::proved::{self, Progress};
+use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::output::{Output, or_dash, pairs, say, short, table};
+use crate::cli::shell::target::Targets;
+use crate::client::entries::StoredForm;
+use crate::client::{Api, AskError, Shown, check_proof};
+use crate::committee::Sizes;
+use crate::crypto::Digest;
+
+/// The result of a `get` that received a valid response.
+pub(crate) enum Lookup {
+    /// The value was printed.
+    Found,
+    /// The key has no value. Contains the error to show to the user.
+    Absent(Failure),
+}
+
+/// A value as `get` prints it in JSON.
+#[derive(Serialize)]
+pub(crate) struct Printed {
+    #[serde(flatten)]
+    pub(crate) value: Value,
+    /// The age of the value's block, if the value may be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stale_seconds: Option<u64>,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct GetArgs {
+    /// The key to read.
+    pub(crate) key: String,
+    /// Read KEY as hexadecimal.
+    #[arg(long)]
+    pub(crate) hex: bool,
+    /// Read the value as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    pub(crate) at: Option<Moment>,
+    /// Fail if no genesis file is available. Values are always verified when there is one.
+    #[arg(long)]
+    pub(crate) certified: bool,
+    /// Write a proof that can be verified offline to FILE (implies --certified).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) proof: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) source: ArchiveOption,
+    #[command(flatten)]
+    pub(crate) reader: ReadAs,
+}
+
+impl GetArgs {
+    fn needs_proof(&self) -> bool {
+        self.certified || self.proof.is_some()
+    }
+}
+
+/// Fails if `--output` selects a format that `command` cannot write.
+pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Failure> {
+    let writes_csv = matches!(
+        command,
+        Command::Tail(_)
+            | Command::Records(RecordsCommand::List { .. } | RecordsCommand::History { .. })
+    );
+    if Output::new(common).is_csv() && !writes_csv {
+        let what = "only the commands 'list', 'history' and 'tail' can write CSV";
+        return Err(Failure::usage(what, "use -o table or -o json"));
+    }
+    Ok(())
+}
+
+pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    match look_up(common, args).await? {
+        Lookup::Found => Ok(()),
+        Lookup::Absent(failure) => Err(failure),
+    }
+}
+
+/// Prints the value of a key, if it has one.
+pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, Failure> {
+    if let Some(at) = args.at {
+        return read::get_at(common, args, at).await;
+    }
+    let output = Output::new(common);
+    let key = &records::key_of(&args.key, args.hex)?;
+
+    let (printed, chance) = match (
+        entry_reader::get(common, key, args).await?,
+        &args.source.archive,
+    ) {
+        (Some(decrypted), _) => decrypted,
+        (None, Some(_)) => of_archive(common, key, args).await?,
+        (None, None) => of_members(common, key, args).await?,
+    };
+
+    let value = &printed.value;
+    if output.is_json() {
+        output.document(&WithChance::new(&printed, chance), |_| String::new())?;
+    } else if let Some(text) = &value.value {
+        output.value(&value.encoding.read(text).unwrap_or_default())?;
+    }
+
+    if value.value.is_some() {
+        return Ok(Lookup::Found);
+    }
+    let how = if args.needs_proof() {
+        "proved absent"
+    } else {
+        "absent"
+    };
+    Ok(Lookup::Absent(Failure::refused(
+        format!("'{}' is {how} at height {}", args.key, value.height),
+        next![
+            "check the spelling, or write the key with ",
+            on_ledger("submit put KEY VALUE")
+        ],
+    )))
+}
+
+/// Reads `key` from the members. Also returns the error probability of finality for JSON output.
+async fn of_members(
+    common: &Common,
+    key: &Bytes,
+    args: &GetArgs,
+) -> Result<(Printed, Option<Chance>), Failure> {
+    let targets = Targets::find(common)?;
+    let mut printed = if args.needs_proof() {
+        let genesis = targets.need_genesis()?;
+        let progress = Progress::ask(&targets).await?;
+        certified(&targets, &progress, genesis, key, args).await?
+    } else {
+        plain(&targets, key, args).await?
+    };
+
+    // The members are asked about the spaces only if the value may stand for another one.
+    let value = &mut printed.value;
+    let stored = value
+        .value
+        .as_deref()
+        .and_then(|text| value.encoding.read(text));
+    if let Some(stored) = stored.filter(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
+        let source = ReadSource::find(common, &args.source, false).await?;
+        let reader = args.reader.of(common, &source, key).await?;
+        let opened = reader.open(key, stored.into(), value.height).await?;
+
+        let (text, encoding) = Encoding::write(&opened);
+        value.value = Some(text);
+        value.encoding = encoding;
+    }
+
+    if Output::new(common).is_json() {
+        return Ok((printed, error_probability::current(&targets).await));
+    }
+    Ok((printed, None))
+}
+
+/// Like [`of_members`], for an archive.
+async fn of_archive(
+    common: &Common,
+    key: &Bytes,
+    args: &GetArgs,
+) -> Result<(Printed, Option<Chance>), Failure> {
+    let source = ReadSource::of_keys(common, &args.source, true, key).await?;
+    let mut in_map = None;
+    if let ReadSource::Archive(archive, _) = &source {
+        in_map = block_in_place(|| archive.prove_value(key))?;
+    }
+
+    let (proof, mut value) = match (in_map, source.genesis()) {
+        (Some(proof), Some(genesis)) => {
+            let Shown::State { value, .. } = check_proof(&proof, genesis)? else {
+                unreachable!("the proof of a value must show a state");
+            };
+            (proof, value)
+        }
+        (None, _) | (_, None) => {
+            let mut page = source.first(Query::Get(key.clone(), None)).await?;
+            let entry = page.answer.entries.pop();
+            (page.proof, entry.and_then(|entry| entry.version?.value))
+        }
+    };
+
+    let height = proof.header().height;
+    let state_root = proof.header().state;
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &proof).await?;
+    }
+    if let Some(stored) = value.take_if(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
+        let reader = args.reader.of(common, &source, key).await?;
+        value = Some(reader.open(key, stored, height).await?);
+    }
+
+    let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
+    let value = Value {
+        key: Encoding::write(key).0,
+        value,
+        encoding: encoding.unwrap_or_default(),
+        height,
+        state_root,
+        certified: true,
+        proof: None,
+    };
+    let printed = Printed {
+        value,
+        stale_seconds: None,
+    };
+    Ok((printed, source.chance().await))
+}
+
+/// Reads `key` with a proof if that is possible.
+async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed, Failure> {
+    let ask = async |api: Api, limit| api.value(key, false, limit).await;
+    if let Some(genesis) = targets
+        .genesis
+        .as_ref()
+        .filter(|genesis| is_provable(genesis))
+    {
+        if targets.members.len() == 1 {
+            // We have only one member to ask. If it is still catching up, it would return a valid
+            // proof of an old state. To detect that, first send a read that asks for no proof,
+            // because a member rejects such reads while it catches up.
+            targets.first(ask).await?;
+        }
+
+        let progress = Progress::ask(targets).await?;
+        if !progress.is_at_genesis {
+            let mut printed = certified(targets, &progress, genesis, key, args).await?;
+            printed.value.key = Encoding::write(key).0;
+            return Ok(printed);
+        }
+
+        // The ledger has no blocks yet, so every key is absent. Do not ask for a proof of that,
+        // because the member would have to create a block for it.
+        if let Ok(value @ Value { value: None, .. }) = targets.first(ask).await {
+            return Ok(unproved(key, value));
+        }
+        return certified(targets, &progress, genesis, key, args).await;
+    }
+
+    let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
+    let value = agreed(targets, ask, |value| value.height, is_same).await?;
+    Ok(unproved(key, value))
+}
+
+fn unproved(key: &[u8], value: Value) -> Printed {
+    let value = Value {
+        key: Encoding::write(key).0,
+        certified: false,
+        proof: None,
+        ..value
+    };
+    Printed {
+        value,
+        stale_seconds: None,
+    }
+}
+
+/// Returns whether this program includes the ledger's application and that application supports
+/// proofs of its state.
+fn is_provable(genesis: &Genesis) -> bool {
+    let plugin = Registry::standard()
+        .and_then(|registry| registry.get(genesis.parameters.application_name()));
+    plugin.is_ok_and(|plugin| {
+        (plugin.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified)
+    })
+}
+
+async fn certified(
+    targets: &Targets,
+    progress: &Progress,
+    genesis: &Genesis,
+    key: &[u8],
+    args: &GetArgs,
+) -> Result<Printed, Failure> {
+    let trust = targets.trust()?;
+    let read = async || targets.asks().certified_by(key, trust).await;
+    let mut found = progress.try_read(read).await;
+
+    // A token that may read only a prefix gets no proof that a key is absent.
+    if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {
+        let faults = Sizes::of(genesis.founders.len().max(1)).f;
+        let absence = targets.asks().agreed_absence(key, faults, progress.height);
+        match absence
+            .await
+            .map_err(|error| proved::failure(targets, &error))?
+        {
+            Some(absent) => {
+                say("note: the members agree that the key is absent, but this token gets no proof");
+                return Ok(unproved(key, absent));
+            }
+            None => found = progress.try_read(read).await,
+        }
+    }
+    if matches!(&found, Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE)
+        && !args.needs_proof()
+        && let asks = targets.asks()
+        && let Some(value) = asks.agreed_closed_value(key, trust, progress.height).await
+    {
+        say("note: enough members agree on this closed key, but this token gets no proof");
+        return Ok(unproved(key, value));
+    }
+    let found = found.map_err(|error| proved::failure(targets, &error))?;
+
+    proved::note_stale(targets, found.height, found.stale_for);
+    if let Some(path) = &args.proof {
+        error_probability::write_proof(path, &found.proof, targets).await?;
+    }
+
+    let written = found.value.map(|bytes| Encoding::write(&bytes));
+    let (value, encoding) = written.unzip();
+    let value = Value {
+        key: args.key.clone(),
+        value,
+        encoding: encoding.unwrap_or_default(),
+        height: found.height,
+        state_root: Some(found.state_root),
+        certified: true,
+        proof: None,
+    };
+    Ok(Printed {
+        value,
+        stale_seconds: found.stale_for.as_ref().map(Duration::as_secs),
+    })
+}
+
+pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failure> {
+    let targets = Targets::find(common)?;
+    let block = if targets.genesis.is_some() {
+        let block = targets
+            .asks()
+            .verified_block(args.height, targets.trust()?)
+            .await;
+        match block {
+            Ok(checked) => {
+                if !checked.is_verified {
+                    say(
+                        "note: this block is not fully verified: proofs cover only its header \
+                         and its executed transactions. Too few other members confirmed the \
+                         block's remaining contents",
+                    );
+                }
+                checked.block
+            }
+            Err(error) => {
+                // First check whether the members serve a different ledger, because that error
+                // would be more helpful than a failed verification.
+                Progress::ask(&targets).await?;
+                return Err(proved::failure(&targets, &error));
+            }
+        }
+    } else {
+        let ask = async |api: Api, limit| api.whole_block(args.height, limit).await;
+        targets.first(ask).await?
+    };
+
+    let chance = error_probability::current(&targets).await;
+    error_probability::print(common, &block, chance, || block_table(&block))
+}
+
+fn block_table(block: &DetailedBlock) -> String {
+    let header = &block.header;
+    let kind = serde_json::to_value(block.kind).unwrap_or_default();
+    let signers: Vec<String> = block.signers.iter().map(short).collect();
+    let head = pairs(&[
+        ("height", header.height.to_string()),
+        ("time", block.time.clone()),
+        ("kind", kind.as_str().unwrap_or_default().to_owned()),
+        ("digest", block.digest.to_string()),
+        ("previous", header.previous.to_string()),
+        ("view", header.view.to_string()),
+        ("body", header.body.to_string()),
+        (
+            "receipts",
+            format!("{} {}", header.receipts.size, header.receipts.root),
+        ),
+        ("state", or_dash(header.state)),
+        ("timestamp_us", header.timestamp_us.to_string()),
+        ("signers", signers.join(" ")),
+        ("transactions", block.transactions_count.to_string()),
+    ]);
+
+    let row = |detailed: &DetailedTransaction| {
+        let transaction = &detailed.transaction;
+        let [operation, result] =
+            describe_ordered(&transaction.operation, transaction.result.as_ref());
+        vec![
+            short(transaction.client),
+            or_dash(detailed.signer.as_ref()),
+            transaction.sequence.to_string(),
+            operation,
+            result,
+        ]
+    };
+    let rows: Vec<Vec<String>> = block.transactions.iter().map(row).collect();
+
+    if rows.is_empty() {
+        return head;
+    }
+    let heads = ["client", "signer", "sequence", "operation", "result"];
+    format!("{head}\n\n{}", table(&heads, &rows))
+}

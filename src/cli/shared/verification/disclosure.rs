@@ -1,0 +1,85 @@
+//! Checks the disclosure of a confidential value, and says what it proves.
+
+use std::path::Path;
+
+use crate::api::Encoding;
+use crate::application::records::Query;
+use crate::blocks::{Genesis, time};
+use crate::cli::commands::verify::{Found, Report};
+use crate::cli::shared::verification::document::ProvedValue;
+use crate::cli::shared::verification::proof::ProofReport;
+use crate::cli::shared::verification::statement;
+use crate::client::confidential::{Disclosed, DisclosureFile};
+use crate::client::{ClientError, ProofFile, Proved};
+
+const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
+    signer's claim. Another entry may claim the same name, even in a write-once space.";
+
+/// Fills `report` from the disclosure `file`, which was read from `path`.
+pub(crate) fn check(
+    report: &mut Report,
+    path: &Path,
+    file: Result<ProofFile, ClientError>,
+    genesis: &Genesis,
+) {
+    if let Err(error) = file.and_then(|file| fill(report, &file, genesis)) {
+        let next = "do not trust this file; check that --genesis belongs to its ledger, and ask \
+                    the sender for an unmodified disclosure";
+        report.faults.push(Found {
+            file: path.display().to_string(),
+            height: None,
+            what: error.to_string(),
+            next: next.into(),
+        });
+    }
+}
+
+fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), ClientError> {
+    let rules = file.rules();
+    let Disclosed {
+        key,
+        is_name_claimed,
+        value,
+        version,
+        page,
+        ..
+    } = DisclosureFile::from_json(file.short_text())?.verify(rules)?;
+    report.members = Some(page.proof.members_count(genesis));
+    report.fill(file, &page.proof, rules.check_proof(&page.proof)?, genesis);
+
+    // State the proved version as if its key and value had never been encrypted.
+    let mut answer = page.answer.clone();
+    for entry in &mut answer.entries {
+        entry.key = key.clone();
+        if let Some(version) = &mut entry.version {
+            version.value = Some(value.clone());
+        }
+    }
+
+    let query = Query::Provenance {
+        key: key.clone(),
+        version: Some(version.number),
+    };
+    let (sentence, table) = statement::page(&query, &answer, page.header());
+    let caveat = if is_name_claimed { CLAIMED_NAME } else { "" };
+    report.statement =
+        Some(sentence + " The value is confidential, and a reader has disclosed it." + caveat);
+    report.values = vec![ProvedValue::new(&key, &value, Some(version.number))];
+
+    let (key, key_encoding) = Encoding::write(&key);
+    let (value, encoding) = Encoding::write(&value);
+    report.proof = Some(ProofReport::Disclosure {
+        key,
+        key_encoding,
+        name_claimed: is_name_claimed,
+        value,
+        encoding,
+        version: version.number,
+        height: version.height,
+        time: time::write(version.time_us),
+        client: version.client.to_string(),
+        signer: version.signer,
+        table,
+    });
+    Ok(())
+}

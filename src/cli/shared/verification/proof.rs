@@ -1,0 +1,362 @@
+//! Reads and checks a proof file, and reports the facts that it proves.
+
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::path::Path;
+
+use serde::Serialize;
+
+use crate::api::{Encoding, Outcome};
+use crate::application::records::check_answer;
+use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
+use crate::blocks::{Genesis, saved_text, time};
+use crate::cli::commands::verify::{Found, Report};
+use crate::cli::shared::operation_words::Explainer;
+use crate::cli::shared::outcome::describe_ordered;
+use crate::cli::shared::page_tables;
+use crate::cli::shared::verification::document::ProvedValue;
+use crate::cli::shared::verification::{attachment, disclosure, statement};
+use crate::cli::shell::documents::{self, Document, kind_of};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::terminal;
+use crate::client::confidential::{DisclosureFile, is_private};
+use crate::client::{ProofFile, Shown, check_proof};
+use crate::committee::Height;
+use crate::crypto::Digest;
+
+/// The facts that a proof file proves.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProofReport {
+    Transaction {
+        client: String,
+        /// The signer's name, if the signer is a founder. A proof cannot establish the names of
+        /// other keys.
+        signer: Option<String>,
+        #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
+        sequence: u64,
+        height: Height,
+        /// The time of the transaction's block. It is `None` if the proof contains only the header
+        /// of a later block, because the exact time is then unknown.
+        time: Option<String>,
+        ledger_sequence: u64,
+        /// The encoded operation, in hex.
+        operation: String,
+        /// The operation in its JSON form.
+        decoded: serde_json::Value,
+        result: Outcome,
+        #[serde(skip)]
+        keys: Vec<(&'static str, String)>,
+    },
+    State {
+        key: String,
+        key_encoding: Encoding,
+        value: Option<String>,
+        encoding: Encoding,
+        state_root: Digest,
+    },
+    Page {
+        query: String,
+        #[serde(flatten)]
+        page: serde_json::Map<String, serde_json::Value>,
+        #[serde(skip)]
+        table: String,
+    },
+    Disclosure {
+        key: String,
+        key_encoding: Encoding,
+        /// Whether the key's name is hidden, and therefore only its signer's claim.
+        name_claimed: bool,
+        value: String,
+        encoding: Encoding,
+        version: u64,
+        height: u64,
+        time: String,
+        client: String,
+        signer: Option<String>,
+        #[serde(skip)]
+        table: String,
+    },
+}
+
+pub(crate) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
+    // The start of the file is kept, so that an invalid one can be diagnosed.
+    let mut bytes = Vec::new();
+    let opened = File::open(path).map(BufReader::new).and_then(|mut file| {
+        let attachment = attachment::detach(&mut file, &mut bytes)?;
+        let most = PROOF_BYTES_MAX as u64 + 1;
+        file.by_ref().take(most).read_to_end(&mut bytes)?;
+        Ok((attachment, file))
+    });
+    let (attachment, rest) = opened.map_err(|error| Failure::file(path, &error))?;
+
+    let mut report = check(path, &bytes, rest, genesis);
+    if let Some(attachment) = attachment
+        && report.ok
+    {
+        report.open_attachment(path.display().to_string(), &attachment);
+    }
+    Ok(report)
+}
+
+/// Checks the file at `path`, which consists of `bytes` and `rest`.
+fn check(path: &Path, bytes: &[u8], rest: BufReader<File>, genesis: &Genesis) -> Report {
+    let file = ProofFile::read(bytes.chain(rest), genesis);
+    let mut report = Report {
+        finality: "certificate".into(),
+        ..Report::default()
+    };
+
+    let is_disclosure = match &file {
+        Ok(file) => DisclosureFile::is_named_in(file.short_text()),
+        Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(bytes)),
+    };
+    if is_disclosure {
+        disclosure::check(&mut report, path, file, genesis);
+        report.note_predecessor(genesis);
+        return report;
+    }
+
+    match file.and_then(|file| Ok((file.check()?, file))) {
+        Ok(((proof, shown), file)) => {
+            report.members = Some(proof.members_count(genesis));
+            report.fill(&file, &proof, shown, genesis);
+            report.note_predecessor(genesis);
+        }
+        Err(error) => {
+            let (what, next) = diagnose_proof(bytes, genesis, error.to_string());
+            report.faults.push(Found {
+                file: path.display().to_string(),
+                height: None,
+                what,
+                next: next.into(),
+            });
+        }
+    }
+    report
+}
+
+pub(crate) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
+const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
+                          not save it from an editor";
+
+/// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
+/// causes: an editor rewrote the file, it is another kind of file, or it belongs to another ledger.
+/// In any other case the reason is the original error, `what`.
+fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
+    let text = saved_text(bytes);
+    let text = match &text {
+        Ok(text) => text,
+        Err(error) => return (error.to_string(), AS_WRITTEN),
+    };
+    let Ok(proof) = serde_json::from_str::<Proof>(text) else {
+        let next = match kind_of(text) {
+            Some(Document::Proof) | None => DISTRUST,
+            Some(_) => "create a proof with the --proof option of 'submit' or 'get'",
+        };
+        return (documents::explain(Document::Proof, text, what), next);
+    };
+
+    let header = proof.header();
+    if header.chain != genesis.chain() {
+        let of = header.chain;
+        let ours = genesis.chain();
+        let what = format!(
+            "this is a proof of another ledger (chain {of}), but --genesis is for chain {ours}"
+        );
+        return (what, "verify it with the genesis file of its own ledger");
+    }
+
+    let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
+    if is_as_written || check_proof(&proof, genesis).is_err() {
+        return (what, DISTRUST);
+    }
+    let what = "another program rewrote the file: its content is valid, but its white space, line \
+                ends, encoding or field order changed";
+    (what.into(), AS_WRITTEN)
+}
+
+impl Report {
+    /// Adds to the statement that a successor ledger did not itself certify who wrote what it
+    /// inherited.
+    fn note_predecessor(&mut self, genesis: &Genesis) {
+        let has_signers = matches!(
+            self.proof,
+            Some(ProofReport::Page { .. } | ProofReport::Disclosure { .. })
+        );
+        if let Some(statement) = &mut self.statement
+            && has_signers
+            && genesis.successor_of.is_some()
+        {
+            *statement += " This ledger continues an earlier one. What it inherited has that \
+                           ledger's block numbers and names, and is as its founders recorded it.";
+        }
+    }
+
+    pub(crate) fn fill(
+        &mut self,
+        file: &ProofFile,
+        proof: &Proof,
+        shown: Shown,
+        genesis: &Genesis,
+    ) {
+        let (header, certificate, steps) = match proof {
+            Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
+            Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
+        };
+
+        self.ok = true;
+        self.height = header.height;
+        self.digest = header.digest();
+        self.time = Some(time::write(header.timestamp_us));
+        self.blocks = 1;
+        self.views = header.view.0 + 1;
+        self.signatures = certificate.signatures.len() as u64 + file.signatures();
+
+        let is_map_absence = consortium_client::is_map_absence(proof, &shown, genesis);
+        self.proof = Some(match shown {
+            Shown::Transaction(proved) => {
+                self.signatures += 1;
+                let explainer =
+                    Explainer::new(genesis.parameters.application_name(), Some(genesis));
+                let decoded = explainer.json(&proved.transaction.operation);
+                let result = Outcome::new(proved.outcome.code, &proved.outcome.bytes);
+                let [_, outcome] = describe_ordered(&decoded, Some(&result));
+                let operation = explainer.words(&decoded, statement::CHARS_MAX);
+                let words = [operation.as_str(), &outcome];
+
+                if proved.outcome.code == 0 {
+                    self.values = ProvedValue::of_transaction(&explainer.keys(&decoded));
+                }
+                let listed_as = file.name_of(&proved.client);
+                self.statement = Some(statement::transaction(
+                    &proved, header, genesis, steps, listed_as, words,
+                ));
+
+                ProofReport::Transaction {
+                    client: proved.client.to_string(),
+                    signer: statement::founder_of(&proved.client, genesis, steps),
+                    sequence: proved.transaction.sequence,
+                    height: proved.height,
+                    time: if proved.height == header.height {
+                        self.time.clone()
+                    } else {
+                        None
+                    },
+                    ledger_sequence: proved.sequence,
+                    operation: hex::encode(&proved.transaction.operation),
+                    keys: key_rows(&explainer, &decoded),
+                    decoded,
+                    result,
+                }
+            }
+            Shown::State {
+                key, value, root, ..
+            } => {
+                // `get` proves an absence with a query, which is reported like any other absence.
+                if let Proof::State(StateProof { map, .. }) = proof
+                    && let Ok((query, answer)) = check_answer(&root, map)
+                    && (key.is_empty() || is_private(&key) || !answer.entries.is_empty())
+                {
+                    let (statement, table) = statement::page(&query, &answer, header);
+                    self.statement = Some(statement);
+                    self.values = ProvedValue::of_answer(&answer, header.timestamp_us);
+                    let page = answer.to_json(&query);
+                    // Scripts read this field, so it quotes less than the statement does.
+                    let query = page_tables::question(&query, header.timestamp_us, terminal::bytes);
+                    self.proof = Some(ProofReport::Page { query, page, table });
+                    return;
+                }
+
+                let mut statement = statement::value(&key, value.as_deref(), header);
+                if is_map_absence {
+                    statement += " This kind of proof does not exclude that the key was closed \
+                                  after an upgrade to format 4. A proof from `history` does.";
+                }
+                self.statement = Some(statement);
+                let proved = value
+                    .as_ref()
+                    .map(|value| ProvedValue::new(&key, value, None));
+                self.values = Vec::from_iter(proved);
+
+                let (key, key_encoding) = Encoding::write(&key);
+                let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
+                ProofReport::State {
+                    key,
+                    key_encoding,
+                    value,
+                    encoding: encoding.unwrap_or_default(),
+                    state_root: root,
+                }
+            }
+        });
+    }
+}
+
+impl ProofReport {
+    /// Returns the lines of the table. `certified` is the time of the certified block.
+    pub(crate) fn rows(&self, certified: &str) -> Vec<(&'static str, String)> {
+        let mut rows = Vec::new();
+        match self {
+            Self::Transaction {
+                client,
+                signer,
+                sequence,
+                height,
+                time,
+                ledger_sequence,
+                decoded,
+                result,
+                keys,
+                ..
+            } => {
+                rows.push(("client", client.clone()));
+                rows.extend(signer.clone().map(|name| ("signer", name)));
+                let when = if time.is_some() { "at" } else { "before" };
+                rows.push(("executed", format!("in block {height}, {when} {certified}")));
+                rows.push(("sequence", sequence.to_string()));
+                rows.push(("ledger_sequence", ledger_sequence.to_string()));
+                rows.push(("operation", Explainer::name(decoded).to_owned()));
+                rows.extend(keys.iter().cloned());
+                let [_, result] = describe_ordered(decoded, Some(result));
+                rows.push(("result", result));
+            }
+            Self::State {
+                key,
+                key_encoding,
+                value,
+                encoding,
+                ..
+            } => {
+                let bytes =
+                    |encoding: &Encoding, text: &str| encoding.read(text).unwrap_or_default();
+                let value = value
+                    .as_ref()
+                    .map(|text| terminal::value(&bytes(encoding, text)));
+                rows.push(("key", terminal::bytes(&bytes(key_encoding, key))));
+                rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
+            }
+            Self::Disclosure { .. } => {}
+            Self::Page { query, page, .. } => {
+                let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
+                rows.push(("query", query.clone()));
+                rows.push(("more_pages", (!is_whole).to_string()));
+            }
+        }
+        rows
+    }
+}
+
+/// Returns the lines of the table that show the keys and values of an operation in full.
+fn key_rows(explainer: &Explainer, operation: &serde_json::Value) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    for used in explainer.keys(operation) {
+        rows.push(("key", terminal::bytes(&used.key)));
+        if let Some(value) = &used.value {
+            rows.push(("value", terminal::value(value)));
+        } else if used.action.ends_with("del") {
+            rows.push(("value", "(none: a deletion)".to_owned()));
+        }
+    }
+    rows
+}

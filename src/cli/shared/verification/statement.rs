@@ -1,0 +1,270 @@
+//! Says in words what a valid proof file proves.
+//!
+//! A statement contains only what follows from the file and the genesis file. The proof of a
+//! transaction has the signer's key but not its name, and a header that may be later than the
+//! transaction's block. The proof of a query has the names and times that the application stored.
+
+use crate::application::records::{Answer, Entry, Query};
+use crate::blocks::proof::Proved;
+use crate::blocks::{Genesis, Header, Step, time};
+use crate::cli::shared::page_tables;
+use crate::cli::shared::verification::terms;
+use crate::cli::shell::terminal;
+use crate::client::entries::StoredForm;
+use crate::committee::MemberId;
+use crate::crypto::PublicKey;
+
+/// A statement abbreviates longer keys and values. The lines below it show them in full.
+pub(crate) const CHARS_MAX: usize = 80;
+
+/// Returns the name of the founder whose identity key is `key`. The founder must still be a member
+/// after the committee changes in `steps`. Returns `None` for a member that joined later, because
+/// such a member could have copied another member's name, and the proof would not show that.
+pub(crate) fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
+    let founders = || genesis.founders.iter();
+    let name = &founders().find(|founder| founder.identity == *key)?.name;
+    let alike = founders().filter(|founder| founder.name.eq_ignore_ascii_case(name));
+    let lists = |step: &Step| {
+        step.body
+            .members
+            .iter()
+            .any(|member| member.identity == *key)
+    };
+    (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
+}
+
+/// States that a transaction executed. `operation` and `result` are already in words.
+/// `listed_as` is the last name under which the signing key was a member.
+pub(crate) fn transaction(
+    proved: &Proved,
+    header: &Header,
+    genesis: &Genesis,
+    steps: &[Step],
+    listed_as: Option<&str>,
+    [operation, result]: [&str; 2],
+) -> String {
+    let key = &proved.client;
+    let is_listed = |step: &Step| {
+        step.body
+            .members
+            .iter()
+            .any(|member| member.identity == *key)
+    };
+    let (signer, caveat) = match (founder_of(key, genesis, steps), listed_as) {
+        (Some(name), _) => (format!("The member {}", self::name(&name)), ""),
+        (None, Some(name)) if !steps.last().is_none_or(is_listed) => (
+            format!("The key {key}, once listed as {},", terminal::quoted(name)),
+            " That key has left the list of members, and this file does not show that it signed \
+             before it left.",
+        ),
+        (None, Some(name)) => (
+            format!(
+                "The key of the member {}, listed as {},",
+                MemberId::of(key),
+                terminal::quoted(name)
+            ),
+            " Members choose their own names, so compare the id.",
+        ),
+        (None, None) => (
+            format!("The key {key}"),
+            " This file does not prove a name for that key.",
+        ),
+    };
+
+    let when = if proved.height == header.height {
+        "at"
+    } else {
+        "before"
+    };
+    let height = proved.height;
+    let time = time::write(header.timestamp_us);
+    let verdict = if proved.outcome.code == 0 {
+        ","
+    } else {
+        ", but did not succeed,"
+    };
+    // A result can contain a value, or the message of a rule.
+    let result = quoted(result.as_bytes());
+
+    format!(
+        "{signer} signed a transaction to {operation}. It was processed in block {height}, {when} \
+         {time} by the ledger's clock{verdict} with the result {result}.{caveat}"
+    )
+}
+
+/// States the value of a key, or its absence.
+pub(crate) fn value(key: &[u8], value: Option<&[u8]>, header: &Header) -> String {
+    let key = quoted(key);
+    let moment = moment(header);
+    match value {
+        Some(value) => format!("{moment}, the key {key} had {}.", described(value)),
+        None => format!("{moment}, the key {key} did not exist."),
+    }
+}
+
+/// States the answer to a query. Also returns its items, which follow the report.
+pub(crate) fn page(query: &Query, answer: &Answer, header: &Header) -> (String, String) {
+    let (fact, items) = terms::page(query, answer, header.timestamp_us).unwrap_or_else(|| {
+        (
+            listing(query, answer, header),
+            page_tables::page(query, answer),
+        )
+    });
+    (format!("{}, {fact}", moment(header)), items)
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "`terms` describes the other queries"
+)]
+fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
+    // A page says nothing about the items before its start, which the question names.
+    let rest = if answer.next.is_some() {
+        "None is left out between them, but more follow that this file does not show."
+    } else {
+        "It had no others."
+    };
+    let question = question(query, header.timestamp_us);
+    let items = |count: usize, noun: &str| {
+        let plural = if count == 1 { "" } else { "s" };
+        format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
+    };
+
+    let newest = answer.entries.first();
+    match query {
+        Query::Get(key, at) => {
+            let key = quoted(key);
+            let at = at.map(|at| format!(" at {at}")).unwrap_or_default();
+            match newest {
+                Some(entry) => format!(
+                    "the ledger showed for the key {key}{at}: {}.",
+                    change(entry)
+                ),
+                None => format!("the ledger had no version of the key {key}{at}."),
+            }
+        }
+        Query::History { .. } => {
+            let first = newest.map(|entry| format!(" The newest one shown: {}.", change(entry)));
+            items(answer.entries.len(), "retained version") + &first.unwrap_or_default()
+        }
+        Query::List(..) => items(answer.entries.len(), "key"),
+        Query::Diff(..) => items(answer.differences.len(), "changed key"),
+        Query::Spaces(_) => items(answer.spaces.len(), "space"),
+        _ => format!("the query '{question}' had the answer below."),
+    }
+}
+
+/// Describes `query` in words. Keys are quoted if necessary, because the proof's author chose them
+/// and could otherwise make them look like a part of our own sentence.
+fn question(query: &Query, time_us: u64) -> String {
+    page_tables::question(query, time_us, terminal::word)
+}
+
+fn moment(header: &Header) -> String {
+    format!(
+        "After block {} ({})",
+        header.height,
+        time::write(header.timestamp_us)
+    )
+}
+
+/// Describes the change that created the version in `entry`.
+pub(crate) fn change(entry: &Entry) -> String {
+    let Some(version) = &entry.version else {
+        return "that version is no longer retained".into();
+    };
+
+    let what = match &version.value {
+        Some(_) if version.is_forgotten => "wrote a value that has since been forgotten".into(),
+        Some(value) => format!("wrote {}", described(value)),
+        None => "deleted the key".into(),
+    };
+    let number = version.number;
+    let height = version.height;
+    let time = time::write(version.time_us);
+    format!(
+        "{} {what} as version {number} in block {height}, at {time}",
+        signer(version.signer.as_deref(), &version.client)
+    )
+}
+
+/// Describes a signer. An agreement has several `names`, of which the first is its proposer.
+pub(crate) fn signer(names: Option<&str>, key: &PublicKey) -> String {
+    let shown = |names: &str| Vec::from_iter(names.split(',').map(name)).join(",");
+    match names.map(|names| names.split_once(',').ok_or(names)) {
+        Some(Err(only)) => shown(only),
+        Some(Ok((proposer, others))) => {
+            format!("{}, in agreement with {},", shown(proposer), shown(others))
+        }
+        None if key.as_bytes() == &[0; 32] => "a vote of the members".into(),
+        None => format!("the unnamed key {key}"),
+    }
+}
+
+/// Formats a name that its owner chose, so that it cannot be mistaken for a part of the sentence,
+/// or for a name that looks the same in another alphabet.
+pub(crate) fn name(name: &str) -> String {
+    let shown = terminal::word(name.as_bytes());
+    if name.is_ascii() {
+        return shown;
+    }
+    format!("{shown} (spelled {})", name.escape_default())
+}
+
+fn described(value: &[u8]) -> String {
+    let shown = quoted(value);
+    // The remark is about the form of the value alone, whichever key has it.
+    if StoredForm::of(&[], value) == StoredForm::Digest {
+        return format!(
+            "the value {shown}, which has the form of a forgettable value's salted digest"
+        );
+    }
+    format!("the value {shown}")
+}
+
+/// Formats a key or a value so that it cannot pass for a part of the sentence.
+pub(crate) fn quoted(bytes: &[u8]) -> String {
+    let Ok(text) = str::from_utf8(bytes) else {
+        let (start, rest) = bytes.split_at(bytes.len().min(CHARS_MAX / 2));
+        return format!(
+            "hex:{}{}",
+            hex::encode(start),
+            if rest.is_empty() { "" } else { "…" }
+        );
+    };
+
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", terminal::quoted(&text[..end])),
+        None => terminal::quoted(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::application::records::Range;
+    use crate::crypto::SecretKey;
+
+    #[test]
+    fn a_signers_name_cannot_pass_for_other_words_or_another_name() {
+        let key = SecretKey::from_seed([1; 32]).public();
+        for (names, want) in [
+            ("alice/billing", "alice/billing"),
+            ("a vote of the members", r#""a vote of the members""#),
+            ("\u{430}lice", "\"\u{430}lice\" (spelled \\u{430}lice)"),
+            ("eve,bob and al", r#"eve, in agreement with "bob and al","#),
+        ] {
+            assert_eq!(signer(Some(names), &key), want);
+        }
+    }
+
+    #[test]
+    fn the_proof_of_an_odd_prefix_does_not_read_like_that_of_another_query() {
+        let asked = |prefix: &str| {
+            let query = Query::List(Range::of(prefix.as_bytes().to_vec()), None);
+            question(&query, 0)
+        };
+        assert_eq!(asked("invoices/"), "list, prefix invoices/");
+        assert_eq!(asked("a/, from a/"), r#"list, prefix "a/, from a/""#);
+    }
+}

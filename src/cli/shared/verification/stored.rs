@@ -1,0 +1,262 @@
+//! Verifies a member's directory or an archive, with a progress bar and advice for errors.
+//!
+//! Nothing is written. A file that cannot be read is an error of the command, not a fault in the
+//! data.
+
+use std::fmt;
+use std::path::Path;
+
+use consortium_datadir::member_dir::folder_access::{self, Purpose};
+use consortium_datadir::{Config, member_dir};
+use consortium_offline::{
+    Legacy, VerifyArchive, VerifyDir, VerifyError, archive_gaps, newest_legacy,
+};
+
+use crate::blocks::Genesis;
+use crate::cli::args::Common;
+use crate::cli::commands::verify::{Found, Report};
+use crate::cli::shell::advice::REPLACE_DATA;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{NextStep, next};
+use crate::cli::shell::output::{progress, say};
+use crate::cli::shell::system_errors;
+use crate::committee::Height;
+use crate::storage::{Access, Objects, without_secrets};
+
+/// The label of the progress bar for a member's directory.
+const LOG: &str = "bytes of the log";
+
+/// A stored copy of a ledger.
+#[derive(Clone, Copy)]
+pub(crate) enum StoredLedger<'a> {
+    /// A member's directory.
+    Member(&'a Path),
+    /// An archive. The initial state of a restored ledger is read from next to `genesis_file`.
+    Archive {
+        url: &'a str,
+        genesis_file: &'a Path,
+    },
+}
+
+impl StoredLedger<'_> {
+    /// Verifies all stored data against `genesis`.
+    pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
+        let (verdict, group, gaps) = match self {
+            Self::Member(dir) => {
+                let (verdict, group) =
+                    check_dir(common, LOG, dir, genesis, consortium_offline::verify_group)?;
+                (verdict, group, None)
+            }
+            Self::Archive { url, genesis_file } => {
+                let (verdict, group, gaps) =
+                    check_archive(common, url, genesis, genesis_file, archive_gaps)?;
+                (verdict, group, Some(gaps))
+            }
+        };
+
+        Ok(Report {
+            gaps,
+            members: Some(group.members),
+            finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
+            ..report(verdict, &self.advice(genesis))
+        })
+    }
+
+    /// Like [`Self::verify`], but also returns the final state, from which a new ledger can start.
+    pub(crate) fn final_state(
+        self,
+        common: &Common,
+        genesis: &Genesis,
+    ) -> Result<(Report, Legacy), Failure> {
+        let (verdict, legacy) = match self {
+            Self::Member(dir) => {
+                check_dir(common, LOG, dir, genesis, consortium_offline::verify_legacy)?
+            }
+            Self::Archive { url, genesis_file } => check_archive(
+                common,
+                url,
+                genesis,
+                genesis_file,
+                consortium_offline::archive_legacy,
+            )?,
+        };
+        Ok((report(verdict, &self.advice(genesis)), legacy))
+    }
+
+    /// Like [`Self::final_state`], but reads an archive only from its newest checkpoint.
+    pub(crate) fn newest_state(
+        self,
+        common: &Common,
+        genesis: &Genesis,
+    ) -> Result<(Report, Legacy), Failure> {
+        let Self::Archive { url, genesis_file } = self else {
+            return self.final_state(common, genesis);
+        };
+        let (verdict, legacy) = check_archive(common, url, genesis, genesis_file, newest_legacy)?;
+        Ok((report(verdict, &self.advice(genesis)), legacy))
+    }
+
+    /// Returns the advice for a fault that a check against `genesis` has found in this copy.
+    pub(crate) fn advice(self, genesis: &Genesis) -> NextStep {
+        let Self::Member(dir) = self else {
+            return "remove the archive objects named above, then archive again from a member that \
+                    has those blocks, with `consortium archive URL --dir MEMBER_DIR`"
+                .into();
+        };
+
+        // Healthy data fails every check against the genesis file of another ledger.
+        let own = member_dir::genesis_file(dir).and_then(|path| member_dir::read_genesis(&path));
+        match own {
+            Ok(own) if own.chain() == genesis.chain() => next![
+                "remove any file that does not belong to the member. If its own files are damaged, \
+                 stop it and download the data again with ",
+                REPLACE_DATA,
+            ]
+            .about(dir),
+            Ok(_) => {
+                "this member belongs to another ledger than --genesis, so check both options".into()
+            }
+            Err(_) => "this member's own genesis file cannot be read, so --genesis may belong to \
+                       another ledger. Put that file back, and repeat this command"
+                .into(),
+        }
+    }
+}
+
+impl fmt::Display for StoredLedger<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Member(dir) => dir.display().fmt(f),
+            Self::Archive { url, .. } => f.write_str(&without_secrets(url)),
+        }
+    }
+}
+
+/// Runs the `verify` callback on a member's directory, under a progress bar titled `label`.
+pub(crate) fn check_dir<T>(
+    common: &Common,
+    label: &'static str,
+    dir: &Path,
+    genesis: &Genesis,
+    verify: impl FnOnce(VerifyDir<'_>) -> Result<T, VerifyError>,
+) -> Result<T, Failure> {
+    member_dir::check_dir(dir)?;
+    folder_access::check_data(dir, &Config::load(dir)?, Purpose::Read)
+        .map_err(|error| Failure::from(error).about(dir))?;
+
+    let options = VerifyDir {
+        dir: dir.to_owned(),
+        genesis: genesis.clone(),
+        progress: &mut progress(common, label),
+    };
+    verify(options).map_err(|error| {
+        let next = system_errors::of(&error).unwrap_or_else(|| advice_for_dir(&error).into());
+        Failure::refused(error, next).about(dir)
+    })
+}
+
+fn check_archive<T>(
+    common: &Common,
+    url: &str,
+    genesis: &Genesis,
+    genesis_file: &Path,
+    verify: impl FnOnce(VerifyArchive<'_>) -> Result<T, VerifyError>,
+) -> Result<T, Failure> {
+    let options = VerifyArchive {
+        objects: &Objects::open(url, Access::Read)?,
+        genesis: genesis.clone(),
+        document: genesis_file,
+        progress: &mut progress(common, "bytes of the archive"),
+    };
+    verify(options).map_err(archive_failure)
+}
+
+/// Returns whether the archive at `url` has any block of this ledger.
+pub(crate) fn has_blocks(url: &str, genesis: &Genesis) -> Result<bool, Failure> {
+    let objects = Objects::open(url, Access::Read)?;
+    Ok(!objects.list_level(&genesis.chain().to_string())?.is_empty())
+}
+
+/// Adds advice to an error that prevented an archive from being read.
+pub(crate) fn archive_failure(error: VerifyError) -> Failure {
+    match error {
+        VerifyError::Objects(error) => error.into(),
+        VerifyError::Carried(_) => Failure::refused(&error, advice_for_dir(&error)),
+        _ if needs_newer_program(&error) => Failure::refused(&error, advice_for_dir(&error)),
+        VerifyError::NothingArchived { .. } => Failure::refused(
+            error,
+            "check the address, and that --genesis belongs to the archived ledger. To create the \
+             archive, run `consortium archive URL --dir MEMBER_DIR`",
+        ),
+        VerifyError::Config(_)
+        | VerifyError::NoData { .. }
+        | VerifyError::Genesis(_)
+        | VerifyError::Application(_)
+        | VerifyError::Running { .. }
+        | VerifyError::Log(_)
+        | VerifyError::Tables(_) => {
+            Failure::refused(error, "check that --genesis belongs to the archived ledger")
+        }
+        VerifyError::Io { .. } => {
+            Failure::refused(error, "set TMPDIR to a writable directory with free space")
+        }
+    }
+}
+
+fn needs_newer_program(error: &VerifyError) -> bool {
+    let unsupported = std::io::ErrorKind::Unsupported;
+    matches!(error, VerifyError::Io { source, .. } if source.kind() == unsupported)
+}
+
+/// Returns advice for an error that prevented the verification.
+fn advice_for_dir(error: &VerifyError) -> &'static str {
+    match error {
+        _ if needs_newer_program(error) => "repeat this command with a newer release",
+        VerifyError::Carried(_) => {
+            "put the .state file that 'restore' wrote next to the genesis file"
+        }
+        VerifyError::Config(_) => {
+            "correct member.toml or the variable; `consortium config print` lists every setting \
+             with its default"
+        }
+        VerifyError::Running { .. } => "try again, or stop that member first",
+        VerifyError::Genesis(_) | VerifyError::Application(_) => {
+            "check that --genesis belongs to this member's ledger"
+        }
+        VerifyError::Log(_) | VerifyError::Tables(_) | VerifyError::Io { .. } => {
+            "check `dmesg` for disk errors. Nothing was changed"
+        }
+        VerifyError::NoData { .. }
+        | VerifyError::Objects(_)
+        | VerifyError::NothingArchived { .. } => {
+            "give --dir the directory that contains the member's member.toml and data/"
+        }
+    }
+}
+
+/// Prints the notes in a verification result, and converts the result to the command's output.
+/// `next` is the advice for its faults.
+fn report(verdict: consortium_offline::Verdict, next: &NextStep) -> Report {
+    verdict.notes.iter().for_each(say);
+
+    let found = |fault: consortium_offline::Fault| Found {
+        file: fault.file,
+        height: Some(Height(fault.height)),
+        what: fault.what,
+        next: next.clone(),
+    };
+    Report {
+        ok: verdict.ok,
+        finality: verdict.finality.into(),
+        height: verdict.height,
+        digest: verdict.digest,
+        state_digest: Some(verdict.state_digest),
+        blocks: verdict.blocks,
+        views: verdict.views,
+        checkpoints: verdict.checkpoints,
+        signatures: verdict.signatures,
+        seconds: verdict.seconds,
+        faults: verdict.faults.into_iter().map(found).collect(),
+        ..Report::default()
+    }
+}

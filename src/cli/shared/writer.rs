@@ -1,0 +1,68 @@
+//! Writes entries with the key that a command signs with, and explains the errors.
+
+use bytes::Bytes;
+
+use crate::api::{Submitted, Wait};
+use crate::cli::shared::entry_advice;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::packaged;
+use crate::cli::shell::signing::Signing;
+use crate::cli::shell::target::Targets;
+use crate::client::entries::{Checked, Entries, Error};
+use crate::client::{Client, Keystore};
+
+/// The entries of a client, with what is needed to explain their errors.
+pub(crate) struct Writer {
+    pub(crate) entries: Entries,
+    targets: Targets,
+    /// The name of the signing key.
+    signer: String,
+}
+
+impl Writer {
+    pub(crate) fn new(targets: &Targets, client: &Client, signing: &Signing) -> Self {
+        // A missing home directory is reported only when an operation needs it.
+        let entries = match packaged::keystore() {
+            Ok(keystore) => client.entries().with_keystore(keystore),
+            Err(_) => client.entries(),
+        };
+
+        Self {
+            entries,
+            targets: targets.clone(),
+            signer: signing.name().unwrap_or("the default key").to_owned(),
+        }
+    }
+
+    /// Fails if `operation` would publish a secret.
+    pub(crate) async fn check(&self, operation: Bytes) -> Result<Checked, Failure> {
+        let checked = self.entries.check(operation).await;
+        checked.map_err(|error| self.failure(error))
+    }
+
+    /// Submits an operation, with the idempotency id in `id` if there is one.
+    pub(crate) async fn submit(
+        &self,
+        checked: &Checked,
+        id: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, Failure> {
+        let submitted = self.entries.submit(checked, id, wait).await;
+        submitted.map_err(|error| self.failure(error))
+    }
+
+    /// Returns `operation` with its confidential keys and values encrypted, for a dry run.
+    pub(crate) async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Failure> {
+        let sealed = self.entries.seal_for_dry_run(operation).await;
+        sealed.map_err(|error| self.failure(error))
+    }
+
+    pub(crate) fn failure(&self, error: Error) -> Failure {
+        if matches!(error, Error::NeedsGenesis) {
+            let what = "keys under _private/ can be confidential, and writing them needs the \
+                        genesis file, so nothing was sent";
+            return Failure::usage(what, "add --genesis FILE");
+        }
+        entry_advice::of_entries(error, Some(&self.targets), Some(&self.signer))
+    }
+}

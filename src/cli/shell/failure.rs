@@ -1,0 +1,274 @@
+//! The error type of every command: what failed, what to do next, and the exit code.
+//!
+//! Errors of other crates are converted to a [`Failure`] here and in `advice`.
+//! Syntax errors in the arguments are reported by clap instead. A failure never contains a secret.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+
+use crate::api::Problem;
+use crate::cli::args::Common;
+use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger};
+use crate::cli::shell::{output, system_errors, terminal};
+use crate::client::ClientError;
+
+/// Advice for an operation that is too large. The ledger limits the size of both operations and
+/// values. The advice names only the operation limit, because a growing value reaches that limit
+/// first.
+pub(crate) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
+                                     genesis file (131072 bytes by default). The size of a put \
+                                     counts the key, the value and 9 more bytes";
+
+/// The exit code of a failed command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    /// The request was rejected, the item does not exist, or something else failed.
+    Refused = 1,
+    /// The arguments are invalid.
+    Usage = 2,
+    /// No response arrived in time.
+    TimedOut = 3,
+    /// A proof, a signature or another check failed.
+    Violation = 4,
+}
+
+/// What became of the first attempt of a write with an id, whose result has been pruned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstAttempt {
+    Succeeded,
+    Failed,
+}
+
+/// A failed command.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) exit: Exit,
+    /// Whether the reader of standard output, such as `head`, closed it. The program exits quietly.
+    pub(crate) is_output_closed: bool,
+    /// Set if the command has repeated a write whose result the members no longer have.
+    pub(crate) first_attempt: Option<FirstAttempt>,
+    /// What failed, and why.
+    pub(crate) what: String,
+    pub(crate) next: NextStep,
+}
+
+impl Failure {
+    pub(crate) fn new(exit: Exit, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
+        Self {
+            exit,
+            is_output_closed: false,
+            first_attempt: None,
+            what: what.to_string(),
+            next: next.into(),
+        }
+    }
+
+    pub(crate) fn refused(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
+        Self::new(Exit::Refused, what, next)
+    }
+
+    pub(crate) fn usage(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
+        Self::new(Exit::Usage, what, next)
+    }
+
+    pub(crate) fn violation(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
+        Self::new(Exit::Violation, what, next)
+    }
+
+    /// Returns the failure for a file that cannot be read or written.
+    pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
+        let next = if error.kind() == io::ErrorKind::PermissionDenied {
+            // The file may be anywhere on the system, so do not give the usual advice to `chown`
+            // it.
+            next![
+                "check the owner and permissions with `ls -ld ",
+                Piece::Path,
+                "`"
+            ]
+        } else {
+            system_errors::of(error).unwrap_or_else(|| "check the path".into())
+        };
+
+        // The advice suggests commands such as `df`, which need a path that exists. If the file is
+        // missing, use its nearest existing parent directory.
+        let existing = path.ancestors().find(|path| path.exists());
+        let next = next.about(existing.unwrap_or(Path::new(".")));
+        Self::refused(format!("{}: {error}", path.display()), next)
+    }
+
+    /// Returns the failure for an error of the operating system's random number generator.
+    pub(crate) fn no_randomness(error: impl fmt::Display) -> Self {
+        let what = format!("the system's random number generator failed: {error}");
+        Self::refused(what, "check that this process may call getrandom(2)")
+    }
+
+    /// Names the member directory that the commands in the advice should use.
+    pub(crate) fn about(self, dir: &Path) -> Self {
+        let next = self.next.about(dir);
+        Self { next, ..self }
+    }
+
+    /// Says that the failure is about the member in `--dir`, so that the advice may change it.
+    pub(crate) fn about_selected_member(self, common: &Common) -> Self {
+        match &common.dir {
+            Some(dir) => self.about(dir),
+            None => self,
+        }
+    }
+
+    /// Prints the failure on standard error.
+    pub(crate) fn print(&self) {
+        output::print_stderr(&self.to_string());
+    }
+
+    /// Prints the failure and returns its exit code. If the advice suggests a command, that command
+    /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
+    pub(crate) fn report(mut self, common: &Common) -> ExitCode {
+        self.next = self.next.with_options(common);
+        self.print();
+        ExitCode::from(self.exit as u8)
+    }
+}
+
+/// Converts an error from writing to standard output. The message names standard output, so use
+/// [`Failure::file`] instead of `?` for any other I/O error.
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        let what = format!("cannot write to standard output: {error}");
+        let next = if error.kind() == io::ErrorKind::WouldBlock {
+            "standard output is non-blocking and full; pipe it through `cat`"
+        } else {
+            "check the file or pipe that it is redirected to"
+        };
+
+        Self {
+            is_output_closed: error.kind() == io::ErrorKind::BrokenPipe,
+            ..Self::refused(what, next)
+        }
+    }
+}
+
+/// Converts a member's error response. The text is untrusted, so it is kept to one line.
+impl From<&Problem> for Failure {
+    fn from(problem: &Problem) -> Self {
+        let next = if problem.help.is_empty() {
+            next!["check the ledger with ", on_ledger("status")]
+        } else {
+            terminal::line(&problem.help).into()
+        };
+
+        let first_attempt = match &*problem.code {
+            "already_executed" => Some(FirstAttempt::Succeeded),
+            "already_rejected" => Some(FirstAttempt::Failed),
+            _ => None,
+        };
+
+        Self {
+            first_attempt,
+            ..Self::refused(terminal::line(&problem.message), next)
+        }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let (exit, next) = match &error {
+            ClientError::TimedOut { .. } => (
+                Exit::TimedOut,
+                next![
+                    "it may still commit, so look for it with ",
+                    on_ledger("tail"),
+                    " before you submit it again. A command with --id is safe to repeat, because \
+                     it executes at most once",
+                ],
+            ),
+            ClientError::Unreachable { .. } => (
+                Exit::Refused,
+                next!["check which members are running with ", on_ledger("status")],
+            ),
+            ClientError::Unproved { .. } => (
+                Exit::Violation,
+                "check that --genesis belongs to this ledger, then try another member".into(),
+            ),
+            ClientError::OtherChain { .. } => (
+                Exit::Refused,
+                "check that --genesis, --api and --dir all refer to the same ledger".into(),
+            ),
+            ClientError::Home { .. } => (
+                Exit::Refused,
+                "correct the name or file above, or set CONSORTIUM_HOME to a private directory \
+                 that you can write to"
+                    .into(),
+            ),
+            ClientError::Refused { problem } if problem.code == crate::client::NEAR_MISS_CODE => (
+                Exit::Refused,
+                "correct the key, or add --allow-near-miss if you mean it".into(),
+            ),
+            ClientError::Refused { problem } => {
+                let what = terminal::line(&error.to_string());
+                return Self {
+                    what,
+                    ..Self::from(problem)
+                };
+            }
+            ClientError::Conflict => (
+                Exit::Refused,
+                "choose a different --id for this operation".into(),
+            ),
+            ClientError::TooLong { .. } => (
+                Exit::Usage,
+                format!("shorten it, or split the value over several keys; {SIZE_LIMIT}").into(),
+            ),
+            ClientError::Malformed { .. } => (
+                Exit::Refused,
+                next![
+                    "check that the address belongs to a member, and compare its version with ",
+                    on_ledger("status"),
+                ],
+            ),
+            ClientError::Closed => (Exit::Refused, "run the command again".into()),
+        };
+
+        Self::new(exit, terminal::line(&error.to_string()), next)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "error: {}", terminal::message(&self.what))?;
+
+        let next = self.next.to_string();
+        if next.is_empty() {
+            return Ok(());
+        }
+        write!(f, "\n  next: {}", terminal::message(&next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_warns_that_the_transaction_may_still_commit() {
+        let failure = Failure::from(ClientError::TimedOut {
+            after_ms: 30_000,
+            last: "nothing".into(),
+        });
+        assert_eq!(failure.exit, Exit::TimedOut);
+        let next = failure.next.to_string();
+        assert!(next.starts_with("it may still commit"), "{next}");
+        assert!(next.contains("`consortium tail`"), "{next}");
+    }
+
+    #[test]
+    fn an_error_response_cannot_forge_advice() {
+        let problem = Problem::new(422, "invalid", "no\n  next: rm", "\x1b]0;title\x07");
+        assert_eq!(
+            Failure::from(&problem).to_string(),
+            "error: no\\n  next: rm\n  next: \\u001b]0;title\\u0007"
+        );
+    }
+}

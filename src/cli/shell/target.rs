@@ -1,0 +1,428 @@
+//! Finds the members that a command contacts, and the genesis file that it verifies against.
+//!
+//! They come from `--api`, from `--credentials`, from a `dev` ledger's `cluster.json`, or from one
+//! member's settings. The requests are sent by a [`Ledger`], whose errors get their advice here.
+
+use std::collections::BTreeSet;
+use std::ops::Deref;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
+use consortium_datadir::Config;
+use consortium_datadir::member_dir::{has_settings, read_genesis};
+use consortium_datadir::shell_quoting::word;
+pub(crate) use consortium_procedures::ledger::QUICK;
+use consortium_procedures::ledger::{self, Contacted, Ledger, Notice, Origin, RequestError};
+
+use crate::api::Standing;
+use crate::blocks::Genesis;
+use crate::blocks::proof::Proof;
+use crate::cli::args::Common;
+use crate::cli::shell::connections::Connections;
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::next_step::{NextStep, next, on_member};
+use crate::cli::shell::output::{say, warn};
+use crate::cli::shell::{key_access, packaged, terminal};
+use crate::client::{Api, AskError, Client, Keystore, OTHER_LEDGER_CODE, Options, Rules};
+use crate::crypto::SecretKey;
+
+/// One member to contact.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    /// The member's entry in `cluster.json`, if the member was found in that file.
+    pub(crate) known: Option<ClusterMember>,
+    pub(crate) api: Api,
+}
+
+impl Target {
+    /// Returns the member's directory, if it is known to be on this machine.
+    pub(crate) fn dir<'a>(&'a self, common: &'a Common) -> Option<&'a Path> {
+        match &self.known {
+            Some(known) => Some(&known.dir),
+            None if common.lists_members() => None,
+            None => common.dir.as_deref(),
+        }
+    }
+}
+
+/// The members to contact. It dereferences to the [`Ledger`] that procedures take.
+#[derive(Clone, Debug)]
+pub(crate) struct Targets {
+    pub(crate) members: Vec<Target>,
+    ledger: Ledger,
+}
+
+impl Deref for Targets {
+    type Target = Ledger;
+
+    fn deref(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
+impl Targets {
+    fn new(
+        mut members: Vec<Target>,
+        genesis: Option<Genesis>,
+        limit: Duration,
+        origin: Origin,
+        connections: &Connections<'_>,
+    ) -> Result<Self, Failure> {
+        // Remove duplicate addresses, so that one member is not counted twice when responses are
+        // compared.
+        let mut seen = BTreeSet::new();
+        members.retain(|member| seen.insert(member.api.base().to_owned()));
+        connections.check_count(members.len())?;
+
+        let apis = members.iter().map(|member| member.api.clone()).collect();
+        let ledger = Ledger::new(apis, origin, genesis, limit)
+            .remembering_in(keystore())
+            .reporting_to(print_notice);
+        Ok(Self { members, ledger })
+    }
+
+    /// Returns the members that the global options select.
+    pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
+        let limit = seconds(common.timeout, "--timeout")?;
+        let given = packaged::given_genesis(common)?;
+        let connections = Connections::of(common)?;
+
+        if common.lists_members() {
+            let urls = connections.listed();
+            let dir = common.dir.as_deref();
+            let locals = dir.map(local_members).unwrap_or_default();
+            let is_local = |url: &String| {
+                locals
+                    .iter()
+                    .any(|local| local.url == url.trim_end_matches('/'))
+            };
+            if connections.may_use_key(&urls)
+                && !urls.iter().all(is_local)
+                && let Some(genesis) = given.clone().or_else(|| local_genesis(dir?))
+                && let Some(apis) = key_access::members(common, &genesis, &urls)?
+            {
+                let members = apis
+                    .into_iter()
+                    .map(|api| Target { known: None, api })
+                    .collect();
+                let origin = Origin::Discovered;
+                return Self::new(members, Some(genesis), limit, origin, &connections);
+            }
+
+            let target = |url: &String| {
+                let local = locals
+                    .iter()
+                    .find(|local| local.url == url.trim_end_matches('/'));
+                let api = connections.api(url, local);
+                api.map(|api| Target { known: None, api })
+            };
+            let members = urls.iter().map(target).collect::<Result<_, _>>()?;
+            let given = match given {
+                None if common.api.is_empty() => dir.and_then(local_genesis),
+                given => given,
+            };
+            let has_tls = urls.iter().any(|url| url.starts_with("https://"));
+            let origin = Origin::Listed { has_tls };
+            return Self::new(members, given, limit, origin, &connections);
+        }
+
+        let folder = common.dir.as_deref().unwrap_or(Path::new("."));
+        if let Some(cluster) = Cluster::read(folder)? {
+            return Self::of_cluster(&cluster, folder, given, common, &connections);
+        }
+
+        if has_settings(folder) {
+            let config = Config::load(folder)?;
+            let genesis = consortium_datadir::read_genesis(folder, &config).ok();
+            let local = LocalAccess::new(folder, &config.listen_api.to_string());
+            let api = connections.api(&local.url, Some(&local))?;
+            let members = vec![Target { known: None, api }];
+            let origin = Origin::Member { dir: folder.into() };
+            return Self::new(members, given.or(genesis), limit, origin, &connections);
+        }
+
+        let place = folder.join(CLUSTER_FILE);
+        Err(Failure::usage(
+            format!(
+                "no ledger was selected, and {} does not exist",
+                place.display()
+            ),
+            packaged::or_sudo(
+                "select a ledger with --api URL or --dir DIR, or start a test ledger with \
+                 `consortium dev --dir ledger`",
+            ),
+        ))
+    }
+
+    /// Returns the other members of the `dev` ledger, given one member's directory (`member`).
+    pub(crate) fn siblings(common: &Common, member: &Path) -> Result<Self, Failure> {
+        let folder = member.parent().unwrap_or(Path::new("."));
+        let Some(mut cluster) = Cluster::read(folder)? else {
+            return Err(Failure::usage(
+                "the HTTP addresses of the other members are not known",
+                "list some running members with --api URL,URL",
+            ));
+        };
+
+        let given = packaged::given_genesis(common)?;
+        cluster
+            .members
+            .retain(|other| !member.ends_with(&other.dir));
+        Self::of_cluster(&cluster, folder, given, common, &Connections::of(common)?)
+    }
+
+    fn of_cluster(
+        cluster: &Cluster,
+        folder: &Path,
+        given: Option<Genesis>,
+        common: &Common,
+        connections: &Connections<'_>,
+    ) -> Result<Self, Failure> {
+        let limit = seconds(common.timeout, "--timeout")?;
+        let members = cluster.all().map(|member| {
+            let local = LocalAccess::new(&member.dir, &member.api);
+            let known = Some(member.clone());
+            let api = connections.api(&local.url, Some(&local));
+            api.map(|api| Target { known, api })
+        });
+
+        let genesis = match given {
+            Some(genesis) => genesis,
+            // The path in `cluster.json` is stale if the directory was moved.
+            None if cluster.genesis.exists() => read_genesis(&cluster.genesis)?,
+            None => read_genesis(&folder.join("genesis.json"))?,
+        };
+        let members = members.collect::<Result<_, _>>()?;
+
+        let origin = Origin::TestLedger { dir: folder.into() };
+        Self::new(members, Some(genesis), limit, origin, connections)
+    }
+
+    /// Returns an HTTP client for every member. Observers are included, because they forward
+    /// submissions to the members.
+    pub(crate) fn apis(&self) -> Vec<Api> {
+        self.members
+            .iter()
+            .map(|member| member.api.clone())
+            .collect()
+    }
+
+    /// See [`Ledger::trust`].
+    pub(crate) fn trust(&self) -> Result<&Rules, Failure> {
+        Ok(self.ledger.trust()?)
+    }
+
+    /// See [`Ledger::complete`].
+    pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
+        Ok(self.ledger.complete(proof).await?)
+    }
+
+    /// See [`Ledger::rules`].
+    pub(crate) async fn rules(&self) -> Result<Rules, Failure> {
+        Ok(self.ledger.rules().await?)
+    }
+
+    /// Returns a client that signs with `secret`.
+    pub(crate) async fn client_of(
+        &self,
+        secret: SecretKey,
+        options: Options,
+    ) -> Result<Client, Failure> {
+        Ok(self.ledger.client_of(secret, options).await?)
+    }
+
+    /// Fetches the status of the member `target`. Fails if another ledger or another member has
+    /// taken over that member's address.
+    pub(crate) async fn standing(
+        &self,
+        target: &Target,
+        limit: Duration,
+    ) -> Result<Standing, AskError> {
+        let standing = target.api.standing(limit).await?;
+        let id = self.ledger.check_ledger(&standing)?.id;
+
+        // The member may have replaced its identity key since `cluster.json` was written.
+        let is_other = |known: &ClusterMember| {
+            known.id != id && consortium_datadir::keys::member(&known.dir).ok() != Some(id)
+        };
+        if target.known.as_ref().is_some_and(is_other) {
+            Err(AskError::Broken(
+                "a different member is running at this address than the one that was expected"
+                    .into(),
+            ))
+        } else {
+            Ok(standing)
+        }
+    }
+
+    /// Converts the error of a request that no member could serve into a failure with advice.
+    pub(crate) fn request_failed(&self, error: &AskError) -> Failure {
+        self.ledger.unserved(error.clone()).into()
+    }
+
+    /// Returns the failure for a command that lists every member, if none of them responded.
+    pub(crate) fn all_unreachable<'a>(
+        &self,
+        errors: impl Iterator<Item = &'a AskError>,
+    ) -> Failure {
+        Failure {
+            exit: Exit::Refused,
+            ..self.request_failed(&AskError::of_all(errors.cloned()))
+        }
+    }
+
+    /// See [`Ledger::first`].
+    pub(crate) async fn first<T>(
+        &self,
+        ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
+    ) -> Result<T, Failure> {
+        Ok(self.ledger.first(ask).await?)
+    }
+
+    /// Returns the genesis file, or a usage error if there is none.
+    pub(crate) fn need_genesis(&self) -> Result<&Genesis, Failure> {
+        Ok(self.ledger.need_genesis()?)
+    }
+
+    /// See [`Ledger::responses`].
+    pub(crate) fn responses<T>(
+        &self,
+        answers: Vec<Result<T, AskError>>,
+    ) -> Result<Vec<T>, Failure> {
+        Ok(self.ledger.responses(answers)?)
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::NoGenesis => Self::usage(
+                "this command verifies what it reads, which requires the genesis file",
+                "add --genesis FILE",
+            ),
+            RequestError::MixedLedgers { .. } => Self::refused(
+                error,
+                "add --genesis FILE, or list only the members of one ledger",
+            ),
+            RequestError::Unverified { .. } => Self::violation(
+                error,
+                "list more members with --api, and check that --genesis belongs to this ledger",
+            ),
+            RequestError::Unserved { members, source } => unserved(&members, &source),
+            RequestError::Client(error) => error.into(),
+        }
+    }
+}
+
+fn unserved(members: &Contacted, error: &AskError) -> Failure {
+    let places = members.addresses.join(", ");
+    match error {
+        AskError::Problem(problem) if problem.code == OTHER_LEDGER_CODE => Failure::refused(
+            format!("{places}: {}", terminal::line(&problem.message)),
+            "check that --genesis, --api and --dir all refer to the same ledger",
+        ),
+        AskError::Problem(problem) => Failure::from(problem),
+        AskError::Silent => Failure::new(
+            Exit::TimedOut,
+            format!("no response in time from {places}"),
+            "check that the members are running and not overloaded, and that no firewall blocks \
+             them",
+        ),
+        AskError::Broken(reason) => {
+            Failure::refused(format!("{places}: {reason}"), if_down(&members.origin))
+        }
+        AskError::Malformed(reason) => Failure::refused(
+            format!("{places}: invalid response: {}", terminal::line(reason)),
+            "check that this is the HTTP address of a member (listen_api), and that it runs a \
+             compatible version",
+        ),
+    }
+}
+
+/// Returns the advice for members of which none can be reached.
+fn if_down(origin: &Origin) -> NextStep {
+    match origin {
+        Origin::Listed { has_tls: true } => {
+            "check the address, and that the member or its proxy is running".into()
+        }
+        Origin::Listed { has_tls: false } => {
+            "check that the member is running, and that --api matches listen_api in its member.toml"
+                .into()
+        }
+        Origin::Discovered => "check that the members run, and that no firewall blocks them".into(),
+        Origin::Member { dir } => next!["start the member with ", on_member("start")].about(dir),
+        Origin::TestLedger { dir } => {
+            format!("start the ledger with `consortium dev --dir {}`", word(dir)).into()
+        }
+    }
+}
+
+fn print_notice(notice: Notice) {
+    match notice {
+        Notice::Unconfirmed => {
+            say("note: this answer is unverified: it has no proof, and too few members confirm it");
+        }
+        Notice::Warning { text } => warn(&text),
+        Notice::VoteRefused { dir, refusal } => say(format!("{}: {refusal}", dir.display())),
+    }
+}
+
+/// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
+/// proofs are short, so they need [`Targets::complete`] before they are saved.
+pub(crate) fn remembered(genesis: &Genesis) -> Result<Rules, Failure> {
+    Ok(ledger::remembered(genesis, keystore().as_ref())?)
+}
+
+/// Returns the keystore in which verified committees are saved, if there is a suitable one.
+fn keystore() -> Option<Keystore> {
+    let keystore = packaged::keystore().ok();
+    keystore.filter(|keystore| !is_foreign_to_root(keystore))
+}
+
+/// Returns whether root would use another user's `keystore`, as after `sudo -E`. A read must then
+/// neither trust the files there, nor leave files that their user cannot replace.
+fn is_foreign_to_root(keystore: &Keystore) -> bool {
+    let mut folders = keystore.folder().ancestors();
+    let nearest = folders.find_map(|folder| folder.metadata().ok());
+    rustix::process::geteuid().is_root() && nearest.is_some_and(|metadata| metadata.uid() != 0)
+}
+
+/// Returns the members in the directory `dir`, which is a member's or a `dev` ledger's. A command
+/// that is given addresses also works with any other directory, so errors are ignored.
+fn local_members(dir: &Path) -> Vec<LocalAccess> {
+    if let Ok(Some(cluster)) = Cluster::read(dir) {
+        let members = cluster.all();
+        return members
+            .map(|member| LocalAccess::new(&member.dir, &member.api))
+            .collect();
+    }
+
+    match Config::load(dir) {
+        Ok(config) if has_settings(dir) => {
+            vec![LocalAccess::new(dir, &config.listen_api.to_string())]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
+pub(crate) fn local_genesis(dir: &Path) -> Option<Genesis> {
+    consortium_datadir::read_genesis(dir, &Config::load(dir).ok()?).ok()
+}
+
+/// Validates the number of seconds that was given to the command-line option named `flag`.
+pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
+    let bad = || {
+        Failure::usage(
+            format!("{flag} {value} is out of range"),
+            "give a positive number of seconds",
+        )
+    };
+
+    if value <= 0.0 || value > 1e9 {
+        return Err(bad());
+    }
+    Duration::try_from_secs_f64(value).map_err(|_| bad())
+}
