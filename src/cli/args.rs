@@ -1,27 +1,31 @@
-//! The top-level grammar of the command line, and the options of the basic commands.
+//! The top-level grammar of the command line.
 //!
-//! The other commands declare their options in their own modules. Doc comments on fields and
-//! variants are the text of `--help`. Every option may come before or after the positional
-//! arguments and has an environment variable (see `variables`).
+//! The commands declare their options in their own modules. Doc comments on fields and variants are
+//! the text of `--help`. Every option may come before or after the positional arguments and has an
+//! environment variable (see `variables`).
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::commands::access::{CertificateCommand, TokenCommand};
 use crate::cli::commands::archive::ArchiveArgs;
 #[cfg(feature = "lab")]
 use crate::cli::commands::bench::args::BenchArgs;
-use crate::cli::commands::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
+use crate::cli::commands::block::BlockArgs;
+use crate::cli::commands::checkpoint::CheckpointCommand;
 use crate::cli::commands::client::ClientCommand;
-use crate::cli::commands::engines::{EngineArgs, EnginesArgs};
+use crate::cli::commands::dev::DevArgs;
+use crate::cli::commands::engines::EnginesArgs;
+use crate::cli::commands::init::InitArgs;
+use crate::cli::commands::key::KeyArgs;
 #[cfg(feature = "lab")]
 use crate::cli::commands::lab::LabCommand;
 use crate::cli::commands::member::MemberCommand;
 use crate::cli::commands::member::ballots::BallotCommand;
 use crate::cli::commands::overlay::OverlayCommand;
+use crate::cli::commands::process::config::ConfigArgs;
 use crate::cli::commands::process::rejoin::RejoinArgs;
 use crate::cli::commands::process::start::StartArgs;
 use crate::cli::commands::records::RecordsCommand;
@@ -29,17 +33,18 @@ use crate::cli::commands::restore::RestoreArgs;
 use crate::cli::commands::rules::RulesCommand;
 #[cfg(feature = "lab")]
 use crate::cli::commands::simulate::SimulateArgs;
+use crate::cli::commands::submit::SubmitArgs;
 use crate::cli::commands::tables::TablesCommand;
 use crate::cli::commands::tail::TailArgs;
 use crate::cli::commands::upgrade::UpgradeCommand;
+use crate::cli::commands::verify::VerifyArgs;
 use crate::cli::commands::{agreements, confidential, deliver, file, import, status};
-use crate::cli::shared::founding::{ClientPolicy, FoundingArgs};
 use crate::cli::shared::value::GetArgs;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::Output;
 use crate::cli::shell::output_files::NamedFiles;
-use crate::cli::shell::signing::{NearMiss, Signing};
-use crate::cli::shell::{key_access, lists, packaged};
-use crate::cli::{help, ignored_options, variables};
+use crate::cli::{help, ignored_options, key_option, variables};
 
 const TOP_HELP: &str = "\
 To try it, run `consortium dev --dir ledger`, and then in a second terminal:
@@ -73,91 +78,6 @@ pub(crate) struct Cli {
     /// The files that the arguments name.
     #[arg(skip)]
     pub(crate) files: NamedFiles,
-}
-
-/// The global options, which every command accepts.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Common {
-    /// HTTP addresses of members, separated by spaces or commas.
-    #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
-    #[arg(value_parser = lists::item::<String>)]
-    pub(crate) api: Vec<String>,
-    /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
-    /// JSON file with the address, token and certificates of each member.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) credentials: Option<PathBuf>,
-    /// File with the token for a single member (or set CONSORTIUM_TOKEN).
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// Client certificate (PEM) to present to https:// addresses.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) client_cert: Option<PathBuf>,
-    /// Private key (PEM) of the client certificate.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) client_key: Option<PathBuf>,
-    /// With a key, use only the members in --api instead of finding the others.
-    #[arg(long, global = true)]
-    pub(crate) no_discovery: bool,
-    /// The command's `--key` and `--as`, which also choose the key that authenticates it.
-    #[arg(skip)]
-    pub(crate) caller: Signing,
-    /// Directory of one member, or of a `dev` ledger [default: the package's member].
-    #[arg(long, global = true)]
-    pub(crate) dir: Option<PathBuf>,
-    /// Genesis file to verify responses against.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) genesis: Option<PathBuf>,
-    /// Output format.
-    #[arg(short, long, global = true, value_enum, default_value_t)]
-    pub(crate) output: Format,
-    /// Progress reports (auto: a bar on a terminal, otherwise JSON).
-    #[arg(long, global = true, value_enum, default_value_t)]
-    pub(crate) progress: Progress,
-    /// How long to wait for members to respond.
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 30.0)]
-    pub(crate) timeout: f64,
-    /// Whether `dir` was not given, and is that of the package's member.
-    #[arg(skip)]
-    pub(crate) is_packaged: bool,
-}
-
-impl Common {
-    /// Returns whether `--api` or `--credentials` selects the members, instead of `--dir`.
-    pub(crate) fn lists_members(&self) -> bool {
-        !self.api.is_empty() || self.credentials.is_some()
-    }
-
-    /// Returns `--dir`, or a usage error with the message `what` and the advice `next`.
-    pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
-        self.dir
-            .as_deref()
-            .ok_or_else(|| Failure::usage(what, packaged::or_sudo(next)))
-    }
-}
-
-/// The format of standard output. Its variants, like those of [`Progress`], have no doc comments,
-/// because clap would then spread the global options of every `--help` over 45 lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
-    #[default]
-    Table,
-
-    Json,
-
-    Csv,
-}
-
-/// The format of progress reports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Progress {
-    #[default]
-    Auto,
-
-    Json,
-
-    None,
 }
 
 /// All commands. `help` decides how they are grouped in `--help`.
@@ -387,233 +307,6 @@ Examples:
   consortium bench --members 4 --clients 8 --seconds 10
   consortium bench --members 4,7,10 --beside etcd";
 
-/// The guarantee that a submission waits for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum WaitFor {
-    /// A quorum has fixed its position, which survives a power loss of all members.
-    Ordered,
-    /// f + 1 members returned the same signed result.
-    Executed,
-    /// Its block is certified, so the result can be proved to anyone.
-    #[default]
-    Durable,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct SubmitArgs {
-    /// Guarantee to wait for before returning.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) wait: WaitFor,
-    #[command(flatten)]
-    pub(crate) signing: Signing,
-    /// Idempotency id: the same key, id and operation execute at most once.
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) id: Option<String>,
-    /// Write a proof that can be verified offline to FILE.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) proof: Option<PathBuf>,
-    /// Discard the transaction if it has not executed within this many blocks.
-    #[arg(long, value_name = "BLOCKS", default_value_t = crate::client::EXPIRY_BLOCKS)]
-    pub(crate) expiry: u64,
-    /// Read the keys and values of put, del and cas as hexadecimal.
-    #[arg(long)]
-    pub(crate) hex: bool,
-    /// With cas: set the key only if it does not exist.
-    #[arg(long)]
-    pub(crate) absent: bool,
-    /// With put or cas: read the new value from FILE, or from standard input if FILE is -.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) value_file: Option<PathBuf>,
-    /// Only tell whether the write would pass now, without signing or submitting it.
-    #[arg(long, conflicts_with = "proof")]
-    pub(crate) dry_run: bool,
-    #[command(flatten)]
-    pub(crate) near_miss: NearMiss,
-    /// The operation to submit (see below).
-    #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
-    pub(crate) words: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct BlockArgs {
-    /// The height of the block. The genesis block is 0.
-    pub(crate) height: u64,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct DevArgs {
-    /// Number of voting members.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=128))]
-    pub(crate) members: u16,
-    /// Number of observers, which serve reads and forward transactions but do not vote.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=64))]
-    pub(crate) observers: u16,
-    #[command(flatten)]
-    pub(crate) founding: FoundingArgs,
-    /// Stop this many seconds after the ledger is ready.
-    #[arg(long)]
-    pub(crate) seconds: Option<f64>,
-    #[command(flatten)]
-    pub(crate) engines: EngineArgs,
-    /// Overlay that connects the members (see `consortium overlays`).
-    #[arg(long, default_value = "full-gossip")]
-    pub(crate) overlay: String,
-    /// Storage engine for each member's local database.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) tables: Tables,
-    #[command(flatten)]
-    pub(crate) views: ViewsOfGenesis,
-    #[command(flatten)]
-    pub(crate) checkpoints: CheckpointsOfGenesis,
-}
-
-/// The options that set the initial rules for views.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ViewsOfGenesis {
-    /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) rotation_blocks: u32,
-    /// Draw the committee at random if there are N or more eligible members (N is at most 256).
-    #[arg(long, value_name = "N", default_value_t = 100)]
-    pub(crate) everyone_below: u32,
-}
-
-/// The storage engine of a member's local database.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Tables {
-    /// The sled engine, synced after every flush.
-    Sled,
-    /// The redb engine.
-    #[default]
-    Redb,
-}
-
-impl Tables {
-    /// Returns the value of the `tables` setting in `member.toml`.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Tables::Sled => "sled",
-            Tables::Redb => "redb",
-        }
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct KeyArgs {
-    /// What to do with the keys in --dir.
-    #[arg(value_enum)]
-    pub(crate) action: KeyAction,
-    /// Protect or unprotect this client key instead of a member's keys.
-    #[arg(long, value_name = "NAME")]
-    pub(crate) key: Option<String>,
-    /// The member's name [default: the name of its directory].
-    #[arg(long)]
-    pub(crate) name: Option<String>,
-    /// HOST:PORT at which other members reach it [default: a free loopback port].
-    #[arg(long, default_value = "")]
-    pub(crate) address: String,
-    /// Serve the API on this port, with TLS, to the keys that the ledger knows [default: 7200 for
-    /// the package's member, and otherwise plain HTTP on loopback].
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) api_port: Option<u16>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum KeyAction {
-    /// Create the identity and consensus keys, and print the public file for `init`.
-    Generate,
-    /// Print the public file of existing keys.
-    Show,
-    /// Request a new view, in which every committee member gets a new consensus key.
-    Rotate,
-    /// Encrypt the identity and client keys with the program in CONSORTIUM_KEY_COMMAND.
-    Protect,
-    /// Store protected keys in plain text again.
-    Unprotect,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct InitArgs {
-    /// Public files of the founders, as printed by `key generate`.
-    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["members", "names"])]
-    pub(crate) founder: Vec<PathBuf>,
-    /// Where to write the genesis file.
-    #[arg(long, value_name = "FILE", default_value = "genesis.json")]
-    pub(crate) out: PathBuf,
-    /// Instead of --founder, create a test ledger with this many members in --dir.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
-    pub(crate) members: Option<u16>,
-    /// Overlay for the members of a test ledger [default: full-gossip].
-    #[arg(long, value_name = "NAME", conflicts_with = "founder")]
-    pub(crate) overlay: Option<String>,
-    /// Name of the ledger.
-    #[arg(long, default_value = "consortium")]
-    pub(crate) name: String,
-    #[command(flatten)]
-    pub(crate) founding: FoundingArgs,
-    /// Allow only this public key to submit (repeatable) [default: any key may submit].
-    #[arg(long, value_name = "KEY")]
-    pub(crate) client: Vec<String>,
-    /// Who may submit, besides the keys in --client [default: open, unless --client is given].
-    #[arg(long, value_enum, value_name = "POLICY")]
-    pub(crate) clients: Option<ClientPolicy>,
-    #[command(flatten)]
-    pub(crate) engines: EngineArgs,
-    #[command(flatten)]
-    pub(crate) views: ViewsOfGenesis,
-    #[command(flatten)]
-    pub(crate) checkpoints: CheckpointsOfGenesis,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ConfigArgs {
-    /// What to do with the settings.
-    #[arg(value_enum)]
-    pub(crate) action: ConfigAction,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ConfigAction {
-    /// Print every setting, from the member.toml in --dir or its default.
-    Print,
-    /// Check that the member can start, and that this machine meets its timeouts.
-    Check,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct VerifyArgs {
-    /// Verify this proof file.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) proof: Option<PathBuf>,
-    /// Also check that this file is a document that the proof shows.
-    #[arg(long, value_name = "FILE", requires = "proof")]
-    #[arg(conflicts_with_all = ["evidence", "views"], env = "CONSORTIUM_VERIFY_FILE")]
-    pub(crate) file: Option<PathBuf>,
-    /// Verify evidence against a member, as JSON from `faults -o json` or as hexadecimal.
-    #[arg(long, value_name = "FILE", conflicts_with = "proof")]
-    pub(crate) evidence: Option<PathBuf>,
-    /// Verify this archive.
-    #[arg(long, value_name = "URL")]
-    pub(crate) archive: Option<String>,
-    /// Fetch the history of committees from the members and verify it.
-    #[arg(long)]
-    pub(crate) views: bool,
-    /// Also check that this ledger was restored from the ledger with this genesis file.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) predecessor: Option<PathBuf>,
-    /// Replay the predecessor from this member directory, up to the block that was restored.
-    #[arg(long, value_name = "DIR", requires = "predecessor")]
-    pub(crate) predecessor_dir: Option<PathBuf>,
-    /// Replay the predecessor from this archive, up to the block that was restored.
-    #[arg(
-        long,
-        value_name = "URL",
-        requires = "predecessor",
-        conflicts_with = "predecessor_dir"
-    )]
-    pub(crate) predecessor_archive: Option<String>,
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
     /// The shell to generate the script for.
@@ -642,7 +335,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     })?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
 
-    cli.common.caller = key_access::chosen(&command, &matches);
+    cli.common.caller = key_option::chosen(&command, &matches);
     let mut notes = ignored_options::notes(&matches);
     notes.extend(variables::notes(&command, &matches));
     let files = NamedFiles::of(&command, &matches);
@@ -689,7 +382,7 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
 pub(crate) fn command() -> clap::Command {
-    let command = key_access::add_option(Cli::command(), "");
+    let command = key_option::add_option(Cli::command(), "");
     help::arrange(variables::attach(command, ""))
 }
 
@@ -711,4 +404,18 @@ fn spread_urls(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     }
 
     spread
+}
+
+/// Fails if `--output` selects a format that `command` cannot write.
+pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Failure> {
+    let writes_csv = matches!(
+        command,
+        Command::Tail(_)
+            | Command::Records(RecordsCommand::List { .. } | RecordsCommand::History { .. })
+    );
+    if Output::new(common).is_csv() && !writes_csv {
+        let what = "only the commands 'list', 'history' and 'tail' can write CSV";
+        return Err(Failure::usage(what, "use -o table or -o json"));
+    }
+    Ok(())
 }

@@ -10,7 +10,8 @@ use clap::parser::ValueSource;
 use consortium_admin::MEMBERS_DEFAULT;
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::cli::args::{KeyAction, WaitFor};
+use crate::cli::commands::key::KeyAction;
+use crate::cli::shell::options::WaitFor;
 
 /// Says when a command ignores some of its options.
 struct Rule {

@@ -15,13 +15,15 @@ use std::ffi::OsString;
 use clap::Arg;
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::cli::args::{self, Common};
-use crate::cli::on_runtime;
-use crate::cli::shared::membership::lookup::{self, Matches, ambiguous, is_like_id, starts_id};
+use crate::cli::args;
+use crate::cli::shared::membership::lookup::{self, Matches, ambiguous};
 use crate::cli::shared::reads::source::genesis_for_archive;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
+use crate::cli::shell::runtime::on_runtime;
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::{is_like_id, starts_id};
 use crate::committee::MemberId;
 
 /// The characters that end the member in `MEMBER/CLIENT`, `MEMBER=NAME` and `MEMBER.TABLE`.

@@ -4,7 +4,13 @@
 //! module parses the arguments and dispatches to the commands, which use `node` to run members and
 //! `client` to contact them.
 //!
+//! The modules form four layers, and each imports only from its own layer and those below it. At
+//! the top are the grammar (`args`) and the other modules in this directory. They are followed by
+//! `commands`, by `shared` with what several commands use, and by `shell`.
+//!
 //! Invariants:
+//! - No command imports another, and the modules of a layer form no cycle. Tested by
+//!   `the_command_line_imports_downwards_and_no_command_imports_another`.
 //! - Data goes to standard output. Messages and progress go to standard error. Tested by
 //!   `version_names_the_commit_on_standard_error_only`.
 //! - Text from other parties is escaped before it is printed (see `terminal`), except for raw
@@ -16,7 +22,10 @@ mod args;
 mod commands;
 mod help;
 mod ignored_options;
+mod key_option;
+mod manual;
 mod member_names;
+mod service_member;
 mod shared;
 mod shell;
 mod variables;
@@ -27,36 +36,34 @@ mod tests;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use tokio::runtime::{Builder, Runtime};
-
 use self::args::{Cli, Command};
 use self::commands::member::{self, ballots, founder};
 use self::commands::process::{config, rejoin, start};
 use self::commands::{
-    access, agreements, archive, checkpoint, client, confidential, deliver, dev, engines, faults,
-    file, import, key, overlay, ping, plugins, records, restore, rules, status, submit, tables,
-    tail, upgrade, verify,
+    access, agreements, archive, block, checkpoint, client, confidential, deliver, dev, engines,
+    faults, file, get, import, init, key, overlay, ping, plugins, records, restore, rules, status,
+    submit, tables, tail, upgrade, verify,
 };
 #[cfg(feature = "lab")]
 use self::commands::{bench, lab, simulate};
-use self::shared::value;
 use self::shell::failure::Failure;
-use self::shell::{output, packaged};
+use self::shell::output;
+use self::shell::runtime::on_runtime;
 
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let cli = match args::parse(arguments.clone()) {
-        Ok(cli) => packaged::select(cli),
+        Ok(cli) => service_member::select(cli),
         Err(error) => return explain(&error),
     };
 
-    let with_names = packaged::assume_service_user(&cli)
+    let with_names = service_member::assume_service_user(&cli)
         .and_then(|()| member_names::with_names(&cli.common, &arguments));
     let cli = match with_names {
         Ok(None) => cli,
         Ok(Some(arguments)) => match args::parse(arguments) {
-            Ok(cli) => packaged::select(cli),
+            Ok(cli) => service_member::select(cli),
             Err(error) => return explain(&error),
         },
         Err(failure) => return failure.report(&cli.common),
@@ -83,7 +90,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 /// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
-    value::check_format(common, &cli.command)?;
+    args::check_format(common, &cli.command)?;
     cli.files.check(common)?;
 
     // Only the commands that open the data in `--dir` can find that it must be replaced.
@@ -95,13 +102,13 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Submit(args) => return on_runtime(submit::run(common, args)),
         Command::Import(args) => on_runtime(import::run(common, args)),
         Command::File(command) => on_runtime(file::run(common, command)),
-        Command::Get(args) => on_runtime(value::get(common, args)),
-        Command::Block(args) => on_runtime(value::block(common, args)),
+        Command::Get(args) => on_runtime(get::get(common, args)),
+        Command::Block(args) => on_runtime(block::block(common, args)),
         Command::Tail(args) => on_runtime(tail::tail(common, args)),
         Command::Deliver(args) => on_runtime(deliver::run(common, args)),
         Command::Dev(args) => on_runtime(dev::run(common, args)),
         Command::Key(args) => key::key(common, args),
-        Command::Init(args) => key::init(common, args),
+        Command::Init(args) => init::init(common, args),
         Command::Start(args) => start::run(common, args).map_err(about_member),
         Command::Ping => on_runtime(ping::run(common)),
         Command::Config(args) => config::run(common, args).map_err(about_member),
@@ -136,27 +143,9 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Engines(args) => engines::run(common, args),
         Command::Overlays => plugins::overlays(common),
         Command::Applications => plugins::applications(common),
-        Command::Completions(args) => plugins::completions(common, args),
-        Command::Man(args) => plugins::man(common, args),
+        Command::Completions(args) => manual::completions(common, args),
+        Command::Man(args) => manual::man(common, args),
     }?;
 
     Ok(ExitCode::SUCCESS)
-}
-
-/// Runs the future `act` to completion on a new Tokio runtime.
-fn on_runtime<T>(act: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    runtime()?.block_on(act)
-}
-
-fn runtime() -> Result<Runtime, Failure> {
-    let built = Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
-    built.map_err(|error| {
-        Failure::refused(
-            format!("cannot start the worker threads: {error}"),
-            "raise the limits on threads and open files (`ulimit -u` and `ulimit -n`)",
-        )
-    })
 }

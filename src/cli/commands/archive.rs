@@ -10,13 +10,17 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use consortium_datadir::{Config, member_dir};
 use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
+use consortium_procedures::closing::{self, Event};
 use serde::Serialize;
 
-use crate::cli::args::Common;
-use crate::cli::commands::records::close;
+use crate::cli::shared::closing::advice;
 use crate::cli::shared::job::Job;
+use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs, progress, say};
+use crate::cli::shell::runtime::on_runtime;
+use crate::cli::shell::target::Targets;
 use crate::crypto::Digest;
 use crate::storage::{Access, Objects, without_secrets};
 
@@ -238,7 +242,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         };
 
         if erased_at.is_none_or(|at| at.elapsed() >= ERASE_INTERVAL) {
-            let erased = crate::cli::on_runtime(close::erase_forgotten(common, &args.url));
+            let erased = on_runtime(erase_forgotten(common, &args.url));
             erase_problem = erased.err().map(|failure| {
                 format!(
                     "cannot erase forgotten values from closed books: {}",
@@ -376,6 +380,24 @@ impl Done {
 )]
 fn sleep(duration: Duration) {
     std::thread::sleep(duration);
+}
+
+/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
+/// is contacted.
+pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
+    let books = closing::open_books(url, Access::Write)?;
+    if !closing::may_need_erasing(&books)? {
+        return Ok(());
+    }
+
+    let targets = Targets::find(common)?;
+    let mut report = |event| {
+        if let Event::Stale { height, age } = event {
+            proved::note_stale(&targets, height, Some(age));
+        }
+    };
+    let erased = closing::erase_forgotten(&targets, &books, &mut report).await;
+    erased.map_err(|error| advice::of_access(&targets, error))
 }
 
 #[cfg(test)]

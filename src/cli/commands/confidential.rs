@@ -1,28 +1,23 @@
-//! The commands for confidential spaces, and the options that name a reader.
+//! The commands for confidential spaces.
 //!
 //! All encryption happens in this process, with the key that `--as` or `--key` names. See
 //! `docs/use/confidential.md`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
-use consortium_admin::Cluster;
 
-use crate::application::records::Who;
-use crate::cli::args::Common;
-use crate::cli::commands::records::key_of;
-use crate::cli::shared::confidential::advice;
+use crate::cli::shared::confidential::{advice, keyring_of};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::{self, Signing};
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::key_of;
 use crate::cli::shell::{packaged, terminal};
-use crate::client::confidential::{Keyring, PRIVATE};
-use crate::client::{Client, Options};
-use crate::crypto::SecretKey;
+use crate::client::confidential::PRIVATE;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfidentialCommand {
@@ -132,43 +127,4 @@ async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
     Output::new(common).document(&document, |_| {
         format!("the reading key of generation {generation} is announced")
     })
-}
-
-/// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
-pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
-    Ok(Keyring::new(client, Some(packaged::keystore()?)))
-}
-
-pub(crate) async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {
-    targets.need_genesis()?;
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
-    keyring(&targets.client_of(secret, options).await?)
-}
-
-/// Announces the reading key of each member in `readers` whose identity key is in `--dir`, or in
-/// the same `dev` ledger. Others have to announce theirs themselves.
-pub(crate) async fn announce_local(
-    common: &Common,
-    targets: &Targets,
-    readers: &[Who],
-) -> Result<(), Failure> {
-    let parent = common.dir.as_deref().unwrap_or(Path::new(".")).join("..");
-    let is_in_test_ledger = Cluster::read(&parent).is_ok_and(|cluster| cluster.is_some());
-    let ledger = is_in_test_ledger.then(|| Common {
-        dir: Some(parent),
-        ..common.clone()
-    });
-
-    for (name, folder) in signing::members(ledger.as_ref().unwrap_or(common))? {
-        if readers.contains(&Who::Member(name))
-            && let Ok(secret) = signing::identity(&folder)
-        {
-            keyring_of(targets, secret).await?.announce().await?;
-        }
-    }
-
-    Ok(())
 }

@@ -14,16 +14,16 @@ use consortium_deliver::{
 };
 
 use crate::application::records::{self, Who};
-use crate::cli::args::Common;
-use crate::cli::commands::dev::Signals;
-use crate::cli::commands::{agreements, tail};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::job::Job;
 use crate::cli::shared::job::remote::Remote;
+use crate::cli::shared::reads::reach;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
+use crate::cli::shell::signals::Signals;
 use crate::cli::shell::target::Targets;
-use crate::cli::shell::{packaged, terminal};
+use crate::cli::shell::{packaged, terminal, values};
 use crate::client::confidential::PRIVATE;
 use crate::client::feed::Position;
 use crate::tables::is_audience_name;
@@ -57,7 +57,7 @@ pub(crate) struct DeliverArgs {
     #[arg(long)]
     prefix: Option<String>,
     /// Deliver only the proposals from or for MEMBER or MEMBER/CLIENT, and answers to proposals.
-    #[arg(long, value_name = "WHO", value_parser = agreements::party)]
+    #[arg(long, value_name = "WHO", value_parser = values::party)]
     party: Option<Who>,
     /// Deliver the changed rows of shared tables, with their old and new values.
     #[arg(long, conflicts_with = "party")]
@@ -196,7 +196,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
 /// Returns where a delivery without a saved position starts. It may have lost that position with
 /// its disk, so by default nothing is omitted.
 async fn first_position(targets: &Targets, from: Option<Position>) -> Result<Position, Failure> {
-    let Range { start, end } = tail::retained(targets).await?;
+    let Range { start, end } = reach::retained(targets).await?;
     let what = match from {
         None if start > 0 => {
             "this delivery has no saved position, and transaction 0 is pruned".into()

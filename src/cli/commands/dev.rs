@@ -6,18 +6,23 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use consortium_admin::{Cluster, LedgerOptions, MEMBERS_DEFAULT, Processes, temporary_path};
 use consortium_datadir::member_dir::read_genesis;
 use consortium_datadir::shell_quoting::word;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::application::Registry;
-use crate::cli::args::{Common, DevArgs};
-use crate::cli::commands::plugins;
+use crate::cli::shared::engines::EngineArgs;
+use crate::cli::shared::founding::{
+    self, CheckpointsOfGenesis, FoundingArgs, Tables, ViewsOfGenesis,
+};
+use crate::cli::shared::plugins;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, short, table};
-use crate::cli::shell::target::seconds;
+use crate::cli::shell::signals::Signals;
+use crate::cli::shell::values::seconds;
 
 pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> {
     let options = ledger_options(args)?;
@@ -85,7 +90,7 @@ fn ledger_options(args: &DevArgs) -> Result<LedgerOptions, Failure> {
 
     let parameters = &mut options.parameters;
     parameters.application = args.founding.application()?;
-    parameters.views = plugins::view_rules(&args.views)?;
+    parameters.views = founding::view_rules(&args.views)?;
     parameters.checkpoints = args.checkpoints.rules()?;
     args.engines.apply_to(parameters, members.into())?;
     options.config.neighbours.overlay = plugins::known_overlay(&args.overlay)?;
@@ -169,30 +174,29 @@ fn members_table(cluster: &Cluster) -> String {
     table(&["name", "pid", "api", "metrics", "p2p", "id"], &rows)
 }
 
-/// Listeners for SIGINT and SIGTERM, which request a clean shutdown.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    pub(crate) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| {
-                Failure::refused(format!("cannot install a signal handler: {error}"), "")
-            })
-        };
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for either signal.
-    pub(crate) async fn any(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DevArgs {
+    /// Number of voting members.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=128))]
+    pub(crate) members: u16,
+    /// Number of observers, which serve reads and forward transactions but do not vote.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=64))]
+    pub(crate) observers: u16,
+    #[command(flatten)]
+    pub(crate) founding: FoundingArgs,
+    /// Stop this many seconds after the ledger is ready.
+    #[arg(long)]
+    pub(crate) seconds: Option<f64>,
+    #[command(flatten)]
+    pub(crate) engines: EngineArgs,
+    /// Overlay that connects the members (see `consortium overlays`).
+    #[arg(long, default_value = "full-gossip")]
+    pub(crate) overlay: String,
+    /// Storage engine for each member's local database.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) tables: Tables,
+    #[command(flatten)]
+    pub(crate) views: ViewsOfGenesis,
+    #[command(flatten)]
+    pub(crate) checkpoints: CheckpointsOfGenesis,
 }

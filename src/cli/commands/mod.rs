@@ -6,6 +6,7 @@ pub(crate) mod agreements;
 pub(crate) mod archive;
 #[cfg(feature = "lab")]
 pub(crate) mod bench;
+pub(crate) mod block;
 pub(crate) mod checkpoint;
 pub(crate) mod client;
 pub(crate) mod confidential;
@@ -14,7 +15,9 @@ pub(crate) mod dev;
 pub(crate) mod engines;
 pub(crate) mod faults;
 pub(crate) mod file;
+pub(crate) mod get;
 pub(crate) mod import;
+pub(crate) mod init;
 pub(crate) mod key;
 #[cfg(feature = "lab")]
 pub(crate) mod lab;

@@ -20,12 +20,13 @@ use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cli::args::Common;
 use crate::cli::shell::connections::Connections;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, table};
 use crate::cli::shell::signing;
-use crate::cli::shell::target::{Targets, seconds};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::seconds;
 use crate::client::AskError;
 use crate::committee::MemberId;
 use crate::crypto::{PublicKey, SecretKey};

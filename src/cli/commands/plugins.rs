@@ -1,14 +1,13 @@
-//! The `overlays`, `applications`, `completions` and `man` commands, and validation of plug-in
-//! names.
+//! The `overlays` and `applications` commands, which list the plug-ins of this program.
 
 use serde::Serialize;
 
 use crate::application::Registry;
-use crate::blocks::ViewRules;
-use crate::cli::args::{Common, CompletionsArgs, ManArgs, ViewsOfGenesis, command};
+use crate::cli::shared::plugins::{duplicate_plugin, specimen};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, table};
-use crate::membership::{self, Overlay, OverlayChoice, OverlayParameter};
+use crate::membership::{self, OverlayParameter};
 
 /// A plug-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]
@@ -118,81 +117,4 @@ pub(crate) fn applications(common: &Common) -> Result<(), Failure> {
     };
     let rows: Vec<Vec<String>> = report.applications.iter().map(row).collect();
     Output::new(common).document(&report, |_| table(&["name", "roles", "about"], &rows))
-}
-
-/// Returns `text` if it names an overlay of this program with valid parameters.
-pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
-    specimen(text).map(|_| text.to_owned())
-}
-
-/// Creates an instance of the overlay that `text` names, only to query its properties.
-pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
-    membership::overlays().map_err(duplicate_plugin)?;
-    let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
-    found.map_err(|error| {
-        Failure::usage(
-            error,
-            "`consortium overlays` lists the overlays and their parameters",
-        )
-    })
-}
-
-/// Returns `name` if this program has such an application.
-pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
-    let registry = Registry::standard().map_err(duplicate_plugin)?;
-    let found = registry.get(name);
-    let found = found.map_err(|error| {
-        Failure::usage(error, "`consortium applications` lists the applications")
-    })?;
-    Ok(found.name.to_owned())
-}
-
-/// Returns the failure for two plug-ins that were registered under the same name.
-pub(crate) fn duplicate_plugin(error: impl ToString) -> Failure {
-    Failure::refused(
-        error.to_string(),
-        "rename one of the two plug-ins, or build the program without it",
-    )
-}
-
-pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<(), Failure> {
-    let mut text = Vec::new();
-    clap_complete::generate(args.shell, &mut command(), "consortium", &mut text);
-    Output::new(common).bytes(&text)
-}
-
-pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
-    let mut whole = command();
-    whole.build();
-
-    let page = match &args.command {
-        None => whole,
-        Some(name) => {
-            let found = whole.find_subcommand(name).cloned();
-            let found = found.ok_or_else(|| {
-                Failure::usage(
-                    format!("there is no command '{name}'"),
-                    "`consortium help --all` lists the commands",
-                )
-            })?;
-            found.name(format!("consortium-{name}"))
-        }
-    };
-
-    let mut text = Vec::new();
-    clap_mangen::Man::new(page).render(&mut text)?;
-    Output::new(common).bytes(&text)
-}
-
-/// Validates the options for views and returns them as rules.
-pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
-    let rules = ViewRules {
-        rotation_blocks: args.rotation_blocks,
-        everyone_below: args.everyone_below,
-        ..ViewRules::default()
-    };
-
-    let next = "correct --rotation-blocks or --everyone-below";
-    rules.check().map_err(|error| Failure::usage(error, next))?;
-    Ok(rules)
 }

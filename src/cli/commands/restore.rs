@@ -18,10 +18,10 @@ use consortium_procedures::restore::{
 use serde::Serialize;
 
 use crate::blocks::{Genesis, Predecessor};
-use crate::cli::args::Common;
-use crate::cli::commands::key::{self, CreatedMember};
+use crate::cli::shared::founders::{self, CreatedMember};
 use crate::cli::shared::verification::stored::StoredLedger;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, Output, pairs, say};
 use crate::cli::shell::{procedure, terminal};
 use crate::committee::Height;
@@ -211,7 +211,7 @@ fn successor(
         },
         founders: match &common.dir {
             Some(dir) if args.founder.is_empty() => Founders::Sole(dir),
-            Some(_) | None => Founders::Listed(key::founders(&args.founder)?),
+            Some(_) | None => Founders::Listed(founders::founders(&args.founder)?),
         },
         name: args.name.as_ref().unwrap_or(&old.name),
         out: &out,
@@ -237,7 +237,7 @@ fn successor(
         state: PredecessorState::path(&out),
         genesis: out,
         chain: genesis.chain(),
-        members: key::created_members(&genesis),
+        members: founders::created_members(&genesis),
         name: genesis.name,
         successor_of: genesis.successor_of.expect("it is a successor"),
         certified: restored.certified,
@@ -251,7 +251,7 @@ fn print_event(common: &Common, source: StoredLedger<'_>, meter: &mut Option<Met
         Event::Loss(loss) => say(format!("warning: {}", terminal::line(&loss.what))),
         Event::Founder(event) => {
             let dir = common.dir.as_deref().expect("the only founder is in --dir");
-            key::print_event(dir, event);
+            founders::print_event(dir, event);
         }
         Event::Writing { total, .. } if total < LONG_WRITE_BYTES => {}
         Event::Writing { done, total } => {

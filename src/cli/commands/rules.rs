@@ -10,10 +10,10 @@ use consortium_rules::{Case, Example, Reason, Revision, RuleSet, Scratch};
 use serde_json::{Value, json};
 
 use crate::blocks::time;
-use crate::cli::args::Common;
 use crate::cli::shared::rules::{file, warnings};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say, table};
 
 /// The height of an example write, unless the user gives one.

@@ -11,10 +11,10 @@ use std::sync::Mutex;
 
 use clap::Args;
 
-use crate::cli::args::Common;
-use crate::cli::commands::engines::Role;
-use crate::cli::commands::plugins;
+use crate::cli::shared::engines::Role;
+use crate::cli::shared::plugins;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{self, Meter, Output, pairs};
 use crate::mutants::Mutant;
 use crate::sim::{

@@ -3,10 +3,10 @@
 use consortium_procedures::documents::{Direction, Error, Event};
 use consortium_storage::ObjectsError;
 
-use crate::cli::args::Common;
-use crate::cli::commands::agreements::PROPOSAL_LIMITS;
+use crate::cli::shared::agreements::PROPOSAL_LIMITS;
 use crate::cli::shared::entry_advice;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, say, warn};
 
 /// Returns a function that prints each event.

@@ -7,23 +7,21 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::api::{self, DetailedEvent, Encoding};
+use crate::api::{DetailedEvent, Encoding};
 use crate::application::records::{Moment, Query, Range};
-use crate::blocks::{Chance, Genesis};
-use crate::cli::args::Common;
+use crate::blocks::Genesis;
 use crate::cli::shared::closing::listing::closings;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::proved::Progress;
 use crate::cli::shared::reads::source::ReadSource;
-use crate::cli::shared::value::{GetArgs, Printed};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{say, short, warn};
-use crate::cli::shell::signing::Signing;
 use crate::cli::shell::terminal;
+use crate::client::Page;
 use crate::client::confidential::{ConfidentialError, PRIVATE, is_private};
 use crate::client::entries::{Content, Entries, Entry, Error, Listing, QueryOptions, Unreadable};
-use crate::client::{Page, Proved};
 use crate::committee::Height;
 use crate::crypto::{PublicKey, SecretKey};
 
@@ -39,7 +37,7 @@ const USE_BOOKS: &str = "use an archive that `consortium space close` has writte
 pub(crate) struct ReadAs {
     /// Decrypt confidential values with the identity key of this member, which must be in --dir.
     #[arg(long = "as", value_name = "MEMBER")]
-    reader: Option<String>,
+    pub(crate) reader: Option<String>,
     /// Decrypt confidential values with this client key in $CONSORTIUM_HOME.
     #[arg(long = "key", value_name = "NAME")]
     reader_key: Option<String>,
@@ -141,57 +139,6 @@ impl ReadAs {
     }
 }
 
-/// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.
-pub(crate) async fn get(
-    common: &Common,
-    key: &Bytes,
-    args: &GetArgs,
-) -> Result<Option<(Printed, Option<Chance>)>, Failure> {
-    if !is_private(key) {
-        return Ok(None);
-    }
-
-    let source = ReadSource::of_keys(common, &args.source, false, key).await?;
-    let reader = args.reader.of(common, &source, key).await?;
-    let is_confidential = reader.confidential_prefix(key).await?.is_some();
-    if !is_confidential && reader.public_prefix(key).await? == *key {
-        return Ok(None);
-    }
-
-    let mut options = QueryOptions::default();
-    options.is_for_proof = args.proof.is_some();
-    let page = reader.only(key, None, options).await?;
-    if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
-    }
-    if is_confidential && args.proof.is_some() {
-        say(
-            "note: the proof shows only the encrypted value. The command 'disclose' proves its \
-             content",
-        );
-    }
-
-    let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
-    let (value, encoding) = value.map(Encoding::write).unzip();
-    let value = api::Value {
-        key: Encoding::write(key).0,
-        value,
-        encoding: encoding.unwrap_or_default(),
-        height: page.height,
-        state_root: page.header().state,
-        certified: true,
-        proof: None,
-    };
-
-    let stale_seconds = page.stale_for.map(|age| age.as_secs());
-    let printed = Printed {
-        value,
-        stale_seconds,
-    };
-    Ok(Some((printed, source.chance().await)))
-}
-
 /// The entries of a source, as the reader that the user has named sees them.
 pub(crate) struct EntryReader<'a> {
     pub(crate) source: &'a ReadSource,
@@ -260,7 +207,7 @@ impl EntryReader<'_> {
         Err(self.no_value(&entry).await?)
     }
 
-    async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+    pub(crate) async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         let prefix = self.entries.confidential_prefix(key).await;
         prefix.map_err(|error| self.failure(error))
     }

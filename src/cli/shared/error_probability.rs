@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;

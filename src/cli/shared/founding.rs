@@ -8,8 +8,8 @@ use consortium_datadir::init::Founding;
 use consortium_datadir::member_dir::is_dir_name;
 
 use crate::application::{Registry, kv, records};
-use crate::blocks::{Clients, GENESIS_VERSION, Genesis, Parameters};
-use crate::cli::commands::plugins;
+use crate::blocks::{CheckpointRules, Clients, GENESIS_VERSION, Genesis, Parameters, ViewRules};
+use crate::cli::shared::plugins;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
 
@@ -164,4 +164,81 @@ impl FoundingArgs {
             ))
         }
     }
+}
+
+/// The options that set the initial rules for views.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ViewsOfGenesis {
+    /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) rotation_blocks: u32,
+    /// Draw the committee at random if there are N or more eligible members (N is at most 256).
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    pub(crate) everyone_below: u32,
+}
+
+/// The storage engine of a member's local database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Tables {
+    /// The sled engine, synced after every flush.
+    Sled,
+    /// The redb engine.
+    #[default]
+    Redb,
+}
+
+impl Tables {
+    /// Returns the value of the `tables` setting in `member.toml`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Tables::Sled => "sled",
+            Tables::Redb => "redb",
+        }
+    }
+}
+
+/// The options that set a new ledger's checkpoint rules.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CheckpointsOfGenesis {
+    /// Take a checkpoint every N blocks. N is at least 8, or 0 to disable this.
+    #[arg(long, value_name = "N", default_value_t = CheckpointRules::default().every_blocks)]
+    pub(crate) checkpoint_blocks: u32,
+    /// Also take a checkpoint after this many bytes of operations, or 0 to disable this.
+    #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().every_bytes)]
+    pub(crate) checkpoint_bytes: u64,
+    /// Approximate size of a snapshot segment, from 1024 to 1048576.
+    #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().segment_bytes)]
+    pub(crate) segment_bytes: u32,
+}
+
+impl CheckpointsOfGenesis {
+    /// Validates the options and returns them as rules.
+    pub(crate) fn rules(&self) -> Result<CheckpointRules, Failure> {
+        let rules = CheckpointRules {
+            every_blocks: self.checkpoint_blocks,
+            every_bytes: self.checkpoint_bytes,
+            segment_bytes: self.segment_bytes,
+        };
+
+        let wrong = |(key, must): (&str, &str)| {
+            Failure::usage(
+                format!("{key} must be {must}"),
+                "correct --checkpoint-blocks, --checkpoint-bytes or --segment-bytes",
+            )
+        };
+        rules.check().map(|()| rules).map_err(wrong)
+    }
+}
+
+/// Validates the options for views and returns them as rules.
+pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
+    let rules = ViewRules {
+        rotation_blocks: args.rotation_blocks,
+        everyone_below: args.everyone_below,
+        ..ViewRules::default()
+    };
+
+    let next = "correct --rotation-blocks or --everyone-below";
+    rules.check().map_err(|error| Failure::usage(error, next))?;
+    Ok(rules)
 }

@@ -7,11 +7,11 @@
 
 use serde_json::Value;
 
-use crate::api::Outcome;
-use crate::application::records::Effect;
-use crate::application::{code_name, kv, records};
+use crate::api::{Outcome, Submitted, Wait};
+use crate::application::records::{self, Effect};
+use crate::application::{code_name, kv};
 use crate::cli::shared::operation_words;
-use crate::cli::shell::output::{or_dash, short};
+use crate::cli::shell::output::{or_dash, pairs, short};
 use crate::cli::shell::terminal;
 use crate::membership::register::upgrade::Payload;
 use crate::membership::register::{self, Done, LimitRefusal, Refusal};
@@ -217,6 +217,27 @@ fn reason(bytes: &[u8]) -> String {
         .iter()
         .find_map(|(certified, plain)| Some(format!("{}{plain}", text.strip_suffix(certified)?)));
     terminal::line(reworded.as_deref().unwrap_or(&text))
+}
+
+/// Formats a submitted transaction as a table, with `result` as the description of its outcome.
+pub(crate) fn table_with(submitted: &Submitted, result: Option<String>) -> String {
+    pairs(&[
+        ("client", submitted.client.to_string()),
+        ("sequence", submitted.sequence.to_string()),
+        ("height", submitted.height.to_string()),
+        ("index", or_dash(submitted.index)),
+        ("block", or_dash(submitted.block)),
+        ("result", or_dash(result)),
+        ("persistence", persistence(submitted.persistence).to_owned()),
+    ])
+}
+
+pub(crate) fn persistence(wait: Wait) -> &'static str {
+    match wait {
+        Wait::Ordered => "ordered",
+        Wait::Executed => "executed",
+        Wait::Durable => "durable",
+    }
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
-use crate::cli::commands::records::space_rules;
 use crate::cli::shared::closing::listing::closings_table;
+use crate::cli::shared::rule_text;
 use crate::cli::shell::output::{short, table};
 use crate::cli::shell::terminal::{self, bytes as text};
 use crate::client::entries::StoredForm;
@@ -66,7 +66,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
 /// Formats the answer to a query as a table with one row per item.
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     if let Query::Rules(..) = query {
-        return space_rules::describe(query, answer);
+        return rule_text::describe(query, answer);
     }
     if let Query::Closings(_) = query {
         return closings_table(&answer.closings);
@@ -78,7 +78,7 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     }
     if let Query::Provenance { .. } = query {
         let version = table(&ENTRY, &Vec::from_iter(answer.entries.iter().map(row)));
-        return format!("{version}\n\n{}", space_rules::describe(query, answer));
+        return format!("{version}\n\n{}", rule_text::describe(query, answer));
     }
 
     match rows(query, answer) {

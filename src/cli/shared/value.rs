@@ -1,36 +1,34 @@
-//! The commands `get`, `block` and `tail`.
-//!
-//! If a genesis file is available, the commands verify everything that they print against it.
-//! Otherwise `get` compares the responses of several members. It also compares responses if this
-//! program cannot verify state proofs for the ledger's application. With `--archive`, the commands
-//! read an archive instead of asking the members.
+//! Reads the value of one key, for `get` and `row`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use consortium_sheets::Locale;
 use serde::Serialize;
 use tokio::task::block_in_place;
 
-use crate::api::{CLOSED_CODE, DetailedBlock, DetailedTransaction, Encoding, Value};
+use crate::api::{self, CLOSED_CODE, Encoding, Value};
 use crate::application::records::{Moment, Query};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::cli::args::{BlockArgs, Command, Common};
-use crate::cli::commands::records::{self, RecordsCommand, read};
-use crate::cli::shared::entry_reader::{self, ReadAs};
+use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::error_probability;
-use crate::cli::shared::outcome::describe_ordered;
+use crate::cli::shared::listing::Listing;
 use crate::cli::shared::reads::agreed::agreed;
 use crate::cli::shared::reads::proved::{self, Progress};
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::output::{Output, or_dash, pairs, say, short, table};
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
-use crate::client::entries::StoredForm;
-use crate::client::{Api, AskError, Shown, check_proof};
+use crate::cli::shell::terminal;
+use crate::cli::shell::values::{self, key_of};
+use crate::client::confidential::is_private;
+use crate::client::entries::{QueryOptions, StoredForm};
+use crate::client::{Api, AskError, Proved, Shown, check_proof};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
@@ -80,39 +78,15 @@ impl GetArgs {
     }
 }
 
-/// Fails if `--output` selects a format that `command` cannot write.
-pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Failure> {
-    let writes_csv = matches!(
-        command,
-        Command::Tail(_)
-            | Command::Records(RecordsCommand::List { .. } | RecordsCommand::History { .. })
-    );
-    if Output::new(common).is_csv() && !writes_csv {
-        let what = "only the commands 'list', 'history' and 'tail' can write CSV";
-        return Err(Failure::usage(what, "use -o table or -o json"));
-    }
-    Ok(())
-}
-
-pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
-    match look_up(common, args).await? {
-        Lookup::Found => Ok(()),
-        Lookup::Absent(failure) => Err(failure),
-    }
-}
-
 /// Prints the value of a key, if it has one.
 pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, Failure> {
     if let Some(at) = args.at {
-        return read::get_at(common, args, at).await;
+        return get_at(common, args, at).await;
     }
     let output = Output::new(common);
-    let key = &records::key_of(&args.key, args.hex)?;
+    let key = &values::key_of(&args.key, args.hex)?;
 
-    let (printed, chance) = match (
-        entry_reader::get(common, key, args).await?,
-        &args.source.archive,
-    ) {
+    let (printed, chance) = match (get_private(common, key, args).await?, &args.source.archive) {
         (Some(decrypted), _) => decrypted,
         (None, Some(_)) => of_archive(common, key, args).await?,
         (None, None) => of_members(common, key, args).await?,
@@ -348,79 +322,94 @@ async fn certified(
     })
 }
 
-pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failure> {
-    let targets = Targets::find(common)?;
-    let block = if targets.genesis.is_some() {
-        let block = targets
-            .asks()
-            .verified_block(args.height, targets.trust()?)
-            .await;
-        match block {
-            Ok(checked) => {
-                if !checked.is_verified {
-                    say(
-                        "note: this block is not fully verified: proofs cover only its header \
-                         and its executed transactions. Too few other members confirmed the \
-                         block's remaining contents",
-                    );
-                }
-                checked.block
-            }
-            Err(error) => {
-                // First check whether the members serve a different ledger, because that error
-                // would be more helpful than a failed verification.
-                Progress::ask(&targets).await?;
-                return Err(proved::failure(&targets, &error));
-            }
-        }
-    } else {
-        let ask = async |api: Api, limit| api.whole_block(args.height, limit).await;
-        targets.first(ask).await?
-    };
+/// Prints the value that a key had at an earlier block height or time, which `at` gives.
+pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
+    let key = key_of(&args.key, args.hex)?;
+    let is_certified = args.certified || args.proof.is_some();
+    let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
+    let reader = args.reader.of(common, &source, &key).await?;
 
-    let chance = error_probability::current(&targets).await;
-    error_probability::print(common, &block, chance, || block_table(&block))
+    let output = Output::new(common);
+    let mut options = QueryOptions::default();
+    options.keeps_digests = output.is_json();
+    options.is_for_proof = args.proof.is_some();
+
+    let page = reader.only(&key, Some(at), options).await?;
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &page.proof).await?;
+    }
+
+    let entry = page.answer.entries.first();
+    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
+    if output.is_json() {
+        let is_certified = source.genesis().is_some();
+        let mut listing = Listing::new(output, Locale::COMMAS, &page, is_certified);
+        listing.page(&page)?;
+        listing.finish(source.chance().await)?;
+    } else if let Some(value) = value {
+        output.value(value)?;
+    }
+
+    let key = terminal::bytes(&key);
+    let next = next!["list the retained versions with ", on_ledger("history KEY")];
+    if entry.is_some_and(|entry| entry.version.is_none()) {
+        let what = format!("the version of {key} at {at} is no longer retained");
+        return Err(Failure::refused(what, next));
+    }
+    if value.is_none() {
+        let what = format!("{key} was absent at {at}");
+        return Ok(Lookup::Absent(Failure::refused(what, next)));
+    }
+    Ok(Lookup::Found)
 }
 
-fn block_table(block: &DetailedBlock) -> String {
-    let header = &block.header;
-    let kind = serde_json::to_value(block.kind).unwrap_or_default();
-    let signers: Vec<String> = block.signers.iter().map(short).collect();
-    let head = pairs(&[
-        ("height", header.height.to_string()),
-        ("time", block.time.clone()),
-        ("kind", kind.as_str().unwrap_or_default().to_owned()),
-        ("digest", block.digest.to_string()),
-        ("previous", header.previous.to_string()),
-        ("view", header.view.to_string()),
-        ("body", header.body.to_string()),
-        (
-            "receipts",
-            format!("{} {}", header.receipts.size, header.receipts.root),
-        ),
-        ("state", or_dash(header.state)),
-        ("timestamp_us", header.timestamp_us.to_string()),
-        ("signers", signers.join(" ")),
-        ("transactions", block.transactions_count.to_string()),
-    ]);
-
-    let row = |detailed: &DetailedTransaction| {
-        let transaction = &detailed.transaction;
-        let [operation, result] =
-            describe_ordered(&transaction.operation, transaction.result.as_ref());
-        vec![
-            short(transaction.client),
-            or_dash(detailed.signer.as_ref()),
-            transaction.sequence.to_string(),
-            operation,
-            result,
-        ]
-    };
-    let rows: Vec<Vec<String>> = block.transactions.iter().map(row).collect();
-
-    if rows.is_empty() {
-        return head;
+/// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.
+async fn get_private(
+    common: &Common,
+    key: &Bytes,
+    args: &GetArgs,
+) -> Result<Option<(Printed, Option<Chance>)>, Failure> {
+    if !is_private(key) {
+        return Ok(None);
     }
-    let heads = ["client", "signer", "sequence", "operation", "result"];
-    format!("{head}\n\n{}", table(&heads, &rows))
+
+    let source = ReadSource::of_keys(common, &args.source, false, key).await?;
+    let reader = args.reader.of(common, &source, key).await?;
+    let is_confidential = reader.confidential_prefix(key).await?.is_some();
+    if !is_confidential && reader.public_prefix(key).await? == *key {
+        return Ok(None);
+    }
+
+    let mut options = QueryOptions::default();
+    options.is_for_proof = args.proof.is_some();
+    let page = reader.only(key, None, options).await?;
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &page.proof).await?;
+    }
+    if is_confidential && args.proof.is_some() {
+        say(
+            "note: the proof shows only the encrypted value. The command 'disclose' proves its \
+             content",
+        );
+    }
+
+    let entry = page.answer.entries.first();
+    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
+    let (value, encoding) = value.map(Encoding::write).unzip();
+    let value = api::Value {
+        key: Encoding::write(key).0,
+        value,
+        encoding: encoding.unwrap_or_default(),
+        height: page.height,
+        state_root: page.header().state,
+        certified: true,
+        proof: None,
+    };
+
+    let stale_seconds = page.stale_for.map(|age| age.as_secs());
+    let printed = Printed {
+        value,
+        stale_seconds,
+    };
+    Ok(Some((printed, source.chance().await)))
 }

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use consortium_admin::LocalAccess;
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::packaged::reading;
 use crate::client::{Api, ClientError, Credentials, CredentialsFile, Roots};
 

@@ -6,12 +6,11 @@
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::process::ExitCode;
 
 use crate::api::Problem;
-use crate::cli::args::Common;
 use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger};
-use crate::cli::shell::{output, system_errors, terminal};
+use crate::cli::shell::options::Common;
+use crate::cli::shell::{system_errors, terminal};
 use crate::client::ClientError;
 
 /// Advice for an operation that is too large. The ledger limits the size of both operations and
@@ -116,19 +115,6 @@ impl Failure {
             Some(dir) => self.about(dir),
             None => self,
         }
-    }
-
-    /// Prints the failure on standard error.
-    pub(crate) fn print(&self) {
-        output::print_stderr(&self.to_string());
-    }
-
-    /// Prints the failure and returns its exit code. If the advice suggests a command, that command
-    /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
-    pub(crate) fn report(mut self, common: &Common) -> ExitCode {
-        self.next = self.next.with_options(common);
-        self.print();
-        ExitCode::from(self.exit as u8)
     }
 }
 

@@ -22,7 +22,7 @@ use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir;
 use consortium_datadir::shell_quoting::word;
 
-use crate::cli::args::Common;
+use crate::cli::shell::options::Common;
 
 /// The commands that the advice addresses to someone else, who signs with a different key.
 const FOR_OTHERS: [&str; 3] = ["space change", "space repair", "agreement accept"];

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,8 +14,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::api::Encoding;
-use crate::cli::args::{Common, Format, Progress};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Format, Progress};
 use crate::cli::shell::terminal;
 
 /// Standard output, in the format that the user chose.
@@ -131,6 +132,21 @@ pub(crate) fn warn(warning: &str) {
 pub(crate) fn print_stderr(text: &str) {
     // If standard error is closed, there is nowhere else to report that.
     let _closed = writeln!(io::stderr().lock(), "{text}");
+}
+
+impl Failure {
+    /// Prints the failure on standard error.
+    pub(crate) fn print(&self) {
+        print_stderr(&self.to_string());
+    }
+
+    /// Prints the failure and returns its exit code. If the advice suggests a command, that command
+    /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
+    pub(crate) fn report(mut self, common: &Common) -> ExitCode {
+        self.next = self.next.with_options(common);
+        self.print();
+        ExitCode::from(self.exit as u8)
+    }
 }
 
 /// The maximum width that a column is padded to. Longer cells are printed whole. A limit is needed

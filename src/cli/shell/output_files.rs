@@ -20,8 +20,8 @@ use consortium_datadir::config::Settings;
 use consortium_datadir::member_dir;
 use serde_json::Value;
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::packaged;
 
 /// The number of links and missing directories that a path may pass. It ends a cycle of links.

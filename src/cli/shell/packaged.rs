@@ -1,80 +1,23 @@
-//! Lets an administrator manage the package's member with plain `sudo consortium COMMAND`.
-//!
-//! The service's user cannot reach the administrator's files, such as `--rules` or `--proof`, and
-//! the service cannot use files that root creates. Commands that act as a client therefore stay
-//! root, and commands that write the service's files become its user.
-//!
-//! Commands that stay root still become that user for the steps that use its files, see
-//! `consortium_procedures::rights`.
-//!
-//! Invariants:
-//! - The package's member is never selected if `--dir` or the working directory selects a ledger.
-//!   If the options list members, it is selected only for commands that act for it, such as
-//!   `member` and `key`. Enforced by `select`.
+//! Uses the files of the package's member with the rights of the service's user.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::{env, fs, io, process};
+use std::{fs, io};
 
-use consortium_admin::CLUSTER_FILE;
-use consortium_datadir::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
+use consortium_datadir::member_dir::{self, DirError};
 pub(crate) use consortium_procedures::rights::reading;
-use consortium_procedures::rights::{self, SERVICE_HOME, ServiceUser, SwitchError};
+use consortium_procedures::rights::{self, SERVICE_HOME, SwitchError};
 
 use crate::blocks::Genesis;
-use crate::cli::args::{Cli, Command, Common, KeyAction};
-use crate::cli::commands::access::TokenCommand;
-use crate::cli::commands::checkpoint::CheckpointCommand;
-use crate::cli::commands::member::MemberCommand;
-use crate::cli::commands::tables::TablesCommand;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::client::Keystore;
 
 /// The directory of the member that the systemd units run.
-const MEMBER_DIR: &str = "/var/lib/consortium/member";
+pub(crate) const MEMBER_DIR: &str = "/var/lib/consortium/member";
 
 /// Returns the keystore of the user as whom the command runs.
 pub(crate) fn keystore() -> Result<Keystore, Failure> {
     Ok(consortium_procedures::home::own_keystore()?)
-}
-
-/// Selects the package's member if the command needs a member and the user has selected none.
-pub(crate) fn select(mut cli: Cli) -> Cli {
-    let common = &mut cli.common;
-    let dir = Path::new(MEMBER_DIR);
-    let is_in_ledger = Path::new(CLUSTER_FILE).exists() || has_settings(Path::new("."));
-    if common.dir.is_some() || is_in_ledger || enter_service_home().is_err() {
-        return cli;
-    }
-
-    let is_selected = match &cli.command {
-        // For these commands, --dir changes what they do.
-        Command::Dev(_) | Command::Init(_) | Command::Restore(_) => false,
-        #[cfg(feature = "lab")]
-        Command::Bench(_) | Command::Simulate(_) | Command::Lab(_) => false,
-        Command::Verify(_) => {
-            if common.genesis.is_none() && has_keys(dir) {
-                common.genesis = genesis_file(dir).ok();
-            }
-            false
-        }
-        Command::Checkpoint(CheckpointCommand::Verify)
-            if has_keys(dir) && !common.lists_members() =>
-        {
-            common.genesis = common.genesis.take().or_else(|| genesis_file(dir).ok());
-            true
-        }
-        Command::Key(args) => args.action == KeyAction::Generate || has_keys(dir),
-        // These act for the member, even if they go through a partner's API.
-        Command::Member(_) | Command::Ballot(_) | Command::Upgrade(_) | Command::Rejoin(_) => {
-            has_keys(dir)
-        }
-        _ => has_keys(dir) && !common.lists_members(),
-    };
-
-    common.dir = is_selected.then(|| dir.into());
-    common.is_packaged = is_selected;
-    cli
 }
 
 /// Adds the advice to use `sudo` to `next`, if the package is installed but closed to this user.
@@ -86,82 +29,17 @@ pub(crate) fn or_sudo(next: &str) -> String {
     }
 }
 
-fn enter_service_home() -> io::Result<()> {
+impl Common {
+    /// Returns `--dir`, or a usage error with the message `what` and the advice `next`.
+    pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
+        self.dir
+            .as_deref()
+            .ok_or_else(|| Failure::usage(what, or_sudo(next)))
+    }
+}
+
+pub(crate) fn enter_service_home() -> io::Result<()> {
     fs::read_dir(SERVICE_HOME).map(drop)
-}
-
-/// How a command runs if root starts it for the service's member.
-#[derive(PartialEq, Eq)]
-enum Role {
-    Root,
-    /// It becomes the service's user, but can read the files that the administrator names.
-    Writer,
-    /// It has exactly the rights and the home directory that it has under systemd.
-    Service,
-}
-
-fn role(cli: &Cli) -> Role {
-    use MemberCommand::{List, Log, Pending};
-    match &cli.command {
-        Command::Member(List { .. } | Log { .. } | Pending { .. })
-        | Command::Tables(TablesCommand::Row(_))
-        | Command::Token(TokenCommand::Sign(_)) => Role::Root,
-        Command::Key(args) if args.key.is_none() => Role::Writer,
-        Command::Init(args) if args.founder.is_empty() => Role::Writer,
-        Command::Status(args) if args.retire.is_some() => Role::Writer,
-        Command::Certificate(_)
-        | Command::Member(_)
-        | Command::Overlay(_)
-        | Command::Rejoin(_)
-        | Command::Token(_)
-        | Command::Upgrade(_) => Role::Writer,
-        Command::Config(_) | Command::Deliver(_) | Command::Dev(_) | Command::Start(_) => {
-            Role::Service
-        }
-        // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
-        Command::Archive(_) if cli.common.is_packaged || owner_of_archive(cli).is_some() => {
-            Role::Service
-        }
-        #[cfg(feature = "postgres")]
-        Command::Tables(_) if cli.common.is_packaged => Role::Service,
-        _ => Role::Root,
-    }
-}
-
-/// Returns the service's user if the command writes an archive to a directory that it controls.
-fn owner_of_archive(cli: &Cli) -> Option<ServiceUser> {
-    let Command::Archive(args) = &cli.command else {
-        return None;
-    };
-    let path = args.url.strip_prefix("file://").unwrap_or(&args.url);
-    if path.contains("://") {
-        return None;
-    }
-
-    ServiceUser::controlling(Path::new(path))
-}
-
-/// Becomes the service's user if root runs a command that writes the service's files. Call this
-/// before the command starts a thread.
-pub(crate) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
-    let role = role(cli);
-    if role == Role::Root {
-        return Ok(());
-    }
-    let dir = cli.common.dir.as_deref().unwrap_or(Path::new("."));
-    let Some(service) = ServiceUser::controlling(dir).or_else(|| owner_of_archive(cli)) else {
-        return Ok(());
-    };
-
-    service.assume().map_err(SwitchError::from)?;
-
-    if role == Role::Service {
-        // Executing a program drops the remaining capability.
-        let mut again = process::Command::new(env::current_exe().map_err(SwitchError::from)?);
-        again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
-        return Err(SwitchError::from(again.exec()).into());
-    }
-    Ok(())
 }
 
 impl From<SwitchError> for Failure {

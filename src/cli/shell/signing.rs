@@ -4,32 +4,19 @@
 //! is read only from `--dir`, which defaults to the working directory. If `--dir` is a `dev`
 //! ledger, the key is read from one of its members' subdirectories.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_admin::Cluster;
 use consortium_datadir::member_dir;
 
-use crate::cli::args::Common;
-use crate::cli::shared::membership::lookup::starts_id;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
-use crate::cli::shell::target::{QUICK, Targets};
+use crate::cli::shell::values::starts_id;
 use crate::client::{Client, Keystore};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
-
-/// The options that choose the signer.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct Signing {
-    /// Sign with this client key in $CONSORTIUM_HOME, which is created on first use.
-    #[arg(long, value_name = "NAME")]
-    pub(crate) key: Option<String>,
-    /// Sign with the identity key of this member, which must be in --dir.
-    #[arg(long = "as", value_name = "MEMBER")]
-    pub(crate) member: Option<String>,
-}
 
 impl Signing {
     /// Returns the name that the options give for the key.
@@ -138,29 +125,6 @@ pub(crate) fn client_key(name: &str) -> Result<SecretKey, Failure> {
         ));
     }
     Ok(secret)
-}
-
-/// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
-pub(crate) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
-    if names.is_empty() {
-        return;
-    }
-
-    let answers = targets.every(async |api, _| api.signers(QUICK).await).await;
-    // A member that lags may not know a new name yet, so a name counts as known if any member lists
-    // it.
-    let known = answers.iter().flatten().flat_map(|list| &list.signers);
-    let known: BTreeSet<&str> = known.map(|signer| signer.name.as_str()).collect();
-    if known.is_empty() {
-        return;
-    }
-
-    for name in names.iter().filter(|name| !known.contains(name.as_str())) {
-        say(format!(
-            "note: no member or client is currently named '{name}'; check the spelling with \
-             `consortium client list`"
-        ));
-    }
 }
 
 /// Reads the identity key of the member in `folder`.

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,18 +13,20 @@ use consortium_datadir::Config;
 use consortium_datadir::member_dir::{has_settings, read_genesis};
 use consortium_datadir::shell_quoting::word;
 pub(crate) use consortium_procedures::ledger::QUICK;
-use consortium_procedures::ledger::{self, Contacted, Ledger, Notice, Origin, RequestError};
+use consortium_procedures::ledger::{Contacted, Ledger, Notice, Origin, RequestError};
 
 use crate::api::Standing;
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
-use crate::cli::args::Common;
 use crate::cli::shell::connections::Connections;
 use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::known_views::keystore;
 use crate::cli::shell::next_step::{NextStep, next, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{say, warn};
+use crate::cli::shell::values::seconds;
 use crate::cli::shell::{key_access, packaged, terminal};
-use crate::client::{Api, AskError, Client, Keystore, OTHER_LEDGER_CODE, Options, Rules};
+use crate::client::{Api, AskError, Client, OTHER_LEDGER_CODE, Options, Rules};
 use crate::crypto::SecretKey;
 
 /// One member to contact.
@@ -369,26 +370,6 @@ fn print_notice(notice: Notice) {
     }
 }
 
-/// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
-/// proofs are short, so they need [`Targets::complete`] before they are saved.
-pub(crate) fn remembered(genesis: &Genesis) -> Result<Rules, Failure> {
-    Ok(ledger::remembered(genesis, keystore().as_ref())?)
-}
-
-/// Returns the keystore in which verified committees are saved, if there is a suitable one.
-fn keystore() -> Option<Keystore> {
-    let keystore = packaged::keystore().ok();
-    keystore.filter(|keystore| !is_foreign_to_root(keystore))
-}
-
-/// Returns whether root would use another user's `keystore`, as after `sudo -E`. A read must then
-/// neither trust the files there, nor leave files that their user cannot replace.
-fn is_foreign_to_root(keystore: &Keystore) -> bool {
-    let mut folders = keystore.folder().ancestors();
-    let nearest = folders.find_map(|folder| folder.metadata().ok());
-    rustix::process::geteuid().is_root() && nearest.is_some_and(|metadata| metadata.uid() != 0)
-}
-
 /// Returns the members in the directory `dir`, which is a member's or a `dev` ledger's. A command
 /// that is given addresses also works with any other directory, so errors are ignored.
 fn local_members(dir: &Path) -> Vec<LocalAccess> {
@@ -410,19 +391,4 @@ fn local_members(dir: &Path) -> Vec<LocalAccess> {
 /// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
 pub(crate) fn local_genesis(dir: &Path) -> Option<Genesis> {
     consortium_datadir::read_genesis(dir, &Config::load(dir).ok()?).ok()
-}
-
-/// Validates the number of seconds that was given to the command-line option named `flag`.
-pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
-    let bad = || {
-        Failure::usage(
-            format!("{flag} {value} is out of range"),
-            "give a positive number of seconds",
-        )
-    };
-
-    if value <= 0.0 || value > 1e9 {
-        return Err(bad());
-    }
-    Duration::try_from_secs_f64(value).map_err(|_| bad())
 }

@@ -122,6 +122,14 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
+/// Formats untrusted text for a table, with a dash for empty text.
+pub(crate) fn printable(text: &str) -> String {
+    match text {
+        "" => "-".into(),
+        _ => bytes(text.as_bytes()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Seek};

@@ -9,7 +9,7 @@ use crate::blocks::evidence::Evidence;
 use crate::blocks::testing::Builder;
 use crate::blocks::testing::full_genesis;
 use crate::cli::args::parse;
-use crate::cli::commands::faults::verify;
+use crate::cli::commands::verify::evidence::verify;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::tests::words;
 use crate::committee::{Height, Regency, Voter};

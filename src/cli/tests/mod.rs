@@ -11,11 +11,12 @@ use consortium_admin::ports;
 
 use crate::application::kv::Operation;
 use crate::blocks::Parameters;
-use crate::cli::args::{self, Command, Format, WaitFor, command, parse};
-use crate::cli::commands::key;
+use crate::cli::args::{self, Command, command, parse};
 use crate::cli::commands::submit::line::operation_of_line;
-use crate::cli::commands::submit::operation_of;
+use crate::cli::shared::founders;
+use crate::cli::shared::operations::operation_of;
 use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::options::{Format, WaitFor};
 use crate::cli::shell::output::{pairs, table};
 use crate::client::ClientError;
 
@@ -254,7 +255,7 @@ fn ports_of_sibling_members_are_not_reused() {
     let mut theirs = BTreeSet::new();
     for name in ["alpha", "beta"] {
         let dir = place.path().join(name);
-        key::generate_serving(&dir, name, "", None).expect("made");
+        founders::generate_serving(&dir, name, "", None).expect("made");
         let settings = fs::read_to_string(dir.join("member.toml")).expect("is there");
         let addresses = settings.lines().filter(|line| line.starts_with("listen_"));
         theirs.extend(addresses.map(|line| {
@@ -282,7 +283,7 @@ fn founders_cannot_share_an_address() {
         let founders = ["alpha", "beta"].into_iter().zip(addresses);
         let founders = founders.map(|(name, address)| {
             let dir = place.path().join(format!("{name} at {address}"));
-            key::generate_serving(&dir, name, address, None).expect("made")
+            founders::generate_serving(&dir, name, address, None).expect("made")
         });
         consortium_procedures::founders::new_genesis(
             founders.collect(),

@@ -7,9 +7,9 @@ use consortium_procedures::documents::Event;
 use consortium_procedures::documents::acceptance::{self, Check};
 
 use crate::application::records::Transaction;
-use crate::cli::args::Common;
 use crate::cli::shared::document_report::printer;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::warn;
 
 /// The options of `agreement accept` that concern documents.

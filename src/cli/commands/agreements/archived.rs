@@ -6,13 +6,12 @@
 use std::path::Path;
 
 use crate::application::records::{Agreement, AgreementState, Query};
-use crate::cli::args::Common;
 use crate::cli::shared::agreements::show;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::Signing;
 use crate::crypto::Digest;
 
 pub(super) async fn run(

@@ -6,11 +6,10 @@
 
 mod acceptance;
 mod archived;
-pub(crate) mod propose;
+mod propose;
 
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use consortium_procedures::ledger::Scan;
 use consortium_procedures::{agreements, survey};
@@ -18,25 +17,21 @@ use serde_json::json;
 
 use self::acceptance::DocumentCheck;
 use self::propose::propose;
-use crate::api::{Submitted, Wait};
-use crate::application::records::{
-    Agreement, AgreementState, Code, Operation, PROPOSAL_SECONDS_MAX, Query, Who,
-};
-use crate::cli::args::Common;
-use crate::cli::commands::client::signers;
-use crate::cli::commands::records::read::Reader;
+use crate::api::Wait;
+use crate::application::records::{Agreement, AgreementState, Operation, Who};
 use crate::cli::shared::agreements::prospects::{self, Prospects};
-use crate::cli::shared::agreements::show;
+use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show};
 use crate::cli::shared::error_probability;
+use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ArchiveOption;
-use crate::cli::shared::rejection::{at_key, rejection};
+use crate::cli::shared::signers::{note_unknown_signers, signers};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::lists;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::{NearMiss, Signing, note_unknown_signers};
-use crate::client::{Client, Options, Page};
+use crate::cli::shell::signing::NearMiss;
+use crate::cli::shell::values::{lifetime, party};
 use crate::crypto::Digest;
 
 const PROPOSE_HELP: &str = "\
@@ -139,20 +134,6 @@ pub(crate) enum Action {
     },
 }
 
-/// Parses the name of a party.
-pub(crate) fn party(text: &str) -> Result<Who, &'static str> {
-    let who = lists::item::<Who>(text).ok();
-    let who = who.filter(|who| who.member().is_some() && !text.contains(','));
-    who.ok_or("expected MEMBER or MEMBER/CLIENT")
-}
-
-pub(crate) fn lifetime(text: &str) -> Result<u32, String> {
-    let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
-    let seconds = u32::try_from(age.as_secs()).ok();
-    let seconds = seconds.filter(|seconds| (1..=PROPOSAL_SECONDS_MAX).contains(seconds));
-    seconds.ok_or_else(|| "a proposal must last from 1 second to 90 days".to_owned())
-}
-
 pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
     match command {
         AgreementCommand::Agreement(Action::Propose(args)) | AgreementCommand::Propose(args) => {
@@ -201,23 +182,6 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             Output::new(common).document(&document, |_| show::details(&agreement, page.time_us))
         }
     }
-}
-
-/// Returns the agreement `id`, decrypted if `signing` names a key.
-pub(crate) async fn read(
-    common: &Common,
-    id: Digest,
-    signing: &Signing,
-) -> Result<Agreement, Failure> {
-    let reader = Reader::find(common, false).await?;
-    let (page, agreement) = fetch(&reader, id).await?;
-    if signing.name().is_none() {
-        return Ok(agreement);
-    }
-
-    let client = client_of(common, &reader, signing).await?;
-    let writer = Writer::new(&reader.targets, &client, signing);
-    opened(&writer, &page, &agreement).await
 }
 
 async fn accept(
@@ -333,95 +297,4 @@ fn concerns(agreement: &Agreement, who: &Who) -> bool {
         .map(|party| &party.who)
         .chain(&proposer);
     all.any(|other| who.overlaps(other))
-}
-
-/// The advice for a proposal that cannot be encoded.
-pub(crate) const PROPOSAL_LIMITS: &str =
-    "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
-
-fn encode(operation: &Operation) -> Result<Bytes, Failure> {
-    let bytes = operation.to_bytes().map(Bytes::from);
-    bytes.map_err(|why| Failure::usage(why, PROPOSAL_LIMITS))
-}
-
-async fn client_of(common: &Common, reader: &Reader, signing: &Signing) -> Result<Client, Failure> {
-    let options = Options {
-        limit: reader.targets.limit,
-        ..Options::default()
-    };
-    let secret = signing.or_member(common, None)?;
-    reader.targets.client_of(secret, options).await
-}
-
-async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure> {
-    let mut page = reader.first(Query::Agreement(id)).await?;
-    let Some(agreement) = page.answer.agreements.pop() else {
-        return Err(Failure::refused(
-            format!("no agreement has the id {id}"),
-            next![
-                "list the open ones with ",
-                on_ledger("agreement list MEMBER"),
-                ". A closed agreement is retained for 30 days, and then needs --archive",
-            ],
-        ));
-    };
-    Ok((page, agreement))
-}
-
-/// Returns the `agreement` from `page` with its confidential keys and values decrypted. Fails if
-/// any value does not open for the key of `writer`.
-async fn opened(writer: &Writer, page: &Page, agreement: &Agreement) -> Result<Agreement, Failure> {
-    let entries = &writer.entries;
-    entries.include(page.height);
-
-    let mut plain = agreement.clone();
-    let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
-    plain.transaction = opened.await.map_err(|error| writer.failure(error))?;
-    Ok(plain)
-}
-
-/// Returns the result of a successful operation, or else explains its rejection.
-async fn result_of(
-    client: &Client,
-    operation: &[u8],
-    submitted: &Submitted,
-) -> Result<String, Failure> {
-    let Some(result) = submitted.result.as_ref().filter(|result| result.code != 0) else {
-        return Ok(submitted
-            .result
-            .iter()
-            .map(|result| &*result.value)
-            .collect());
-    };
-
-    let failure = rejection(client, operation, result).await;
-    let failure = at_key(failure, client.failed_key(operation, submitted).await);
-
-    let show = |id| on_ledger(format!("agreement show {id}"));
-    let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
-    let next = match Operation::from_bytes(operation) {
-        Ok(Operation::Propose(_)) if is_about_signer => {
-            "sign with --as MEMBER, or with --key NAME for a named client".into()
-        }
-        Ok(Operation::Accept(id, _) | Operation::Reject(id)) if is_about_signer => next![
-            "sign with --as MEMBER or --key NAME as one of the parties in ",
-            show(id),
-        ],
-        Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
-            "ask for a new proposal. If the space is blocked, its owner must first run `consortium \
-             client accept` or `consortium space repair`"
-                .into()
-        }
-        Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
-            "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
-            on_ledger(format!("agreement reject {id}")),
-            " and ask for a new proposal",
-        ],
-        Ok(Operation::Accept(id, _) | Operation::Reject(id)) => {
-            next!["see its state with ", show(id)]
-        }
-        Ok(_) | Err(_) => return Err(failure),
-    };
-
-    Err(Failure::refused(failure.what, next))
 }

@@ -1,24 +1,17 @@
 //! Makes a proposal, for `agreement propose` and for `file put --with`.
 
 use bytes::Bytes;
-use serde_json::json;
 
-use crate::api::{Submitted, Wait};
+use crate::api::Wait;
 use crate::application::kv;
-use crate::application::records::{Condition, Operation, Proposal, Query, Transaction, Who};
-use crate::cli::args::Common;
-use crate::cli::commands::agreements::{ProposeArgs, client_of, encode, result_of};
-use crate::cli::commands::records::read::Reader;
-use crate::cli::commands::submit::line::operation_of_json;
-use crate::cli::commands::submit::operation_in;
+use crate::application::records::{Condition, Operation, Proposal, Transaction, Who};
+use crate::cli::commands::agreements::ProposeArgs;
+use crate::cli::shared::agreements::{Proposer, announce, encode};
+use crate::cli::shared::operations::{operation_in, operation_of_json};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{next, on_ledger};
-use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::{NearMiss, Signing, note_unknown_signers};
-use crate::cli::shell::target::Targets;
-use crate::client::{Client, Keystore};
-use crate::crypto::Digest;
+use crate::cli::shell::options::Common;
+use crate::client::Keystore;
 
 pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
     let operation = proposal(&args.with, args.seconds, transaction_of(args)?)?;
@@ -48,65 +41,6 @@ fn proposal(with: &[Who], seconds: u32, transaction: Transaction) -> Result<Byte
         seconds,
         transaction,
     )))
-}
-
-/// The options of a command that makes a proposal.
-pub(crate) struct Proposer<'a> {
-    pub(crate) with: &'a [Who],
-    pub(crate) signing: &'a Signing,
-    pub(crate) near_miss: &'a NearMiss,
-}
-
-impl Proposer<'_> {
-    /// Returns the members and the proposer's client, unless `operation` cannot be proposed.
-    pub(crate) async fn connect(
-        &self,
-        common: &Common,
-        operation: &Bytes,
-    ) -> Result<(Targets, Client), Failure> {
-        let reader = Reader::find(common, false).await?;
-        // The query gives a clear error if the ledger does not run the `records` application.
-        reader.first(Query::Agreement(Digest::ZERO)).await?;
-
-        let names = Vec::from_iter(self.with.iter().map(Who::to_string));
-        note_unknown_signers(&reader.targets, &names).await;
-
-        let client = client_of(common, &reader, self.signing).await?;
-        let client = self.near_miss.apply(client);
-        if !client.inspect(operation).await?.is_empty() {
-            return Err(Failure::refused(
-                "an agreement cannot write to a forgettable space, so nothing was sent",
-                "write the value with 'submit', and agree on a key that refers to it",
-            ));
-        }
-
-        Ok((reader.targets, client))
-    }
-}
-
-/// Prints the id of a submitted proposal, or explains its rejection.
-pub(crate) async fn announce(
-    common: &Common,
-    client: &Client,
-    with: &[Who],
-    operation: &[u8],
-    submitted: &Submitted,
-) -> Result<(), Failure> {
-    let id = result_of(client, operation, submitted).await?;
-
-    let names = Vec::from_iter(with.iter().map(Who::to_string));
-    let document = json!({"id": id, "height": submitted.height});
-    Output::new(common).document(&document, |_| id.clone())?;
-
-    let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
-    let condition = match &names[..] {
-        [name] => format!("{name} accepts"),
-        _ => format!("all of {} accept", names.join(", ")),
-    };
-    say(format!(
-        "note: nothing is written until {condition} with {command}"
-    ));
-    Ok(())
 }
 
 /// Converts the operation on the command line to a transaction.

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::args::{Tables, WaitFor};
-use crate::cli::commands::engines::EngineArgs;
+use crate::cli::shared::engines::EngineArgs;
+use crate::cli::shared::founding::Tables;
+use crate::cli::shell::options::WaitFor;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BenchArgs {

@@ -22,14 +22,15 @@ use consortium_bench::{
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;
-use crate::cli::args::Common;
-use crate::cli::commands::dev::Signals;
-use crate::cli::commands::plugins;
+use crate::cli::shared::plugins;
 use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, progress, say};
-use crate::cli::shell::target::{Targets, seconds};
+use crate::cli::shell::signals::Signals;
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::seconds;
 use crate::client::Api;
 
 /// The default number of writes in flight in a closed loop.

@@ -8,9 +8,9 @@ use consortium_bench::report::Report;
 use serde::Serialize;
 
 use crate::cli::commands::bench::{Bench, check_report};
-use crate::cli::commands::dev::Signals;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::{Output, table};
+use crate::cli::shell::signals::Signals;
 
 /// How the clients reach a new ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

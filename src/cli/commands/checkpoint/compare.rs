@@ -7,10 +7,10 @@ use consortium_admin::snapshots::{Comparison, Listing, Mismatch, Remedy, Uncompa
 use futures_util::future::{join, join_all};
 
 use crate::api::Standing;
-use crate::cli::args::Common;
 use crate::cli::commands::checkpoint::{ask, name_of};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, progress, say, short, table};
 use crate::cli::shell::target::{QUICK, Targets};
 use crate::cli::shell::terminal;

@@ -9,7 +9,7 @@ mod compare;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use consortium_admin::Cluster;
 use consortium_datadir::member_dir::read_genesis;
 use consortium_offline::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
@@ -18,15 +18,14 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::api::{CheckpointEntry, Checkpoints, NextSnapshot, Retained};
-use crate::blocks::CheckpointRules;
-use crate::cli::args::Common;
-use crate::cli::commands::verify::trusted_genesis;
-use crate::cli::on_runtime;
 use crate::cli::shared::membership::submit_operation;
 use crate::cli::shared::verification::stored::{self, StoredLedger};
+use crate::cli::shared::verification::trusted_genesis;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs, say, short, table};
+use crate::cli::shell::runtime::on_runtime;
 use crate::cli::shell::target::{QUICK, Target, Targets};
 use crate::client::{Api, AskError};
 use crate::committee::{Height, MemberId};
@@ -49,39 +48,6 @@ pub(crate) enum CheckpointCommand {
         --dir ledger/member-0\n  consortium checkpoint verify --api http://a:7200 http://b:7200"
     )]
     Verify,
-}
-
-/// The options that set a new ledger's checkpoint rules.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct CheckpointsOfGenesis {
-    /// Take a checkpoint every N blocks. N is at least 8, or 0 to disable this.
-    #[arg(long, value_name = "N", default_value_t = CheckpointRules::default().every_blocks)]
-    pub(crate) checkpoint_blocks: u32,
-    /// Also take a checkpoint after this many bytes of operations, or 0 to disable this.
-    #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().every_bytes)]
-    pub(crate) checkpoint_bytes: u64,
-    /// Approximate size of a snapshot segment, from 1024 to 1048576.
-    #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().segment_bytes)]
-    pub(crate) segment_bytes: u32,
-}
-
-impl CheckpointsOfGenesis {
-    /// Validates the options and returns them as rules.
-    pub(crate) fn rules(&self) -> Result<CheckpointRules, Failure> {
-        let rules = CheckpointRules {
-            every_blocks: self.checkpoint_blocks,
-            every_bytes: self.checkpoint_bytes,
-            segment_bytes: self.segment_bytes,
-        };
-
-        let wrong = |(key, must): (&str, &str)| {
-            Failure::usage(
-                format!("{key} must be {must}"),
-                "correct --checkpoint-blocks, --checkpoint-bytes or --segment-bytes",
-            )
-        };
-        rules.check().map(|()| rules).map_err(wrong)
-    }
 }
 
 pub(crate) fn run(common: &Common, command: &CheckpointCommand) -> Result<(), Failure> {

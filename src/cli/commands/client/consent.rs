@@ -6,10 +6,10 @@ use consortium_procedures::consent::{AnnounceError, ClientConsent, ParseError};
 use serde::Serialize;
 
 use crate::blocks::Genesis;
-use crate::cli::args::Common;
 use crate::cli::commands::client::{Member, check_name};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::NextStep;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::signing::client_key;
 use crate::cli::shell::target::{QUICK, Targets};

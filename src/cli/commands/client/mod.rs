@@ -4,6 +4,7 @@
 //! key. If the key is on another machine, `client consent` creates the consent there and the secret
 //! never moves. See `docs/operate/members.md`.
 
+mod accept;
 mod consent;
 mod replace;
 mod restore;
@@ -18,24 +19,21 @@ use consortium_procedures::client_rights::set_limit;
 use consortium_procedures::clients;
 use serde::Serialize;
 
-use self::consent::{ConsentArgs, ask_for_consent, read_consent};
+use self::accept::AcceptArgs;
+use self::consent::{ConsentArgs, ask_for_consent};
 use self::rights::RightsArgs;
 use self::scopes::May;
-use crate::api::Signers;
 use crate::blocks::WriteLimit;
-use crate::cli::args::Common;
-use crate::cli::commands::member;
 use crate::cli::shared::agreements::prospects::withdraw_orphans;
-use crate::cli::shared::confidential::accept::AcceptArgs;
 use crate::cli::shared::confidential::blocked::blocked_by;
+use crate::cli::shared::membership;
 use crate::cli::shared::membership::submit_operation::{check_format, unreadable};
-use crate::cli::shared::reads::agreed;
+use crate::cli::shared::signers::signers;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, or_dash, pairs, say};
-use crate::cli::shell::signing::Signing;
 use crate::cli::shell::target::Targets;
-use crate::client::Api;
 use crate::committee::Height;
 use crate::crypto::PublicKey;
 use crate::membership::register::{
@@ -307,7 +305,7 @@ impl Member {
     /// Returns the revocation of the client `name`, if it has had no key since then.
     async fn revocation(&self, targets: &Targets, name: &str) -> Option<Changed> {
         let full_name = format!("{}/{name}", self.name);
-        let log = member::ballots(targets, true).await.ok()?;
+        let log = membership::ballots(targets, true).await.ok()?;
         let (height, key) = log.clients.iter().rev().find_map(|entry| {
             let rest = entry.what.strip_prefix("client_revoked ")?;
             let (key, _) = rest
@@ -434,13 +432,6 @@ fn check_name(name: &str) -> Result<(), Failure> {
              public key",
         ))
     }
-}
-
-/// Returns the newest list of member and client names on which f + 1 members agree.
-pub(crate) async fn signers(targets: &Targets) -> Result<Signers, Failure> {
-    let ask = async |api: Api, limit| api.signers(limit).await;
-    let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    agreed::agreed(targets, ask, |list| list.height, is_same).await
 }
 
 impl Changed {

@@ -5,15 +5,15 @@ use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::commands::client::consent::{self, ask_for_consent};
 use crate::cli::commands::client::{Changed, scopes};
-use crate::cli::commands::submit::retry;
 use crate::cli::shared::agreements::prospects::note_withdrawal;
 use crate::cli::shared::confidential::accept::{self, Request};
 use crate::cli::shared::confidential::{advice, repair};
+use crate::cli::shared::membership;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
@@ -77,7 +77,7 @@ fn print(common: &Common, name: String, outcome: &Outcome) -> Result<(), Failure
         accept: Request::of(acceptance),
     };
 
-    say(retry::REPLACED_KEY_WARNING);
+    say(membership::REPLACED_KEY_WARNING);
     Output::new(common).document(&replaced, |replaced| replaced.changed.table())?;
     for step in &replaced.changed.remains {
         say(format!("next: {step}"));

@@ -7,12 +7,12 @@ use consortium_datadir::member_dir;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::commands::client::consent::read_consent;
 use crate::cli::commands::client::scopes::{self, May};
 use crate::cli::commands::client::{Member, refused, rights};
 use crate::cli::shared::membership::submit_operation::unreadable;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say, table};
 use crate::cli::shell::target::Targets;
 use crate::client::Keystore;

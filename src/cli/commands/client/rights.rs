@@ -9,7 +9,7 @@ use consortium_procedures::client_rights::{self, LimitError, Reads, Rights, Writ
 use crate::blocks::WriteLimit;
 use crate::cli::commands::client::scopes::{self, May};
 use crate::cli::commands::client::{Member, refused};
-use crate::cli::commands::upgrade;
+use crate::cli::shared::formats;
 use crate::cli::shared::membership::submit_operation::unreadable;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::target::Targets;
@@ -158,7 +158,7 @@ impl RightsArgs {
 /// Converts the failure to set the limit of the client `signer`.
 pub(super) fn explain(error: LimitError, signer: &str) -> Failure {
     match error {
-        LimitError::Format(error) => upgrade::explain(error, "a limit on a client's writes"),
+        LimitError::Format(error) => formats::explain(error, "a limit on a client's writes"),
         LimitError::Request(error) => error.into(),
         LimitError::Refused { code } => refused(signer, code),
         LimitError::Unreadable => unreadable(),

@@ -5,8 +5,8 @@ use consortium_datadir::shell_quoting::word;
 use consortium_procedures::scopes::{self, Error, Spread, directory};
 pub(crate) use consortium_procedures::scopes::{limit_of, until_serving};
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, table};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;

@@ -9,14 +9,14 @@ use consortium_procedures::documents::get::{Get, Lookup, Transfer};
 use consortium_procedures::documents::{Error, acceptance};
 
 use crate::application::records::Moment;
-use crate::cli::args::Common;
-use crate::cli::commands::agreements;
 use crate::cli::commands::file::print;
+use crate::cli::shared::agreements;
 use crate::cli::shared::document_report::printer;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 use crate::client::entries::{Content, Unreadable};

@@ -7,8 +7,8 @@ use clap::Subcommand;
 use consortium_documents::Document;
 use serde_json::json;
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs};
 use crate::cli::shell::terminal;
 

@@ -8,16 +8,16 @@ use consortium_procedures::documents::Error;
 use consortium_procedures::documents::put::{Outcome, Put, Request};
 
 use crate::application::records::Who;
-use crate::cli::args::Common;
-use crate::cli::commands::agreements::propose::Proposer;
-use crate::cli::commands::agreements::{lifetime, party, propose};
 use crate::cli::commands::file::print;
+use crate::cli::shared::agreements::{self, Proposer};
 use crate::cli::shared::document_report::printer;
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::signing::{NearMiss, Signing};
+use crate::cli::shell::options::{Common, Signing};
+use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::{lifetime, party};
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
@@ -79,7 +79,7 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
     };
 
     if !args.with.is_empty() {
-        return propose::announce(common, &client, &args.with, &operation, &submitted).await;
+        return agreements::announce(common, &client, &args.with, &operation, &submitted).await;
     }
     judge(&client, &operation, &submitted).await?;
     print(common, &document, submitted.height.0)

@@ -13,11 +13,11 @@ use consortium_sheets::{Encoding, Kind, Locale, Options, Reader};
 
 use self::report::{Report, temporary, unreadable};
 use crate::application::{Service, offers};
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
-use crate::cli::shell::signing::{NearMiss, Signing};
+use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 
 pub(crate) const HELP: &str = "\

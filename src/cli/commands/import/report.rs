@@ -12,13 +12,13 @@ use serde_json::json;
 
 use crate::api::Encoding;
 use crate::application::kv::KEY_BYTES_MAX;
-use crate::cli::args::Common;
-use crate::cli::commands::dev::Signals;
 use crate::cli::commands::import::ImportArgs;
 use crate::cli::shared::entry_advice;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shell::failure::{Exit, Failure, SIZE_LIMIT};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Columns, Meter, Output, pairs, say};
+use crate::cli::shell::signals::Signals;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::{procedure, terminal};
 use crate::client::entries;

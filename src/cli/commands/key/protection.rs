@@ -8,8 +8,8 @@ use consortium_datadir::keys::protection::{convert, member_key_files};
 use consortium_datadir::keys::succession;
 use consortium_keyfiles::protected::COMMAND_VARIABLE;
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::client::Keystore;
 use crate::storage::Store;

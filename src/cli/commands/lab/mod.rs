@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, table};
 use crate::committee::{Odds, Risk};
 use crate::lab;

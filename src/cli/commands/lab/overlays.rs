@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, value_parser};
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::commands::lab::{csv, write};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, Output, table};
 use crate::cli::shell::output_files::{conflict, is_same_file};
 use crate::lab::{self, Chart, Experiment, Figure, Options};

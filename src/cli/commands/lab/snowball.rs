@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::commands::lab::{csv, write};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, Output, table};
 use crate::consensus::EngineChoice;
 use crate::consensus::snowball::{Experiment, experiment};

@@ -2,12 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::{
-    ballots, departure, folders, membership, show, submit_operation,
-};
-use crate::cli::shared::membership::{application_ballot, lookup, submit_operation};
+use crate::cli::commands::member::{departure, show};
+use crate::cli::shared::membership::submit_operation::{self, submit_operation};
+use crate::cli::shared::membership::{application_ballot, ballots, folders, lookup, membership};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::Targets;
 use crate::membership::register::Operation;

@@ -8,9 +8,9 @@ use consortium_datadir::member_dir;
 use consortium_node::clock::trusted_time::{self, CLOCK_FILE};
 
 use crate::blocks::time;
-use crate::cli::args::Common;
-use crate::cli::commands::member::folders;
+use crate::cli::shared::membership::folders;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::machine::Time;
 

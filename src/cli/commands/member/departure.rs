@@ -8,13 +8,13 @@ use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};
 
 use crate::api::Membership;
-use crate::cli::args::Common;
-use crate::cli::commands::member::{ballots, folders, gone, membership, own_folder};
+use crate::cli::commands::member::gone;
 use crate::cli::shared::confidential::blocked::warn_of_departure;
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
-use crate::cli::shared::membership::{lookup, small};
+use crate::cli::shared::membership::{ballots, folders, lookup, membership, own_folder, small};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;

@@ -11,10 +11,10 @@ use consortium_procedures::setup::install_genesis;
 use serde::Serialize;
 
 use crate::blocks::{Clients, Founder, Genesis};
-use crate::cli::args::Common;
-use crate::cli::commands::key::{CreatedMember, created_members};
+use crate::cli::shared::founders::{CreatedMember, created_members};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, pairs, say};
 use crate::cli::shell::packaged;
 use crate::crypto::Digest;

@@ -10,11 +10,11 @@ use consortium_procedures::members::{has_vote, median};
 use consortium_procedures::votes::propose;
 
 use crate::api::{Membership, OverlayMember, OverlayStatus};
-use crate::cli::args::Common;
-use crate::cli::commands::member::{folders, membership};
 use crate::cli::shared::membership::submit_operation::{OperationResult, check_format};
+use crate::cli::shared::membership::{folders, membership};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::client::Api;

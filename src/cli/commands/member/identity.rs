@@ -7,14 +7,13 @@ use consortium_procedures::identity::{
 };
 use consortium_procedures::{Ledger, Observer};
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::own_folder;
-use crate::cli::commands::submit::retry;
 use crate::cli::shared::agreements::prospects::note_withdrawal;
 use crate::cli::shared::confidential::{accept, repair};
 use crate::cli::shared::membership::submit_operation::OperationResult;
+use crate::cli::shared::membership::{self, own_folder};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
@@ -53,7 +52,7 @@ pub(super) async fn run(common: &Common, targets: &Targets, address: &str) -> Re
                 dir.join(IDENTITY_FILE).display(),
                 retired.display()
             ));
-            say(retry::REPLACED_KEY_WARNING);
+            say(membership::REPLACED_KEY_WARNING);
 
             let mut result = OperationResult::accepted("identity", height);
             result.remains = accept::remains(&spaces);

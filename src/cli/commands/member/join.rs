@@ -13,12 +13,13 @@ use consortium_procedures::setup::install_genesis;
 
 use crate::api::Membership;
 use crate::blocks::Clients;
-use crate::cli::args::Common;
-use crate::cli::commands::member::relocation::note_listener;
-use crate::cli::commands::member::{PinOption, folders, membership, own_folder};
-use crate::cli::commands::{key, upgrade};
 use crate::cli::shared::membership::submit_operation::OperationResult;
+use crate::cli::shared::membership::{
+    PinOption, folders, membership, note_listener, own_folder, start_step,
+};
+use crate::cli::shared::{formats, founders};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::{lists, packaged, procedure, signing};
@@ -54,7 +55,7 @@ pub(crate) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
         let api_port = common
             .is_packaged
             .then(|| Config::default().listen_api.port());
-        key::generate_serving(dir, &name, address, api_port)?;
+        founders::generate_serving(dir, &name, address, api_port)?;
         install_genesis(dir, common.genesis.as_deref())?;
     }
 
@@ -169,14 +170,6 @@ impl Applicant<'_> {
     }
 }
 
-pub(crate) fn start_step(dir: &Path) -> String {
-    format!(
-        "start this member's service, or run `consortium start --dir {}`. It gets its seat when it \
-         has caught up",
-        word(dir)
-    )
-}
-
 /// Votes to admit the `newcomer`, which is an identity key or a public file. `old` is the member
 /// that it replaces.
 pub(crate) async fn invite(
@@ -212,7 +205,7 @@ impl From<InviteError> for Failure {
                 error,
                 "choose a name of 1 to 64 bytes without '/', ',' and '#'",
             ),
-            InviteError::Format(error) => upgrade::explain(error, "an invitation with --name"),
+            InviteError::Format(error) => formats::explain(error, "an invitation with --name"),
             InviteError::Vote(error) => error.into(),
         }
     }
@@ -227,7 +220,7 @@ fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String,
         ));
     }
 
-    let file = packaged::reading([path], || key::founders(&[PathBuf::from(path)]))?.remove(0);
+    let file = packaged::reading([path], || founders::founders(&[PathBuf::from(path)]))?.remove(0);
     let next = "ask the newcomer for the output of `consortium key show --address HOST:PORT`";
     let address = reachable_in(&file.address, list, MemberId::of(&file.identity))
         .map_err(|error| Failure::refused(error, next))?;

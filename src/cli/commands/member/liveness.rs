@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use crate::api::{OverlayMember, OverlayStatus};
-use crate::cli::commands::overlay::printable;
 use crate::cli::shell::output::table;
 use crate::cli::shell::target::{QUICK, Targets};
+use crate::cli::shell::terminal::printable;
 use crate::client::Api;
 
 /// Fetches one member's overlay status. Returns `None` if no member responds, or if the overlay

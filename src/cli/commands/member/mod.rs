@@ -10,32 +10,30 @@ mod departure;
 pub(crate) mod founder;
 mod gone;
 mod identity;
-pub(crate) mod join;
+mod join;
 mod liveness;
-pub(crate) mod pending;
-pub(crate) mod relocation;
+mod pending;
+mod relocation;
 mod show;
-pub(crate) mod takeover;
+mod takeover;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use consortium_admin::Cluster;
 use consortium_procedures::address::reachable;
 
 use self::show::{Listed, Log};
 use crate::api::{AuditEntry, Ballots, Membership};
 use crate::blocks::{Clients, ViewRules};
-use crate::bootstrap::Pin;
-use crate::cli::args::Common;
-use crate::cli::commands::{faults, upgrade};
-use crate::cli::shared::membership::lookup;
-use crate::cli::shared::membership::submit_operation::submit;
+use crate::cli::shared::membership::submit_operation::{submit, submit_operation};
+use crate::cli::shared::membership::{ballots, folders, lookup, membership, own_folder};
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shared::reads::source::ArchiveOption;
+use crate::cli::shared::{evidence, formats};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::crypto::PublicKey;
@@ -179,14 +177,6 @@ pub(crate) struct InvitedName {
     name: Option<String>,
 }
 
-/// The option that pins a root of trust that is later than the genesis file.
-#[derive(Debug, Args)]
-pub(crate) struct PinOption {
-    /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
-    #[arg(long, value_name = "VIEW:DIGEST")]
-    pub(crate) pin: Option<Pin>,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
     /// Propose to allow a key to submit. Admitting `members` also closes an open ledger.
@@ -312,7 +302,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         }
         MemberCommand::Client(AccessCommand::Admit { key }) => {
             if *key == Clients::MEMBERS {
-                upgrade::require_format(targets, 3, "admitting the members' clients").await?;
+                formats::require_format(targets, 3, "admitting the members' clients").await?;
             }
             Operation::Move(Motion::Client(*key, true))
         }
@@ -334,23 +324,6 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
     submit_operation(common, targets, &folders, &operation).await
 }
 
-/// Submits the operation and prints its result.
-async fn submit_operation(
-    common: &Common,
-    targets: &Targets,
-    folders: &[PathBuf],
-    operation: &Operation,
-) -> Result<(), Failure> {
-    submit(targets, folders, operation).await?.print(common)
-}
-
-/// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a
-/// new consensus key.
-pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
-    let targets = Targets::find(common)?;
-    submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
-}
-
 /// Submits one piece of evidence against each accused committee member. Succeeds if the ledger
 /// accepts at least one piece.
 async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), Failure> {
@@ -359,7 +332,7 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), 
 
     let mut refused = None;
     let mut is_any = false;
-    for evidence in faults::accusations(path)? {
+    for evidence in evidence::accusations(path)? {
         let operation = Operation::Convict(evidence);
         match submit(targets, std::slice::from_ref(&folder), &operation).await {
             Ok(result) => {
@@ -443,43 +416,6 @@ fn print_log(
         clients: found.clients,
     };
     Output::new(common).document(&log.json(), |_| log.table())
-}
-
-/// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
-pub(crate) async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
-    Ok(targets.ballots(history).await?)
-}
-
-/// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
-/// because a list comes without a proof, and a member that has just started may have an outdated
-/// list.
-pub(crate) async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
-    Ok(targets.membership(history).await?)
-}
-
-/// Returns `--dir`, which must be the directory of a single member.
-pub(crate) fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
-    match &common.dir {
-        Some(dir) if Cluster::read(dir)?.is_none() => Ok(dir.clone()),
-        Some(_) | None => Err(Failure::usage(
-            "this command acts for one member, so it needs that member's directory",
-            "add --dir MEMBER_DIR",
-        )),
-    }
-}
-
-/// Returns the directories of the members that will vote. This is the member in `--dir`, or every
-/// member if `--dir` is a `dev` ledger.
-pub(crate) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
-    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
-    Ok(match Cluster::read(dir)? {
-        Some(cluster) => cluster
-            .members
-            .into_iter()
-            .map(|member| member.dir)
-            .collect(),
-        None => vec![dir.to_owned()],
-    })
 }
 
 /// Returns the operation with which a joining member reports that it has caught up. The report must

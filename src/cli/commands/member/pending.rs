@@ -2,32 +2,29 @@
 //! a member, and the line in `status` that counts them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
 
 use consortium_datadir::member_dir;
 use consortium_procedures::agreements::query;
 use consortium_procedures::ledger::Scan;
 use consortium_procedures::survey;
 use serde::Serialize;
-use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Health, NamedMember, Signers};
-use crate::application::records::{self, Agreement, AgreementState, ConfidentialSpace, Query};
+use crate::api::{NamedMember, Signers};
+use crate::application::records::{self, Agreement};
 use crate::application::words;
 use crate::blocks::time;
-use crate::cli::args::Common;
-use crate::cli::commands::client::signers;
 use crate::cli::commands::member::show::{deadline, names};
-use crate::cli::commands::member::{ballots, folders};
 use crate::cli::shared::agreements::prospects::Prospects;
 use crate::cli::shared::confidential::blocked::problem;
-use crate::cli::shared::membership::lookup;
+use crate::cli::shared::membership::{ballots, folders, lookup};
+use crate::cli::shared::pending::waiting;
+use crate::cli::shared::signers::signers;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, table};
 use crate::cli::shell::signing::identity;
 use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal;
-use crate::client::{Api, AskError, Members, Page, Rules};
+use crate::client::AskError;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
 
@@ -222,40 +219,6 @@ async fn blocked_spaces(
     Ok(decisions.collect())
 }
 
-/// Returns the agreements in `page` that can still execute, and that `member` or one of its clients
-/// has yet to answer.
-async fn waiting<'a, E>(
-    page: &'a Page,
-    member: &str,
-    prospects: &mut Prospects,
-    space_of: impl AsyncFn(bytes::Bytes) -> Result<Option<ConfidentialSpace>, E>,
-) -> Result<Vec<&'a Agreement>, E> {
-    // An idle ledger has no recent block whose time would show that a deadline has passed.
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let now_us = page
-        .time_us
-        .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
-
-    let mut found = Vec::new();
-    for agreement in &page.answer.agreements {
-        if agreement.state_at(now_us) != AgreementState::Open {
-            continue;
-        }
-        let missing = prospects.missing(agreement, page.height);
-        if !missing.iter().any(|who| who.member() == Some(member)) {
-            continue;
-        }
-
-        let obstacle = prospects
-            .obstacle(agreement, page.height, &space_of)
-            .await?;
-        if obstacle.is_none() {
-            found.push(agreement);
-        }
-    }
-    Ok(found)
-}
-
 fn decision(agreement: &Agreement) -> Decision {
     let operation = records::Operation::Transact(agreement.transaction.clone()).to_json();
     let mut what = words::describe(records::PLUGIN.name, &operation, VALUE_CHARS_MAX);
@@ -302,80 +265,4 @@ impl Pending {
         ];
         table(&heads, &rows.collect::<Vec<_>>())
     }
-}
-
-/// How many decisions wait for one member, as `status` shows it.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Count {
-    name: String,
-    ballots: usize,
-    upgrades: usize,
-    /// At most one page of them. It is 0 if the caller may not read them.
-    agreements: usize,
-}
-
-impl Count {
-    /// Counts what waits for the member at `api` by its own report, `health`. Returns `None` if
-    /// nothing does. Agreements are left out if they cannot be read by `deadline`.
-    pub(crate) async fn of(api: &Api, health: &Health, deadline: Instant) -> Option<Self> {
-        let agreements = count_agreements(api, health, deadline - Instant::now());
-        let count = Self {
-            name: health.name.clone(),
-            ballots: health.waiting.ballots.len(),
-            upgrades: health.waiting.upgrades.len(),
-            agreements: timeout_at(deadline, agreements)
-                .await
-                .ok()
-                .flatten()
-                .unwrap_or(0),
-        };
-        (count.ballots + count.upgrades + count.agreements > 0).then_some(count)
-    }
-
-    /// Returns the line for `status`.
-    pub(crate) fn line(&self) -> String {
-        let kinds = [
-            (self.ballots, "ballot"),
-            (self.upgrades, "upgrade"),
-            (self.agreements, "agreement"),
-        ];
-        let kinds = kinds.iter().filter(|(count, _)| *count > 0);
-        let kinds = kinds
-            .map(|(count, kind)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" }));
-
-        let name = terminal::line(&self.name);
-        let kinds = kinds.collect::<Vec<_>>().join(", ");
-        format!("waiting for {name}: {kinds} (see `consortium member pending`)")
-    }
-}
-
-async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option<usize> {
-    // A query would make a ledger without blocks create one.
-    if health.counters.transactions == 0 {
-        return None;
-    }
-
-    let names = api.signers(limit).await.ok()?;
-    let own = names
-        .signers
-        .iter()
-        .find(|signer| MemberId::of(&signer.key) == health.member);
-    let name = own?.member.clone();
-
-    let member = Members::new([api.clone()], limit);
-    let rules = Rules::unchecked(Digest::ZERO, 1);
-    let page = member.query(query(&name), &rules).await.ok()?;
-
-    let space_of = async |key| {
-        let query = Query::Confidential {
-            key,
-            reader: None,
-            from: 1,
-            limit: 1,
-        };
-        let page = member.query(query, &rules).await;
-        page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
-    };
-    let found = waiting(&page, &name, &mut Prospects::new(names), space_of).await;
-    Some(found.ok()?.len())
 }

@@ -3,21 +3,16 @@
 //! A member usually announces its address before it moves, so an address at which nothing responds
 //! is accepted, and the move is reported as unfinished.
 
-use std::path::Path;
-
-use consortium_datadir::shell_quoting::word;
 use consortium_net::{Refusal, probe};
 use consortium_procedures::address::reachable_in;
 use consortium_procedures::members::{address_of, entry};
-use consortium_procedures::setup::OtherListener;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::{membership, own_folder};
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
+use crate::cli::shared::membership::{membership, own_folder};
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::output::say;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::signing::identity;
 use crate::cli::shell::target::{QUICK, Targets};
 use crate::committee::MemberId;
@@ -70,14 +65,4 @@ async fn silence_at(
             "give this member's host with the port of listen_p2p, and not that of its HTTP API",
         )),
     }
-}
-
-/// Says that the member in `dir` does not listen at its address on the ledger.
-pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &OtherListener) {
-    say(format!(
-        "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
-         that port is forwarded, change listen_p2p in member.toml or run `consortium member \
-         address HOST:PORT --dir {} --api URL`",
-        word(dir)
-    ));
 }

@@ -5,14 +5,12 @@
 use std::path::Path;
 
 use consortium_datadir::shell_quoting::word;
-use consortium_node::Options;
-use consortium_procedures::home::Home;
-use consortium_procedures::takeover::{self, Claim, Error, Event, PrepareError, Prepared};
+use consortium_procedures::takeover::{self, Error, Event, PrepareError};
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::own_folder;
+use crate::cli::shared::membership::own_folder;
 use crate::cli::shared::membership::submit_operation::OperationResult;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 
@@ -39,24 +37,6 @@ pub(crate) async fn prepare(
              confidential spaces. Then stop the old member"
         ))
         .print(common)
-}
-
-/// Moves the seat to the member that is starting with `options`, if it was prepared for that.
-pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Failure> {
-    if !takeover::is_pending(&options.dir) {
-        return Ok(());
-    }
-
-    consortium_node::check_member(options)?;
-    let prepared = Prepared::load(&options.dir)?;
-    let targets = Targets::find(&Common {
-        dir: Some(prepared.old_dir().into()),
-        ..common.clone()
-    })?;
-
-    let home = Home::from_environment(None);
-    let claim = Claim::new(&targets, &home, prepared).await?;
-    Ok(consortium_procedures::run(claim, &mut drop).await?)
 }
 
 impl From<PrepareError> for Failure {

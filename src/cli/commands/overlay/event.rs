@@ -8,11 +8,12 @@ use consortium_datadir::keys;
 
 use crate::api::{UserEventEntry, UserEventOrder};
 use crate::blocks::time;
-use crate::cli::args::Common;
-use crate::cli::commands::overlay::{folders, printable};
+use crate::cli::commands::overlay::folders;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal::printable;
 use crate::client::Api;
 use crate::membership::UserEvent;
 

@@ -15,12 +15,13 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use crate::api::{OverlayMember, OverlayStatus};
-use crate::cli::args::Common;
-use crate::cli::commands::overlay::{folders, printable};
+use crate::cli::commands::overlay::folders;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, table};
 use crate::cli::shell::target::Targets;
+use crate::cli::shell::terminal::printable;
 use crate::client::Api;
 use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
 

@@ -16,9 +16,8 @@ use consortium_datadir::member_dir;
 use self::event::EventCommand;
 use self::keyring::KeyringCommand;
 use self::tags::TagsArgs;
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::terminal;
+use crate::cli::shell::options::Common;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OverlayCommand {
@@ -68,13 +67,5 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
             format!("'{}' is not a member's directory", dir.display()),
             "name the directory that contains identity.key with --dir",
         ))
-    }
-}
-
-/// Formats untrusted text for a table, with a dash for empty text.
-pub(crate) fn printable(text: &str) -> String {
-    match text {
-        "" => "-".into(),
-        _ => terminal::bytes(text.as_bytes()),
     }
 }

@@ -6,10 +6,10 @@ use clap::Args;
 use consortium_datadir::NodeError;
 use consortium_node::overlay::files::{read_tags, write_tags};
 
-use crate::cli::args::Common;
 use crate::cli::commands::overlay::folders;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::membership::Tags;
 

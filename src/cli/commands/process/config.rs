@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use clap::{Args, ValueEnum};
 use consortium_datadir::config::Settings;
 use consortium_datadir::member_dir::selftest::{Samples, Verdict};
 use consortium_datadir::member_dir::{CheckedTiming, MemberInfo, folder_access};
@@ -13,12 +14,12 @@ use consortium_node::access::Exposure;
 use serde::Serialize;
 
 use crate::blocks::Clients;
-use crate::cli::args::{Common, ConfigAction, ConfigArgs};
-use crate::cli::commands::access::ExposureReport;
+use crate::cli::commands::process::exposure::ExposureReport;
 use crate::cli::commands::process::start;
-use crate::cli::on_runtime;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, pairs};
+use crate::cli::shell::runtime::on_runtime;
 
 pub(crate) fn run(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     let output = Output::new(common);
@@ -116,4 +117,19 @@ impl Checked {
         ]);
         pairs(&rows)
     }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConfigArgs {
+    /// What to do with the settings.
+    #[arg(value_enum)]
+    pub(crate) action: ConfigAction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ConfigAction {
+    /// Print every setting, from the member.toml in --dir or its default.
+    Print,
+    /// Check that the member can start, and that this machine meets its timeouts.
+    Check,
 }

@@ -2,5 +2,6 @@
 //! `config`.
 
 pub(crate) mod config;
+mod exposure;
 pub(crate) mod rejoin;
 pub(crate) mod start;

@@ -6,16 +6,14 @@ use clap::Args;
 use consortium_datadir::member_dir;
 use consortium_procedures::rejoin::{Error, Event, Options, Outcome, QuorumError, Rejoin};
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::join::start_step;
-use crate::cli::commands::member::relocation::note_listener;
-use crate::cli::commands::member::{PinOption, own_folder};
 use crate::cli::commands::process::start::{self, StartArgs};
-use crate::cli::on_runtime;
 use crate::cli::shared::membership::submit_operation::OperationResult;
+use crate::cli::shared::membership::{PinOption, note_listener, own_folder, start_step};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
+use crate::cli::shell::runtime::on_runtime;
 use crate::cli::shell::target::Targets;
 
 #[derive(Debug, Args)]

@@ -18,6 +18,8 @@ use consortium_datadir::config::Settings;
 use consortium_datadir::{Config, NodeError, member_dir};
 use consortium_node::access::{self, Exposure};
 use consortium_node::{HttpServer, Launch, Node, Options};
+use consortium_procedures::home::Home;
+use consortium_procedures::takeover::{self, Claim, Prepared};
 use futures_util::future::{FutureExt, Shared};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -26,13 +28,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::access::Gate;
 use crate::bootstrap::Pin;
-use crate::cli::args::{Common, Progress};
-use crate::cli::commands::dev::Signals;
-use crate::cli::commands::member::takeover;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::logging;
 use crate::cli::shell::next_step::{NextStep, next, on_member};
+use crate::cli::shell::options::{Common, Progress};
 use crate::cli::shell::output::{Meter, say};
+use crate::cli::shell::runtime::runtime;
+use crate::cli::shell::signals::Signals;
+use crate::cli::shell::target::Targets;
 use crate::storage::Store;
 
 #[derive(Debug, Args)]
@@ -60,7 +63,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let dir = common.need_dir("'start' needs the member's directory", next)?;
     prepare(common, dir)?;
 
-    let runtime = crate::cli::runtime()?;
+    let runtime = runtime()?;
     let parent = args.until_input_ends.then(input_end);
     // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
     let is_alone = parent.is_none();
@@ -175,8 +178,7 @@ impl Runner<'_> {
             None => access::start(dir, &settings)?,
         };
         let launch = Launch::with_gate(&options, Arc::clone(&gate))?;
-        self.runtime
-            .block_on(takeover::claim(self.common, &options))?;
+        self.runtime.block_on(claim(self.common, &options))?;
         self.api = Some((exposure, gate));
 
         let node = self.runtime.block_on(async {
@@ -416,6 +418,24 @@ async fn stop_requested(signals: &mut Signals, parent: Option<Shared<oneshot::Re
         () = signals.any() => {}
         () = orphaned => tracing::info!("stopping, because the parent process has exited"),
     }
+}
+
+/// Moves the seat to the member that is starting with `options`, if it was prepared for that.
+pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Failure> {
+    if !takeover::is_pending(&options.dir) {
+        return Ok(());
+    }
+
+    consortium_node::check_member(options)?;
+    let prepared = Prepared::load(&options.dir)?;
+    let targets = Targets::find(&Common {
+        dir: Some(prepared.old_dir().into()),
+        ..common.clone()
+    })?;
+
+    let home = Home::from_environment(None);
+    let claim = Claim::new(&targets, &home, prepared).await?;
+    Ok(consortium_procedures::run(claim, &mut drop).await?)
 }
 
 #[cfg(test)]

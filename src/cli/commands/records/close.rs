@@ -1,5 +1,4 @@
-//! The command `space close`, and the use of closed books by other commands. See
-//! `docs/use/closing.md`.
+//! The command `space close`. See `docs/use/closing.md`.
 //!
 //! The work is done by `consortium_procedures::closing`.
 
@@ -10,26 +9,22 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
-use consortium_procedures::closing::{
-    self, Close, Event, Member, Options, Outcome, Signers, Step, Task,
-};
+use consortium_procedures::closing::{Close, Event, Member, Options, Outcome, Signers, Step, Task};
 use consortium_procedures::{Observer, RunError};
 
 use crate::application::records::{CLOSING_WAIT_SECONDS, Closing};
 use crate::blocks::time;
-use crate::cli::args::Common;
-use crate::cli::commands::member::folders;
-use crate::cli::commands::records::key_of;
 use crate::cli::shared::closing::{advice, listing};
 use crate::cli::shared::membership::application_ballot::print_vote;
+use crate::cli::shared::membership::folders;
 use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Meter, Output, say};
-use crate::cli::shell::signing::{self, Signing};
 use crate::cli::shell::target::Targets;
-use crate::cli::shell::{procedure, terminal};
+use crate::cli::shell::values::key_of;
+use crate::cli::shell::{procedure, signing, terminal};
 use crate::crypto::SecretKey;
-use crate::storage::Access;
 
 pub(crate) const HELP: &str = "\
 The owner of the space runs this first, and then each member runs it with its own archive. With the
@@ -125,24 +120,6 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         Outcome::Done(closing) => print(&closing)?,
     }
     Ok(())
-}
-
-/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
-/// is contacted.
-pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
-    let books = closing::open_books(url, Access::Write)?;
-    if !closing::may_need_erasing(&books)? {
-        return Ok(());
-    }
-
-    let targets = Targets::find(common)?;
-    let mut report = |event| {
-        if let Event::Stale { height, age } = event {
-            proved::note_stale(&targets, height, Some(age));
-        }
-    };
-    let erased = closing::erase_forgotten(&targets, &books, &mut report).await;
-    erased.map_err(|error| advice::of_access(&targets, error))
 }
 
 /// The keys that the options select.

@@ -3,19 +3,18 @@
 use clap::Args;
 
 use crate::api::Wait;
-use crate::cli::args::Common;
-use crate::cli::commands::records::key_of;
-use crate::cli::commands::submit::table_with;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::membership::application_ballot::move_application;
-use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shared::outcome::{Kind, describe, table_with};
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{say, warn};
-use crate::cli::shell::signing::{NearMiss, Signing};
+use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
+use crate::cli::shell::values::key_of;
 use crate::client::Options;
 
 #[derive(Debug, Args)]

@@ -1,27 +1,27 @@
 //! The commands of the `records` application and their options. See `docs/use/records.md`.
 
-pub(crate) mod close;
+mod close;
 mod forget;
-pub(crate) mod quota;
-pub(crate) mod read;
+mod quota;
+mod read;
 mod readers;
 mod space;
-pub(crate) mod space_rules;
+mod space_rules;
 
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use consortium_sheets::Locale;
 
 use self::forget::ForgetArgs;
 use self::space::SpaceCommand;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
-use crate::cli::args::Common;
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::spreadsheet::Separator;
+use crate::cli::shell::values::key_of;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecordsCommand {
@@ -149,21 +149,6 @@ impl Reading {
             from: key_of(from.unwrap_or_default(), self.hex)?,
             limit: self.page_limit(0),
         })
-    }
-}
-
-/// Converts a key, prefix or value from the command line to bytes.
-pub(crate) fn key_of(text: &str, is_hex: bool) -> Result<Bytes, Failure> {
-    let wrong = |why| {
-        Failure::usage(
-            format!("--hex: {why}"),
-            "give two hexadecimal digits for each byte",
-        )
-    };
-    if is_hex {
-        hex::decode(text).map(Bytes::from).map_err(wrong)
-    } else {
-        Ok(Bytes::copy_from_slice(text.as_bytes()))
     }
 }
 

@@ -3,23 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 
-use crate::api::{Usage, Wait};
-use crate::application::kv;
+use crate::api::Usage;
 use crate::application::records::Operation;
 use crate::blocks::quota::{Resource, UNNAMED};
-use crate::cli::args::Common;
 use crate::cli::shared::membership::application_ballot::{move_application, move_shares};
-use crate::cli::shared::quota::share_effects;
+use crate::cli::shared::quota::{UNITS, amount, finish, read, share_effects};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say, table};
-use crate::cli::shell::signing::Signing;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
-use crate::client::{Client, Options};
+use crate::client::Options;
 use crate::membership::register::ShareChange;
 
 pub(crate) const HELP: &str = "\
@@ -27,9 +24,6 @@ Examples:
   consortium quota
   consortium quota share alice --stored-bytes 20GiB
   consortium quota remove-data mallory";
-
-/// The units of sizes, with the power of two that each stands for, largest first.
-const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -185,28 +179,6 @@ impl Account {
     }
 }
 
-async fn read(targets: &Targets) -> Result<Usage, Failure> {
-    targets
-        .first(async |api, limit| api.usage(limit).await)
-        .await
-}
-
-/// Makes the ledger produce blocks until no removal is left, and returns the usage after that.
-pub(crate) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
-    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-    let nothing = Bytes::from(nothing.expect("an empty operation must be within the size limits"));
-
-    let since = client.submit(nothing.clone(), Wait::Durable).await?.height;
-    loop {
-        // A member that lags may not know of the removal yet.
-        let usage = read(targets).await?;
-        if usage.removals == 0 && usage.height >= since {
-            return Ok(usage);
-        }
-        client.submit(nothing.clone(), Wait::Durable).await?;
-    }
-}
-
 /// Explains how to complete a removal that was put to a vote.
 pub(crate) fn note_finish() {
     say(
@@ -241,16 +213,6 @@ fn shown(usage: &Usage) -> String {
         &["resource", "account", "used", "share", "available"],
         &rows,
     )
-}
-
-pub(crate) fn amount(amount: u64, is_bytes: bool) -> String {
-    let unit = UNITS.iter().find(|(_, power)| amount >> power > 0);
-    match unit {
-        Some((unit, power)) if is_bytes => {
-            format!("{:.1} {unit}", amount as f64 / (1_u64 << power) as f64)
-        }
-        _ => amount.to_string(),
-    }
 }
 
 fn notes(usage: &Usage) {

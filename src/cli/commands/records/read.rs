@@ -1,4 +1,4 @@
-//! The commands `list`, `history`, `diff` and `get --at`.
+//! The commands `list`, `history` and `diff`.
 //!
 //! They fetch pages from one consistent state, and print each page before they fetch the next.
 //! Members respond with proofs, and the client extracts each page from its proof. The proof is
@@ -7,57 +7,20 @@
 use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
-use consortium_sheets::{Fields, Locale};
+use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
 use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
-use crate::cli::args::{Common, Progress};
-use crate::cli::commands::records::{Reading, key_of};
+use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::listing::Listing;
-use crate::cli::shared::reads::proved;
-use crate::cli::shared::reads::source::{self, ReadSource};
-use crate::cli::shared::value::{GetArgs, Lookup};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Progress};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
+use crate::client::Page;
 use crate::client::entries::{self, QueryOptions};
-use crate::client::{Page, Rules};
-
-/// The members to query, and the rules that their proofs are verified against.
-pub(crate) struct Reader {
-    pub(crate) targets: Targets,
-    pub(crate) rules: Rules,
-}
-
-impl Reader {
-    pub(crate) async fn find(common: &Common, is_certified: bool) -> Result<Self, Failure> {
-        let targets = Targets::find(common)?;
-        if is_certified {
-            targets.need_genesis()?;
-        }
-
-        let rules = targets.rules().await?;
-        Ok(Self { targets, rules })
-    }
-
-    /// Requests the first page with a proof from f + 1 members, and returns the one with the newest
-    /// state.
-    pub(crate) async fn first(&self, query: Query) -> Result<Page, Failure> {
-        source::encode(&query)?;
-
-        let targets = &self.targets;
-        let progress = proved::Progress::ask(targets).await?;
-        let read = async || targets.asks().query(query.clone(), &self.rules).await;
-        let page = progress.read(targets, read).await?;
-
-        proved::note_stale(targets, page.height, page.stale_for);
-        source::note_future(&page);
-        Ok(page)
-    }
-}
 
 /// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
 async fn print_all(
@@ -318,45 +281,4 @@ pub(crate) async fn history(
         )),
         _ => Ok(()),
     }
-}
-
-/// Prints the value that a key had at an earlier block height or time, which `at` gives.
-pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
-    let key = key_of(&args.key, args.hex)?;
-    let is_certified = args.certified || args.proof.is_some();
-    let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
-    let reader = args.reader.of(common, &source, &key).await?;
-
-    let output = Output::new(common);
-    let mut options = QueryOptions::default();
-    options.keeps_digests = output.is_json();
-    options.is_for_proof = args.proof.is_some();
-
-    let page = reader.only(&key, Some(at), options).await?;
-    if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof).await?;
-    }
-
-    let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
-    if output.is_json() {
-        let is_certified = source.genesis().is_some();
-        let mut listing = Listing::new(output, Locale::COMMAS, &page, is_certified);
-        listing.page(&page)?;
-        listing.finish(source.chance().await)?;
-    } else if let Some(value) = value {
-        output.value(value)?;
-    }
-
-    let key = terminal::bytes(&key);
-    let next = next!["list the retained versions with ", on_ledger("history KEY")];
-    if entry.is_some_and(|entry| entry.version.is_none()) {
-        let what = format!("the version of {key} at {at} is no longer retained");
-        return Err(Failure::refused(what, next));
-    }
-    if value.is_none() {
-        let what = format!("{key} was absent at {at}");
-        return Ok(Lookup::Absent(Failure::refused(what, next)));
-    }
-    Ok(Lookup::Found)
 }

@@ -17,23 +17,23 @@ use crate::application::records::{
     Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
 };
 use crate::blocks::NAME_BYTES_MAX;
-use crate::cli::args::Common;
 use crate::cli::commands::records::close::{self, CloseArgs};
-use crate::cli::commands::records::read::Reader;
 use crate::cli::commands::records::readers::{self, NewReaders, ReaderChanges, ReadersCommand};
-use crate::cli::commands::records::{Reading, key_of, quota, space_rules};
+use crate::cli::commands::records::{Reading, quota, space_rules};
 use crate::cli::shared::membership::application_ballot::move_application;
-use crate::cli::shared::page_tables;
+use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shared::rejection::rejection;
 use crate::cli::shared::rules::revision::{Switch, as_stored};
 use crate::cli::shared::rules::warnings::Access;
 use crate::cli::shared::rules::{file, frozen};
+use crate::cli::shared::{page_tables, signers};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::{self, Signing};
+use crate::cli::shell::values::key_of;
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
 
@@ -594,7 +594,7 @@ async fn execute(
     }
 
     if is_claim {
-        quota::finish(&reader.targets, client).await?;
+        crate::cli::shared::quota::finish(&reader.targets, client).await?;
     }
 
     let query = Query::Spaces(Range::of(prefix.clone()));
@@ -650,5 +650,5 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
         .flat_map(|name| name.split(','))
         .map(str::to_owned)
         .collect();
-    signing::note_unknown_signers(&reader.targets, &names).await;
+    signers::note_unknown_signers(&reader.targets, &names).await;
 }

@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use crate::api::{Health, HealthLevel, Standing};
-use crate::cli::args::Common;
 use crate::cli::commands::status;
 use crate::cli::commands::status::ledger_health::{margin, representative};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::{Target, Targets};
 use crate::cli::shell::terminal;

@@ -25,12 +25,12 @@ use self::startup::{mebibytes, progress};
 use crate::api::{
     Bootstrap, Clocks, Condition, Health, Role, SeatEntry, Standing, Starting, Status, ViewStatus,
 };
-use crate::cli::args::Common;
-use crate::cli::commands::member::pending::Count;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::job::{self, standing};
+use crate::cli::shared::pending::Count;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::fill_member_note;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{or_dash, short, table};
 use crate::cli::shell::target::{Target, Targets};
 use crate::cli::shell::terminal;

@@ -1,9 +1,9 @@
 //! `submit --dry-run`, which tells whether a write would pass now.
 
-use crate::cli::args::Common;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shared::rejection::{at_key, rejection};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, pairs, say};
 use crate::client::{Client, failed_key_of};
 

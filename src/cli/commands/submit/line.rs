@@ -6,9 +6,8 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::application::Registry;
-use crate::blocks::{json, lookalike};
-use crate::cli::commands::submit::operation_of;
+use crate::blocks::lookalike;
+use crate::cli::shared::operations::{operation_of, operation_of_json};
 use crate::cli::shell::failure::Failure;
 
 /// The characters that separate words.
@@ -52,28 +51,6 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
         what: refused.what + &hint,
         ..refused
     })
-}
-
-/// Encodes a JSON operation with the parser of the application whose name is `application`.
-pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
-    let registry = Registry::standard();
-    let plugin = registry.and_then(|registry| registry.get(application));
-    let plugin = plugin.map_err(|error| {
-        let next = "this program cannot encode JSON operations for the ledger's application, so \
-             submit them with the same program that this ledger's members run";
-        Failure::usage(error, next)
-    })?;
-
-    let application = (plugin.make)();
-    let next = || match application.first_operation() {
-        Some(operation) => format!("a valid operation looks like this: {operation}"),
-        None => "check the JSON format of this ledger's application".to_owned(),
-    };
-
-    let value = json::parse(text.as_bytes()).map_err(|error| Failure::usage(error, next()))?;
-    let bytes = application.operation_from_json(&value);
-    let bytes = bytes.map_err(|error| Failure::usage(error, next()))?;
-    Ok(bytes.into())
 }
 
 /// Splits `line` into at most `count` words. An unquoted last word takes the rest of the line.

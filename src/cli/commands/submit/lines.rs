@@ -21,7 +21,6 @@ use tokio::sync::mpsc;
 
 use crate::api::{Outcome, Submitted, Wait};
 use crate::blocks::{Chance, WithChance, saved_text};
-use crate::cli::args::Common;
 use crate::cli::commands::submit::check::{LineCheck, keys_of};
 use crate::cli::commands::submit::line::operation_of_line;
 use crate::cli::commands::submit::retry::{self, has_succeeded};
@@ -30,6 +29,7 @@ use crate::cli::shared::outcome::Kind;
 use crate::cli::shared::rejection::{at_key, rejection};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::client::entries::Checked;
 use crate::client::{Client, Keystore};

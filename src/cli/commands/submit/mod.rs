@@ -1,4 +1,4 @@
-//! The `submit` command for a single operation. `submit_lines` handles standard input.
+//! The `submit` command for a single operation. `lines` handles standard input.
 //!
 //! If the transaction executes but is rejected, the command prints its result and then exits with
 //! code 1.
@@ -7,30 +7,31 @@ mod check;
 mod dry_run;
 pub(crate) mod line;
 mod lines;
-pub(crate) mod retry;
+mod retry;
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use bytes::Bytes;
+use clap::Args;
 
-use self::line::operation_of_json;
 use self::lines::Sender;
 use crate::api::{Submitted, Wait};
-use crate::application::kv::{KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX};
+use crate::application::kv::VALUE_BYTES_MAX;
 use crate::application::records;
 use crate::blocks::Chance;
-use crate::cli::args::{Common, SubmitArgs, WaitFor};
-use crate::cli::commands::records::{key_of, quota};
-use crate::cli::shared::error_probability;
-use crate::cli::shared::outcome::{Kind, describe};
+use crate::cli::shared::operations::{operation_of_json, operation_with};
+use crate::cli::shared::outcome::{Kind, describe, persistence, table_with};
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::rules::revision;
 use crate::cli::shared::writer::Writer;
+use crate::cli::shared::{error_probability, quota};
 use crate::cli::shell::failure::{Failure, SIZE_LIMIT};
-use crate::cli::shell::output::{Output, or_dash, pairs, say};
+use crate::cli::shell::options::{Common, Signing, WaitFor};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
 use crate::client::{Keystore, Options, new_forgettable_space};
 
@@ -162,20 +163,6 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Encodes an operation such as `["put", "KEY", "VALUE"]`.
-pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
-    operation_in(words, is_absent, false)
-}
-
-/// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
-pub(crate) fn operation_in(
-    words: &[String],
-    is_absent: bool,
-    is_hex: bool,
-) -> Result<Bytes, Failure> {
-    operation_with(words, None, is_absent, is_hex)
-}
-
 /// Reads the file in `--value-file`, if that option was given.
 fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
     let words = Vec::from_iter(args.words.iter().map(String::as_str));
@@ -212,56 +199,6 @@ fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
     Ok(Some(value.into()))
 }
 
-/// Like [`operation_in`], with `value` after the last word.
-fn operation_with(
-    words: &[String],
-    value: Option<Bytes>,
-    is_absent: bool,
-    is_hex: bool,
-) -> Result<Bytes, Failure> {
-    let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
-    let parts = parts.chain(value.map(Ok)).collect::<Result<Vec<_>, _>>()?;
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-
-    let raw;
-    let operation = match (words.as_slice(), parts.as_slice()) {
-        (["put", ..], [key, value]) => Operation::Put { key, value },
-        (["del", ..], [key]) => Operation::Delete { key },
-        (["cas", ..], [key, old, new]) if !is_absent => Operation::CompareAndSet {
-            key,
-            old: Some(old),
-            new,
-        },
-        (["cas", ..], [key, new]) if is_absent => Operation::CompareAndSet {
-            key,
-            old: None,
-            new,
-        },
-        (["raw", digits], _) => {
-            raw = hex::decode(digits).map_err(|error| {
-                Failure::usage(
-                    format!("raw: {error}"),
-                    "give two hexadecimal digits for each byte",
-                )
-            })?;
-            Operation::Raw { bytes: &raw }
-        }
-        _ => {
-            return Err(Failure::usage(
-                format!("'{}' is not a valid operation", words.join(" ")),
-                "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, raw HEX, or \
-                 JSON. Quote a key or value that contains spaces",
-            ));
-        }
-    };
-
-    let bytes = operation.to_bytes();
-    let next = format!("a key must have 1 to {KEY_BYTES_MAX} bytes, and {SIZE_LIMIT}");
-    bytes
-        .map(Bytes::from)
-        .map_err(|error| Failure::usage(error, next))
-}
-
 pub(crate) fn row(kind: Kind, submitted: &Submitted, chance: Option<Chance>) -> String {
     let result = submitted.result.as_ref();
     format!(
@@ -282,23 +219,37 @@ pub(crate) fn table(kind: Kind, submitted: &Submitted) -> String {
     table_with(submitted, result)
 }
 
-/// Like [`table`], with `result` as the description of the outcome.
-pub(crate) fn table_with(submitted: &Submitted, result: Option<String>) -> String {
-    pairs(&[
-        ("client", submitted.client.to_string()),
-        ("sequence", submitted.sequence.to_string()),
-        ("height", submitted.height.to_string()),
-        ("index", or_dash(submitted.index)),
-        ("block", or_dash(submitted.block)),
-        ("result", or_dash(result)),
-        ("persistence", persistence(submitted.persistence).to_owned()),
-    ])
-}
-
-fn persistence(wait: Wait) -> &'static str {
-    match wait {
-        Wait::Ordered => "ordered",
-        Wait::Executed => "executed",
-        Wait::Durable => "durable",
-    }
+#[derive(Debug, Args)]
+pub(crate) struct SubmitArgs {
+    /// Guarantee to wait for before returning.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) wait: WaitFor,
+    #[command(flatten)]
+    pub(crate) signing: Signing,
+    /// Idempotency id: the same key, id and operation execute at most once.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) id: Option<String>,
+    /// Write a proof that can be verified offline to FILE.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) proof: Option<PathBuf>,
+    /// Discard the transaction if it has not executed within this many blocks.
+    #[arg(long, value_name = "BLOCKS", default_value_t = crate::client::EXPIRY_BLOCKS)]
+    pub(crate) expiry: u64,
+    /// Read the keys and values of put, del and cas as hexadecimal.
+    #[arg(long)]
+    pub(crate) hex: bool,
+    /// With cas: set the key only if it does not exist.
+    #[arg(long)]
+    pub(crate) absent: bool,
+    /// With put or cas: read the new value from FILE, or from standard input if FILE is -.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) value_file: Option<PathBuf>,
+    /// Only tell whether the write would pass now, without signing or submitting it.
+    #[arg(long, conflicts_with = "proof")]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) near_miss: NearMiss,
+    /// The operation to submit (see below).
+    #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
+    pub(crate) words: Vec<String>,
 }

@@ -4,10 +4,10 @@
 use clap::Args;
 
 use crate::application::records::Who;
-use crate::cli::args::Common;
-use crate::cli::commands::confidential::announce_local;
+use crate::cli::shared::confidential::announce_local;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::target::Targets;
 use crate::postgres::share::Restriction;
 use crate::tables::is_audience_name;

@@ -4,11 +4,10 @@ use bytes::Bytes;
 use clap::Args;
 
 use crate::application::records::{Moment, Query, Range, Version};
-use crate::cli::args::Common;
 use crate::cli::commands::tables::large_row::{self, Joined};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
-use crate::cli::shell::signing::Signing;
 use crate::cli::shell::target::Targets;
 use crate::client::confidential::{Keyring, PRIVATE};
 use crate::client::{Options, Page, Rules};

@@ -15,9 +15,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::args::Common;
-use crate::cli::on_runtime;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::runtime::on_runtime;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TablesCommand {

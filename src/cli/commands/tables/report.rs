@@ -17,11 +17,11 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cli::args::Common;
 use crate::cli::shared::job::Job;
 use crate::cli::shared::job::remote::Remote;
 use crate::cli::shared::job::standing::ProcessStatus;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, say};
 use crate::postgres::{Applying, Lag, Report, Sharing};
 

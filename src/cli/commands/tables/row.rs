@@ -18,7 +18,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range, TABLES};
-use crate::cli::args::Common;
 use crate::cli::commands::tables::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
 use crate::cli::commands::tables::large_row;
 use crate::cli::shared::reads::proved;
@@ -26,6 +25,7 @@ use crate::cli::shared::value::{self, GetArgs, Lookup};
 use crate::cli::shared::verification::attachment;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;

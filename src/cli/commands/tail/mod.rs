@@ -6,7 +6,6 @@
 mod changes;
 mod events;
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
 use std::ops::Range;
@@ -20,21 +19,20 @@ use self::events::EventPrinter;
 use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
-use crate::cli::args::Common;
-use crate::cli::commands::agreements;
-use crate::cli::commands::records::key_of;
 use crate::cli::shared::entry_reader::ReadAs;
-use crate::cli::shared::membership::lookup::is_like_id;
 use crate::cli::shared::operation_words::Explainer;
 use crate::cli::shared::reads::archive::Archive;
 use crate::cli::shared::reads::proved;
+use crate::cli::shared::reads::reach::{Reach, reach};
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
+use crate::cli::shared::signers::note_unknown_signers;
 use crate::cli::shared::{entry_advice, error_probability};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::note_unknown_signers;
 use crate::cli::shell::spreadsheet::Separator;
-use crate::cli::shell::target::{QUICK, Targets};
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::values::{self, is_like_id, key_of};
 use crate::client::feed::Position;
 use crate::client::{AskError, Shown, Tail};
 use crate::crypto::Digest;
@@ -72,7 +70,7 @@ pub(crate) struct TailArgs {
     #[arg(long, value_name = "WHO")]
     signer: Option<Whose>,
     /// Show only the proposals from or for MEMBER or MEMBER/CLIENT, and all answers to proposals.
-    #[arg(long, value_name = "WHO", value_parser = agreements::party)]
+    #[arg(long, value_name = "WHO", value_parser = values::party)]
     party: Option<Who>,
     /// Print events in this format instead of the one that --output selects.
     #[arg(long, value_enum)]
@@ -98,7 +96,7 @@ pub(crate) struct TailArgs {
 }
 
 impl TailArgs {
-    fn sequence(&self) -> Option<u64> {
+    pub(crate) fn sequence(&self) -> Option<u64> {
         self.from.map(|position| position.sequence())
     }
 
@@ -127,13 +125,6 @@ struct LedgerFacts<'a> {
 enum Form {
     /// CloudEvents 1.0 as JSON, one per line.
     Cloudevents,
-}
-
-/// The chain id and the range of available events.
-struct Reach {
-    chain: Digest,
-    /// The sequence numbers that members retain.
-    kept: Range<u64>,
 }
 
 pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure> {
@@ -432,29 +423,6 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
         "note: the ledger has {end} transactions, so the transaction with sequence number {from} \
          does not exist yet. {what}"
     )
-}
-
-/// Returns the chain id and the range of available events. It queries all members, so that a single
-/// one that lies or lags cannot decide the range.
-async fn reach(targets: &Targets) -> Result<Reach, Failure> {
-    let answers = targets.every(async |api, _| api.status(QUICK).await);
-    let statuses = targets.responses(answers.await)?;
-
-    let members = targets.asks();
-    let end = members.newest(&statuses, |status| status.tip.sequence);
-    let first = members.newest(&statuses, |status| Reverse(status.retained.first_sequence));
-    let chain = members.newest(&statuses, |status| status.member.chain);
-
-    Ok(Reach {
-        chain: chain.map_or(Digest::ZERO, |status| status.member.chain),
-        kept: first.map_or(0, |status| status.retained.first_sequence)
-            ..end.map_or(0, |status| status.tip.sequence),
-    })
-}
-
-/// Returns the sequence numbers of the transactions that the members retain.
-pub(crate) async fn retained(targets: &Targets) -> Result<Range<u64>, Failure> {
-    Ok(reach(targets).await?.kept)
 }
 
 /// Returns the last [`LAST`] matching events in the sequence range `kept`, reading no event twice.

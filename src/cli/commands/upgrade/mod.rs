@@ -9,11 +9,12 @@ use consortium_procedures::upgrade::switch::{self, Switch};
 use consortium_procedures::upgrade::{self, Event, StatusError};
 
 use crate::blocks::{GENESIS_VERSION, LedgerRules};
-use crate::cli::args::Common;
-use crate::cli::commands::member::folders;
+use crate::cli::shared::formats::explain;
 use crate::cli::shared::founding::newest_revision;
+use crate::cli::shared::membership::folders;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 
@@ -67,31 +68,6 @@ pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(),
     Output::new(common).document(&report, report::describe)?;
     report::advice(&report).into_iter().for_each(say);
     Ok(())
-}
-
-/// Fails unless the ledger has at least this format. `what` names the feature that needs it.
-pub(crate) async fn require_format(
-    targets: &Targets,
-    format: u8,
-    what: &str,
-) -> Result<(), Failure> {
-    let rules = upgrade::require_format(targets, format).await;
-    rules.map(drop).map_err(|error| explain(error, what))
-}
-
-/// Converts `error`. `what` names the feature that needs a certain format.
-pub(crate) fn explain(error: StatusError, what: &str) -> Failure {
-    match error {
-        StatusError::OldProgram => Failure::refused(
-            error,
-            "install this release on the member and restart it, then repeat this command",
-        ),
-        StatusError::OldFormat { rules, needed } => Failure::refused(
-            format!("this ledger uses {rules}, but {what} needs format {needed}"),
-            next!["upgrade it first; see ", on_ledger("upgrade status")],
-        ),
-        StatusError::Request(error) => error.into(),
-    }
 }
 
 impl From<StatusError> for Failure {

@@ -5,10 +5,10 @@ use consortium_procedures::closing::open_books;
 use tokio::task::block_in_place;
 
 use crate::blocks::Genesis;
-use crate::cli::args::Common;
-use crate::cli::commands::verify::Found;
 use crate::cli::shared::closing::book;
+use crate::cli::shared::verification::Found;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{progress, say};
 use crate::cli::shell::terminal;
 use crate::storage::Access;

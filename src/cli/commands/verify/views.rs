@@ -7,9 +7,10 @@
 use std::time::Instant;
 
 use crate::blocks::{Genesis, ViewChain};
-use crate::cli::args::{Common, VerifyArgs};
-use crate::cli::commands::verify::{Found, Report, SeatReport, ViewReport, check_predecessor};
+use crate::cli::commands::verify::{VerifyArgs, check_predecessor};
+use crate::cli::shared::verification::{Found, Report, SeatReport, ViewReport};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::Output;
 use crate::cli::shell::target::Targets;
 use crate::client::{AskError, Doors, walk_views};

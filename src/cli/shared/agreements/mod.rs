@@ -2,3 +2,196 @@
 
 pub(crate) mod prospects;
 pub(crate) mod show;
+
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::api::Submitted;
+use crate::application::records::{Agreement, Code, Operation, Query, Who};
+use crate::cli::shared::reads::reader::Reader;
+use crate::cli::shared::rejection::{at_key, rejection};
+use crate::cli::shared::signers::note_unknown_signers;
+use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::NearMiss;
+use crate::cli::shell::target::Targets;
+use crate::client::{Client, Options, Page};
+use crate::crypto::Digest;
+
+/// Returns the agreement `id`, decrypted if `signing` names a key.
+pub(crate) async fn read(
+    common: &Common,
+    id: Digest,
+    signing: &Signing,
+) -> Result<Agreement, Failure> {
+    let reader = Reader::find(common, false).await?;
+    let (page, agreement) = fetch(&reader, id).await?;
+    if signing.name().is_none() {
+        return Ok(agreement);
+    }
+
+    let client = client_of(common, &reader, signing).await?;
+    let writer = Writer::new(&reader.targets, &client, signing);
+    opened(&writer, &page, &agreement).await
+}
+
+/// The advice for a proposal that cannot be encoded.
+pub(crate) const PROPOSAL_LIMITS: &str =
+    "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
+
+pub(crate) fn encode(operation: &Operation) -> Result<Bytes, Failure> {
+    let bytes = operation.to_bytes().map(Bytes::from);
+    bytes.map_err(|why| Failure::usage(why, PROPOSAL_LIMITS))
+}
+
+pub(crate) async fn client_of(
+    common: &Common,
+    reader: &Reader,
+    signing: &Signing,
+) -> Result<Client, Failure> {
+    let options = Options {
+        limit: reader.targets.limit,
+        ..Options::default()
+    };
+    let secret = signing.or_member(common, None)?;
+    reader.targets.client_of(secret, options).await
+}
+
+pub(crate) async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure> {
+    let mut page = reader.first(Query::Agreement(id)).await?;
+    let Some(agreement) = page.answer.agreements.pop() else {
+        return Err(Failure::refused(
+            format!("no agreement has the id {id}"),
+            next![
+                "list the open ones with ",
+                on_ledger("agreement list MEMBER"),
+                ". A closed agreement is retained for 30 days, and then needs --archive",
+            ],
+        ));
+    };
+    Ok((page, agreement))
+}
+
+/// Returns the `agreement` from `page` with its confidential keys and values decrypted. Fails if
+/// any value does not open for the key of `writer`.
+pub(crate) async fn opened(
+    writer: &Writer,
+    page: &Page,
+    agreement: &Agreement,
+) -> Result<Agreement, Failure> {
+    let entries = &writer.entries;
+    entries.include(page.height);
+
+    let mut plain = agreement.clone();
+    let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
+    plain.transaction = opened.await.map_err(|error| writer.failure(error))?;
+    Ok(plain)
+}
+
+/// Returns the result of a successful operation, or else explains its rejection.
+pub(crate) async fn result_of(
+    client: &Client,
+    operation: &[u8],
+    submitted: &Submitted,
+) -> Result<String, Failure> {
+    let Some(result) = submitted.result.as_ref().filter(|result| result.code != 0) else {
+        return Ok(submitted
+            .result
+            .iter()
+            .map(|result| &*result.value)
+            .collect());
+    };
+
+    let failure = rejection(client, operation, result).await;
+    let failure = at_key(failure, client.failed_key(operation, submitted).await);
+
+    let show = |id| on_ledger(format!("agreement show {id}"));
+    let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
+    let next = match Operation::from_bytes(operation) {
+        Ok(Operation::Propose(_)) if is_about_signer => {
+            "sign with --as MEMBER, or with --key NAME for a named client".into()
+        }
+        Ok(Operation::Accept(id, _) | Operation::Reject(id)) if is_about_signer => next![
+            "sign with --as MEMBER or --key NAME as one of the parties in ",
+            show(id),
+        ],
+        Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
+            "ask for a new proposal. If the space is blocked, its owner must first run `consortium \
+             client accept` or `consortium space repair`"
+                .into()
+        }
+        Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
+            "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
+            on_ledger(format!("agreement reject {id}")),
+            " and ask for a new proposal",
+        ],
+        Ok(Operation::Accept(id, _) | Operation::Reject(id)) => {
+            next!["see its state with ", show(id)]
+        }
+        Ok(_) | Err(_) => return Err(failure),
+    };
+
+    Err(Failure::refused(failure.what, next))
+}
+
+/// The options of a command that makes a proposal.
+pub(crate) struct Proposer<'a> {
+    pub(crate) with: &'a [Who],
+    pub(crate) signing: &'a Signing,
+    pub(crate) near_miss: &'a NearMiss,
+}
+
+impl Proposer<'_> {
+    /// Returns the members and the proposer's client, unless `operation` cannot be proposed.
+    pub(crate) async fn connect(
+        &self,
+        common: &Common,
+        operation: &Bytes,
+    ) -> Result<(Targets, Client), Failure> {
+        let reader = Reader::find(common, false).await?;
+        // The query gives a clear error if the ledger does not run the `records` application.
+        reader.first(Query::Agreement(Digest::ZERO)).await?;
+
+        let names = Vec::from_iter(self.with.iter().map(Who::to_string));
+        note_unknown_signers(&reader.targets, &names).await;
+
+        let client = client_of(common, &reader, self.signing).await?;
+        let client = self.near_miss.apply(client);
+        if !client.inspect(operation).await?.is_empty() {
+            return Err(Failure::refused(
+                "an agreement cannot write to a forgettable space, so nothing was sent",
+                "write the value with 'submit', and agree on a key that refers to it",
+            ));
+        }
+
+        Ok((reader.targets, client))
+    }
+}
+
+/// Prints the id of a submitted proposal, or explains its rejection.
+pub(crate) async fn announce(
+    common: &Common,
+    client: &Client,
+    with: &[Who],
+    operation: &[u8],
+    submitted: &Submitted,
+) -> Result<(), Failure> {
+    let id = result_of(client, operation, submitted).await?;
+
+    let names = Vec::from_iter(with.iter().map(Who::to_string));
+    let document = json!({"id": id, "height": submitted.height});
+    Output::new(common).document(&document, |_| id.clone())?;
+
+    let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
+    let condition = match &names[..] {
+        [name] => format!("{name} accepts"),
+        _ => format!("all of {} accept", names.join(", ")),
+    };
+    say(format!(
+        "note: nothing is written until {condition} with {command}"
+    ));
+    Ok(())
+}

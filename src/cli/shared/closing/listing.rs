@@ -2,7 +2,7 @@
 
 use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
-use crate::cli::commands::records::quota;
+use crate::cli::shared::quota;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::table;

@@ -4,3 +4,55 @@ pub(crate) mod accept;
 pub(crate) mod advice;
 pub(crate) mod blocked;
 pub(crate) mod repair;
+
+use std::path::Path;
+
+use consortium_admin::Cluster;
+
+use crate::application::records::Who;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::target::Targets;
+use crate::cli::shell::{packaged, signing};
+use crate::client::confidential::Keyring;
+use crate::client::{Client, Options};
+use crate::crypto::SecretKey;
+
+/// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
+pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
+    Ok(Keyring::new(client, Some(packaged::keystore()?)))
+}
+
+pub(crate) async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {
+    targets.need_genesis()?;
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+    keyring(&targets.client_of(secret, options).await?)
+}
+
+/// Announces the reading key of each member in `readers` whose identity key is in `--dir`, or in
+/// the same `dev` ledger. Others have to announce theirs themselves.
+pub(crate) async fn announce_local(
+    common: &Common,
+    targets: &Targets,
+    readers: &[Who],
+) -> Result<(), Failure> {
+    let parent = common.dir.as_deref().unwrap_or(Path::new(".")).join("..");
+    let is_in_test_ledger = Cluster::read(&parent).is_ok_and(|cluster| cluster.is_some());
+    let ledger = is_in_test_ledger.then(|| Common {
+        dir: Some(parent),
+        ..common.clone()
+    });
+
+    for (name, folder) in signing::members(ledger.as_ref().unwrap_or(common))? {
+        if readers.contains(&Who::Member(name))
+            && let Ok(secret) = signing::identity(&folder)
+        {
+            keyring_of(targets, secret).await?.announce().await?;
+        }
+    }
+
+    Ok(())
+}

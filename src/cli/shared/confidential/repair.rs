@@ -6,12 +6,11 @@ use consortium_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scop
 use consortium_procedures::survey::Lost;
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::shared::confidential::{accept, advice, blocked};
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::signing::Signing;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::client::confidential::ConfidentialError;

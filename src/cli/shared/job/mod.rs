@@ -17,8 +17,8 @@ use consortium_api::{JobReport, JobState};
 use consortium_node::jobs;
 use serde_json::{Map, Value};
 
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
 

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use consortium_procedures::votes::{self, Decision};
 
-use crate::cli::args::Common;
-use crate::cli::commands::member::folders;
+use crate::cli::shared::membership::folders;
 use crate::cli::shared::membership::submit_operation::OperationResult;
 use crate::cli::shared::quota::share_effects;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::crypto::Digest;

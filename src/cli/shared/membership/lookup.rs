@@ -7,27 +7,15 @@
 use std::collections::BTreeMap;
 
 use crate::api::{BallotEntry, Ballots, Membership, NamedMember};
-use crate::cli::commands::member::{self, membership};
+use crate::cli::shared::membership::{self, membership};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
+use crate::cli::shell::values::starts_id;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
-
-/// The fewest digits that count as the start of an id.
-const PREFIX_DIGITS_MIN: usize = 4;
-
-/// Returns whether `text` could be the start of an id.
-pub(crate) fn is_like_id(text: &str) -> bool {
-    text.len() >= PREFIX_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Returns whether `text` is the start of `id`.
-pub(crate) fn starts_id(text: &str, id: impl ToString) -> bool {
-    is_like_id(text) && id.to_string().starts_with(&text.to_ascii_lowercase())
-}
 
 /// The members that an argument fits, with their names.
 pub(crate) type Matches = BTreeMap<MemberId, String>;
@@ -127,7 +115,7 @@ pub(crate) async fn ballot(targets: &Targets, text: &str) -> Result<BallotEntry,
     let list = membership(targets, false).await?;
     let ballot = choose_ballot(text, &list)?;
     if text.parse::<Digest>().is_err() {
-        let described = member::ballots(targets, false).await?.ballots;
+        let described = membership::ballots(targets, false).await?.ballots;
         let described = described.iter().find(|open| open.id == ballot.id);
         let what = terminal::line(described.map_or(&ballot.what, |open| &open.description));
         say(format!("note: voting on the ballot {}: {what}", ballot.id));

@@ -4,3 +4,87 @@ pub(crate) mod application_ballot;
 pub(crate) mod lookup;
 pub(crate) mod small;
 pub(crate) mod submit_operation;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use consortium_admin::Cluster;
+use consortium_datadir::shell_quoting::word;
+use consortium_procedures::setup::OtherListener;
+
+use crate::api::{Ballots, Membership};
+use crate::bootstrap::Pin;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::say;
+use crate::cli::shell::target::Targets;
+
+pub(crate) fn start_step(dir: &Path) -> String {
+    format!(
+        "start this member's service, or run `consortium start --dir {}`. It gets its seat when it \
+         has caught up",
+        word(dir)
+    )
+}
+
+/// The option that pins a root of trust that is later than the genesis file.
+#[derive(Debug, Args)]
+pub(crate) struct PinOption {
+    /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
+    #[arg(long, value_name = "VIEW:DIGEST")]
+    pub(crate) pin: Option<Pin>,
+}
+
+/// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
+pub(crate) async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
+    Ok(targets.ballots(history).await?)
+}
+
+/// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
+/// because a list comes without a proof, and a member that has just started may have an outdated
+/// list.
+pub(crate) async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
+    Ok(targets.membership(history).await?)
+}
+
+/// Returns `--dir`, which must be the directory of a single member.
+pub(crate) fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
+    match &common.dir {
+        Some(dir) if Cluster::read(dir)?.is_none() => Ok(dir.clone()),
+        Some(_) | None => Err(Failure::usage(
+            "this command acts for one member, so it needs that member's directory",
+            "add --dir MEMBER_DIR",
+        )),
+    }
+}
+
+/// Returns the directories of the members that will vote. This is the member in `--dir`, or every
+/// member if `--dir` is a `dev` ledger.
+pub(crate) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
+    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    Ok(match Cluster::read(dir)? {
+        Some(cluster) => cluster
+            .members
+            .into_iter()
+            .map(|member| member.dir)
+            .collect(),
+        None => vec![dir.to_owned()],
+    })
+}
+
+/// Says that the member in `dir` does not listen at its address on the ledger.
+pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &OtherListener) {
+    say(format!(
+        "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
+         that port is forwarded, change listen_p2p in member.toml or run `consortium member \
+         address HOST:PORT --dir {} --api URL`",
+        word(dir)
+    ));
+}
+
+/// What a command that replaces a key must say. The ledger remembers an id under the key that
+/// signed it, so only the client's own lookups protect a retry with the new key.
+pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
+    that the old key used is recognised, but it can execute twice if its first attempt is still in \
+    flight, if a member signs it (sign-as), if its client or most members run an earlier release, \
+    or if the ledger is restored";

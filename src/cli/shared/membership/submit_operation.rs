@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use consortium_procedures::votes::{self, Change, Decision, VoteError};
 use serde::Serialize;
 
-use crate::cli::args::Common;
+use crate::cli::shared::membership::own_folder;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{NextStep, Piece, next, on_ledger, on_member};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs, say};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
@@ -254,4 +255,21 @@ impl OperationResult {
         }
         pairs(&rows)
     }
+}
+
+/// Submits the operation and prints its result.
+pub(crate) async fn submit_operation(
+    common: &Common,
+    targets: &Targets,
+    folders: &[PathBuf],
+    operation: &Operation,
+) -> Result<(), Failure> {
+    submit(targets, folders, operation).await?.print(common)
+}
+
+/// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a
+/// new consensus key.
+pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
+    let targets = Targets::find(common)?;
+    submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
 }

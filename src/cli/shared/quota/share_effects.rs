@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::api::{AccountUsage, ResourceUsage, Usage};
 use crate::blocks::quota::{Division, Resource, UNNAMED};
-use crate::cli::commands::records::quota::amount;
+use crate::cli::shared::quota::amount;
 use crate::cli::shell::output::say;
 use crate::cli::shell::target::{QUICK, Targets};
 use crate::cli::shell::terminal;

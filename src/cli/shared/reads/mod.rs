@@ -3,4 +3,6 @@
 pub(crate) mod agreed;
 pub(crate) mod archive;
 pub(crate) mod proved;
+pub(crate) mod reach;
+pub(crate) mod reader;
 pub(crate) mod source;

@@ -5,10 +5,9 @@ use std::path::Path;
 use crate::api::Encoding;
 use crate::application::records::Query;
 use crate::blocks::{Genesis, time};
-use crate::cli::commands::verify::{Found, Report};
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
-use crate::cli::shared::verification::statement;
+use crate::cli::shared::verification::{Found, Report, statement};
 use crate::client::confidential::{Disclosed, DisclosureFile};
 use crate::client::{ClientError, ProofFile, Proved};
 

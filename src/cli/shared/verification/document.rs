@@ -7,9 +7,9 @@ use consortium_documents::Document;
 use consortium_procedures::documents::describe;
 
 use crate::application::records::{AgreementState, Answer};
-use crate::cli::commands::verify::{Found, Report};
 use crate::cli::shared::operation_words::KeyUse;
 use crate::cli::shared::verification::statement::quoted;
+use crate::cli::shared::verification::{Found, Report};
 use crate::cli::shell::failure::Failure;
 
 /// A value that a proof shows to have been written.

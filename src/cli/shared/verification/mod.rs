@@ -2,8 +2,244 @@
 
 pub(crate) mod attachment;
 mod disclosure;
-pub(crate) mod document;
+mod document;
 pub(crate) mod proof;
 mod statement;
 pub(crate) mod stored;
 mod terms;
+
+use std::path::Path;
+
+use consortium_offline::MissingBlocks;
+use serde::Serialize;
+
+use self::proof::ProofReport;
+use crate::api::Encoding;
+use crate::blocks::{Chance, Genesis, Predecessor};
+use crate::cli::shared::error_probability;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::NextStep;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{pairs, say, short};
+use crate::cli::shell::terminal;
+use crate::committee::{Height, MemberId, ViewId};
+use crate::crypto::{Digest, PublicKey};
+
+/// The output of `verify`.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Report {
+    pub(crate) ok: bool,
+    /// Whether finality rests on a certificate or is probabilistic.
+    pub(crate) finality: String,
+    /// The error probability in the last verified view, if finality is probabilistic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) chance: Option<Chance>,
+    /// The assumptions under which that error probability (`chance`) holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) assumes: Option<&'static str>,
+    /// The number of members in the last verified view, or `None` to use the number of founders.
+    #[serde(skip)]
+    pub(crate) members: Option<usize>,
+    pub(crate) height: Height,
+    /// The time of the certified block in a proof file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<String>,
+    pub(crate) digest: Digest,
+    pub(crate) state_digest: Option<Digest>,
+    pub(crate) blocks: u64,
+    pub(crate) views: u64,
+    pub(crate) checkpoints: u64,
+    pub(crate) signatures: u64,
+    /// The number of completed rounds whose signatures are stored in the member's directory. It
+    /// applies only to the `quorum-broadcast` finality protocol.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) finished_rounds: Option<u64>,
+    pub(crate) seconds: f64,
+    /// The blocks that an archive lacks, and that its checkpoints make up for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gaps: Option<Vec<MissingBlocks>>,
+    /// The number of closed prefixes in an archive, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) closed_books: Option<u64>,
+    pub(crate) faults: Vec<Found>,
+    /// What a proof file proves, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) statement: Option<String>,
+    /// The value that the proof's attachment discloses, and how it is written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disclosed: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disclosed_encoding: Option<Encoding>,
+    /// Which document the file in `--file` is, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) file: Option<String>,
+    /// The values that a proof file shows to have been written.
+    #[serde(skip)]
+    pub(crate) values: Vec<document::ProvedValue>,
+    /// The facts that a proof file proves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) proof: Option<ProofReport>,
+    /// The newest view (epoch) that was verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) view: Option<ViewReport>,
+    /// The earlier ledger that this one was restored from, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) successor_of: Option<Link>,
+}
+
+/// Identifies the earlier ledger and block that this ledger was restored from, and says how
+/// thoroughly that origin was checked.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Link {
+    #[serde(flatten)]
+    pub(crate) predecessor: Predecessor,
+    /// How this ledger's origin in an earlier ledger was checked. `named` means that it was not
+    /// checked. `document` means that the earlier ledger's genesis file matches. `replayed` means
+    /// that the whole earlier chain was verified and ends at the stated block.
+    pub(crate) followed: &'static str,
+}
+
+/// The newest view (epoch) in a verified history of committees.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ViewReport {
+    pub(crate) id: ViewId,
+    /// The committee members, ordered by their index in the committee.
+    pub(crate) committee: Vec<SeatReport>,
+}
+
+/// A committee member and its consensus key.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct SeatReport {
+    pub(crate) id: MemberId,
+    pub(crate) name: String,
+    pub(crate) key: Option<PublicKey>,
+}
+
+/// A failed check.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Found {
+    pub(crate) file: String,
+    pub(crate) height: Option<Height>,
+    pub(crate) what: String,
+    /// What to do about the thing that has failed this check.
+    #[serde(skip)]
+    pub(crate) next: NextStep,
+}
+
+/// Returns the path in `--genesis`. The genesis file in the data being verified is not trusted.
+pub(crate) fn trusted_genesis(common: &Common) -> Result<&Path, Failure> {
+    common.genesis.as_deref().ok_or_else(|| {
+        Failure::usage(
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
+        )
+    })
+}
+
+impl Report {
+    /// Returns success, or the first fault as an error.
+    pub(crate) fn verdict(&self) -> Result<(), Failure> {
+        if self.ok {
+            return Ok(());
+        }
+
+        let Some(first) = self.faults.first() else {
+            return Err(Failure::violation("verification failed", ""));
+        };
+        let what = format!("{}: {}", first.file, first.what);
+        Err(Failure::violation(what, first.next.clone()))
+    }
+
+    /// Adds the error probability to the report if the ledger's finality is probabilistic.
+    pub(crate) fn add_error_probability(&mut self, genesis: &Genesis) {
+        match error_probability::for_members(
+            genesis,
+            self.members.unwrap_or(genesis.founders.len()),
+        ) {
+            Ok(None) => {}
+            Ok(Some(chance)) => {
+                self.finality = Chance::FINALITY.into();
+                self.chance = Some(chance);
+                self.assumes = error_probability::assumptions(genesis, chance.members);
+            }
+            Err(error) => say(format!(
+                "note: only the committee's certificate was checked, because the group engine is \
+                 unavailable: {error}"
+            )),
+        }
+    }
+
+    pub(crate) fn table(&self) -> String {
+        let mut rows = vec![
+            ("ok", self.ok.to_string()),
+            ("finality", self.finality.clone()),
+            ("height", self.height.to_string()),
+            ("digest", self.digest.to_string()),
+        ];
+        if let Some(chance) = self.chance {
+            let shown = "the committee's certificate only, because consensus by random sampling \
+                         produces no signatures to verify";
+            rows.splice(
+                2..2,
+                [
+                    ("chance", chance.to_string()),
+                    ("assumes", self.assumes.unwrap_or("-").into()),
+                    ("checked", shown.into()),
+                ],
+            );
+        }
+        if let Some(statement) = &self.statement {
+            rows.insert(1, ("proved", statement.clone()));
+        }
+        if let Some(file) = &self.file {
+            rows.insert(1, ("file", file.clone()));
+        }
+
+        rows.extend(self.time.clone().map(|time| ("time", time)));
+        if let Some(digest) = &self.state_digest {
+            rows.push(("state_digest", digest.to_string()));
+        }
+        rows.push(("blocks", self.blocks.to_string()));
+        rows.extend(
+            self.closed_books
+                .map(|count| ("closed_books", count.to_string())),
+        );
+        rows.push(("views", self.views.to_string()));
+        rows.push(("signatures", self.signatures.to_string()));
+        if let Some(rounds) = self.finished_rounds {
+            rows.push(("finished_rounds", rounds.to_string()));
+        }
+        rows.push(("seconds", format!("{:.3}", self.seconds)));
+
+        if let Some(proof) = &self.proof {
+            rows.extend(proof.rows(self.time.as_deref().unwrap_or("-")));
+        }
+        if self.disclosed.is_some()
+            && let [proved] = &self.values[..]
+        {
+            rows.push(("disclosed", terminal::value(&proved.value)));
+        }
+        if let Some(link) = &self.successor_of {
+            let Predecessor { chain, height, .. } = link.predecessor;
+            let followed = link.followed;
+            rows.push(("successor_of", format!("{chain} at {height} ({followed})")));
+        }
+        for seat in self.view.iter().flat_map(|view| &view.committee) {
+            let key = seat.key.map_or_else(|| "-".into(), short);
+            rows.push(("seat", format!("{}  {}  {key}", seat.name, seat.id)));
+        }
+        for gap in self.gaps.iter().flatten() {
+            rows.push(("gap", format!("blocks {} to {}", gap.first, gap.last)));
+        }
+        for found in &self.faults {
+            rows.push(("fault", format!("{}: {}", found.file, found.what)));
+        }
+
+        if let Some(ProofReport::Page { table, .. } | ProofReport::Disclosure { table, .. }) =
+            &self.proof
+        {
+            return format!("{}\n\n{table}", pairs(&rows));
+        }
+        pairs(&rows)
+    }
+}

@@ -13,11 +13,11 @@ use consortium_offline::{
 };
 
 use crate::blocks::Genesis;
-use crate::cli::args::Common;
-use crate::cli::commands::verify::{Found, Report};
+use crate::cli::shared::verification::{Found, Report};
 use crate::cli::shell::advice::REPLACE_DATA;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{NextStep, next};
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{progress, say};
 use crate::cli::shell::system_errors;
 use crate::committee::Height;

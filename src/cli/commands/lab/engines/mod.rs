@@ -11,10 +11,10 @@ use clap::{Args, value_parser};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
-use crate::cli::args::Common;
-use crate::cli::commands::engines::Role;
 use crate::cli::commands::lab::{csv, number, write};
+use crate::cli::shared::engines::Role;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, Output, table};
 use crate::consensus::EngineChoice;
 use crate::consensus::conformance::{Trial, measure};

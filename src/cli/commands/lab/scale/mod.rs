@@ -9,9 +9,9 @@ use clap::Args;
 use consortium_datadir::Timing;
 use serde::Serialize;
 
-use crate::cli::args::Common;
 use crate::cli::commands::lab::number;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, Output, table};
 use crate::committee::SEATS_MAX;
 use crate::machine::Span;

@@ -3,6 +3,8 @@
 //! Both only change files in the member's directory, so they work whether or not the member is
 //! running. See `docs/operate/access.md`.
 
+mod sign;
+
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -14,17 +16,18 @@ use consortium_datadir::access::files::{replace_private, replace_with_mode};
 use consortium_datadir::config::{CONFIG_FILE, Settings, is_host_name};
 use consortium_datadir::member_dir;
 use consortium_datadir::shell_quoting::word;
+use consortium_node::access::self_signed;
 use consortium_node::access::tokens::{self, Applied, State, Token};
-use consortium_node::access::{Exposure, self_signed};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
 use crate::api::Scopes;
 use crate::api::access::show_time;
-use crate::cli::args::Common;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs, say, table};
-use crate::cli::shell::{key_access, lists, packaged};
+use crate::cli::shell::runtime::on_runtime;
+use crate::cli::shell::{lists, packaged};
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
 
@@ -43,7 +46,7 @@ pub(crate) enum TokenCommand {
     Add(AddArgs),
     /// Print a short-lived token for curl or the web console, signed with a key of the ledger.
     #[command(after_help = "Example:  consortium token sign --link --dir alice")]
-    Sign(key_access::SignArgs),
+    Sign(sign::SignArgs),
     /// List the tokens of the member in --dir.
     #[command(after_help = "Example:  consortium token list --dir alice")]
     List,
@@ -206,7 +209,7 @@ pub(crate) fn token(common: &Common, command: &TokenCommand) -> Result<(), Failu
 
     match command {
         TokenCommand::Add(args) => add(dir?, output, args),
-        TokenCommand::Sign(args) => crate::cli::on_runtime(key_access::sign(common, args)),
+        TokenCommand::Sign(args) => on_runtime(sign::sign(common, args)),
         TokenCommand::List => {
             let dir = dir?;
             let all: Vec<Listed> = tokens::list(dir)?.iter().map(Listed::from).collect();
@@ -444,93 +447,4 @@ fn checked_host(host: &str) -> Result<String, Failure> {
         format!("--host {host:?} is not a host name or an IP address"),
         "write it like alice.example or 10.0.0.1, without a scheme or port",
     ))
-}
-
-/// What `config check` reports about the API.
-#[derive(Serialize)]
-pub(crate) struct ExposureReport {
-    is_local: bool,
-    tls: Option<CertificateReport>,
-    requires_credentials: bool,
-    accepts_ledger_keys: bool,
-    accepts_client_certificates: bool,
-    valid_tokens: usize,
-    /// Whether the ledger accepts transactions from keys that no member has admitted.
-    any_key_may_submit: bool,
-    warnings: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct CertificateReport {
-    hosts: Vec<String>,
-    expires: String,
-}
-
-impl ExposureReport {
-    pub(crate) fn new(exposure: Exposure, any_key_may_submit: bool) -> Self {
-        let valid = exposure
-            .tokens
-            .iter()
-            .filter(|token| token.state() == State::Valid);
-
-        Self {
-            is_local: exposure.is_local(),
-            valid_tokens: valid.count(),
-            tls: exposure.certificate.map(|info| {
-                let addresses = info.addresses.iter().map(ToString::to_string);
-                CertificateReport {
-                    hosts: info.names.into_iter().chain(addresses).collect(),
-                    expires: show_time(info.expires),
-                }
-            }),
-            requires_credentials: exposure.requires_credentials,
-            accepts_ledger_keys: exposure.accepts_ledger_keys,
-            accepts_client_certificates: exposure.accepts_client_certificates,
-            any_key_may_submit,
-            warnings: exposure.warnings,
-        }
-    }
-
-    pub(crate) fn rows(&self) -> Vec<(&'static str, String)> {
-        let reach = if self.is_local {
-            "this machine only"
-        } else {
-            "other machines"
-        };
-
-        let tls = self.tls.as_ref().map_or_else(
-            || "none".into(),
-            |tls| format!("for {}, until {}", tls.hosts.join(" "), tls.expires),
-        );
-
-        let count = self.valid_tokens;
-        let mut credentials: String =
-            match (self.requires_credentials, self.accepts_client_certificates) {
-                (false, _) => "none, so anyone who reaches the API can read and submit".into(),
-                (true, false) => format!("tokens ({count} valid)"),
-                (true, true) => format!("tokens or client certificates ({count} valid)"),
-            };
-        if self.accepts_ledger_keys {
-            credentials.insert_str(0, "the ledger's keys, or ");
-        }
-
-        let keys = if self.any_key_may_submit {
-            "any key may submit"
-        } else {
-            "only admitted keys may submit"
-        };
-
-        let mut rows = vec![
-            ("api reachable from", reach.into()),
-            ("api tls", tls),
-            ("api credentials", credentials),
-            ("keys at genesis", keys.into()),
-        ];
-        rows.extend(
-            self.warnings
-                .iter()
-                .map(|warning| ("warning", warning.clone())),
-        );
-        rows
-    }
 }

@@ -1,0 +1,120 @@
+//! Reads the files in which `faults` exports evidence of misbehaviour.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::blocks::evidence::Evidence;
+use crate::blocks::saved_text;
+use crate::cli::shell::failure::{Exit, Failure};
+use crate::cli::shell::next_step::{NextStep, next, on_ledger};
+use crate::cli::shell::packaged;
+
+/// The maximum size of an evidence file.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+fn export_again() -> NextStep {
+    next![
+        "export the evidence again with ",
+        on_ledger("faults -o json > FILE")
+    ]
+}
+
+/// Reads an evidence file. Returns the pieces of evidence in hexadecimal, and the list of committee
+/// changes that each exporting member supplied.
+pub(crate) fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
+    let mut bytes = Vec::new();
+    let file = packaged::reading([path], || File::open(path));
+    let limited = file.map(|file| file.take(FILE_BYTES_MAX + 1));
+    let read = limited.and_then(|mut file| file.read_to_end(&mut bytes));
+    read.map_err(|error| Failure::file(path, &error))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(Failure::violation(
+            format!(
+                "{} is larger than {} MiB",
+                path.display(),
+                FILE_BYTES_MAX >> 20
+            ),
+            "save the evidence of one member at a time with `consortium faults --api URL -o json`",
+        ));
+    }
+
+    let text = saved_text(&bytes).map_err(|error| Failure {
+        exit: Exit::Violation,
+        ..Failure::file(path, &error.into())
+    })?;
+    let invalid = |why: &dyn Display| {
+        Failure::violation(format!("{}: {why}", path.display()), export_again())
+    };
+    if text.trim().is_empty() {
+        return Err(invalid(
+            &"the file is empty, but it should contain exported evidence",
+        ));
+    }
+
+    let mut pieces = Vec::new();
+    let mut lists = Vec::new();
+    if !text.trim_start().starts_with(['{', '[']) {
+        // An email program may have wrapped the digits.
+        return Ok((vec![text.split_whitespace().collect()], lists));
+    }
+
+    match crate::blocks::json::parse::<Value>(text.as_bytes()) {
+        Ok(document @ (Value::Object(_) | Value::Array(_))) => {
+            collect(&document, "evidence", &mut |found| {
+                pieces.extend(found.as_str().map(str::to_owned));
+            });
+            collect(&document, "views", &mut |found| lists.push(found.clone()));
+        }
+        Ok(_) => {}
+        Err(error) => return Err(invalid(&error)),
+    }
+    Ok((pieces, lists))
+}
+
+/// Returns the first piece of evidence against each accused committee member. The evidence is not
+/// verified here, because the ledger does that when it is submitted.
+pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
+    let next = export_again();
+    let wrong =
+        |what: String| Failure::refused(format!("{}: {what}", path.display()), next.clone());
+    let (pieces, _) = read(path).map_err(|failure| Failure {
+        exit: Exit::Refused,
+        ..failure
+    })?;
+
+    let mut found = BTreeMap::new();
+    for piece in pieces {
+        let bytes = hex::decode(&piece).map_err(|error| wrong(format!("not hex: {error}")))?;
+        let evidence = Evidence::from_bytes(&bytes).map_err(|error| wrong(error.to_string()))?;
+        let accused = (evidence.view(), evidence.accused());
+        found.entry(accused).or_insert(bytes);
+    }
+
+    if found.is_empty() {
+        Err(wrong("the file contains no evidence".to_owned()))
+    } else {
+        Ok(found.into_values().collect())
+    }
+}
+
+/// Passes the value of every JSON field named `wanted`, at any depth, to the `take` callback.
+fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
+    match document {
+        Value::Array(items) => items.iter().for_each(|item| collect(item, wanted, take)),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                if name == wanted {
+                    take(field)
+                } else {
+                    collect(field, wanted, take)
+                }
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}

@@ -1,0 +1,130 @@
+//! Creates and reads the files of a ledger's founders, and reports what was created.
+
+use std::path::{Path, PathBuf};
+
+use consortium_datadir::config::Settings;
+use consortium_datadir::member_dir::read_text;
+use consortium_procedures::founders::{self, InvalidGenesis};
+use serde::Serialize;
+
+use crate::blocks::{Founder, Genesis};
+use crate::cli::shell::documents::{self, Document};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
+use crate::committee::MemberId;
+
+/// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
+/// With an `api_port`, the member serves the keys that the ledger knows there.
+pub(crate) fn generate_serving(
+    dir: &Path,
+    name: &str,
+    given: &str,
+    api_port: Option<u16>,
+) -> Result<Founder, Failure> {
+    let report = &mut |event| print_event(dir, event);
+    Ok(founders::generate(dir, name, given, api_port, report)?)
+}
+
+/// Prints a note on the new member in `dir`.
+pub(crate) fn print_event(dir: &Path, event: founders::Event) {
+    match event {
+        founders::Event::KeptIdentity => {
+            say("note: this member keeps its identity key, and gets a new consensus key");
+        }
+        founders::Event::Created { founder, settings } => announce(dir, &founder, &settings),
+    }
+}
+
+impl From<founders::Error> for Failure {
+    fn from(error: founders::Error) -> Self {
+        use founders::Error;
+        match error {
+            Error::SamePort { .. } => {
+                Self::usage(error, "use port 7100 in --address, or another --api-port")
+            }
+            Error::Settings(error) => error.into(),
+            Error::Address(error) => error.into(),
+            Error::Key(error) => error.into(),
+            Error::Dir(error) => error.into(),
+            Error::File(error) => error.into(),
+            Error::Rights(error) => error.into(),
+        }
+    }
+}
+
+impl From<InvalidGenesis> for Failure {
+    fn from(error: InvalidGenesis) -> Self {
+        let next =
+            "ask that founder for a corrected public file, or omit that file from the command";
+        Self::refused(error, next)
+    }
+}
+
+/// Tells the operator who can reach the new member.
+fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
+    let Founder { name, address, .. } = founder;
+    let config = &settings.config;
+    let scheme = if settings.api_ledger_keys {
+        "https"
+    } else {
+        "http"
+    };
+    let api = format!("{scheme}://{}", config.listen_api);
+
+    say(format!(
+        "created member {name} with the address {address} and the HTTP API at {api}. Its \
+         settings are in {}/member.toml",
+        dir.display()
+    ));
+    if config.listen_p2p.ip().is_loopback() {
+        say(
+            "note: only members on this machine can reach that address. For a real deployment, use \
+             --address HOST:PORT",
+        );
+    } else if !settings.api_ledger_keys {
+        say(
+            "note: only this machine can reach the HTTP API. Before you change listen_api, run \
+             `consortium certificate create` and `consortium token add`",
+        );
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct CreatedMember {
+    id: MemberId,
+    pub(crate) name: String,
+    pub(crate) address: String,
+}
+
+/// Returns the founders for display.
+pub(crate) fn created_members(genesis: &Genesis) -> Vec<CreatedMember> {
+    let founders = genesis.founders.iter();
+    let made = founders.map(|founder| CreatedMember {
+        id: MemberId::of(&founder.identity),
+        name: founder.name.clone(),
+        address: founder.address.clone(),
+    });
+    made.collect()
+}
+
+/// Reads the founders' public files.
+pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
+    let mut founders = Vec::new();
+    for path in files {
+        let text = read_text(path)?;
+        let mut founder: Founder = serde_json::from_str(&text).map_err(|error| {
+            let line = text.lines().nth(error.line().saturating_sub(1));
+            let line = line.unwrap_or_default().trim();
+            let what = documents::explain(Document::Founder, &text, format!("{error}: {line}"));
+            Failure::refused(
+                format!("{}: {what}", path.display()),
+                "ask that founder for the output of `consortium key show --dir MEMBER_DIR`",
+            )
+        })?;
+
+        // Surrounding spaces are accidental, and settings that refer to the name would not match.
+        founder.name = founder.name.trim().to_owned();
+        founders.push(founder);
+    }
+    Ok(founders)
+}

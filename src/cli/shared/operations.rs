@@ -1,0 +1,95 @@
+//! Builds an operation from its words or from its JSON form.
+
+use bytes::Bytes;
+
+use crate::application::Registry;
+use crate::application::kv::{KEY_BYTES_MAX, Operation};
+use crate::blocks::json;
+use crate::cli::shell::failure::{Failure, SIZE_LIMIT};
+use crate::cli::shell::values::key_of;
+
+/// Encodes a JSON operation with the parser of the application whose name is `application`.
+pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
+    let registry = Registry::standard();
+    let plugin = registry.and_then(|registry| registry.get(application));
+    let plugin = plugin.map_err(|error| {
+        let next = "this program cannot encode JSON operations for the ledger's application, so \
+             submit them with the same program that this ledger's members run";
+        Failure::usage(error, next)
+    })?;
+
+    let application = (plugin.make)();
+    let next = || match application.first_operation() {
+        Some(operation) => format!("a valid operation looks like this: {operation}"),
+        None => "check the JSON format of this ledger's application".to_owned(),
+    };
+
+    let value = json::parse(text.as_bytes()).map_err(|error| Failure::usage(error, next()))?;
+    let bytes = application.operation_from_json(&value);
+    let bytes = bytes.map_err(|error| Failure::usage(error, next()))?;
+    Ok(bytes.into())
+}
+
+/// Encodes an operation such as `["put", "KEY", "VALUE"]`.
+pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
+    operation_in(words, is_absent, false)
+}
+
+/// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
+pub(crate) fn operation_in(
+    words: &[String],
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
+    operation_with(words, None, is_absent, is_hex)
+}
+
+/// Like [`operation_in`], with `value` after the last word.
+pub(crate) fn operation_with(
+    words: &[String],
+    value: Option<Bytes>,
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
+    let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
+    let parts = parts.chain(value.map(Ok)).collect::<Result<Vec<_>, _>>()?;
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+
+    let raw;
+    let operation = match (words.as_slice(), parts.as_slice()) {
+        (["put", ..], [key, value]) => Operation::Put { key, value },
+        (["del", ..], [key]) => Operation::Delete { key },
+        (["cas", ..], [key, old, new]) if !is_absent => Operation::CompareAndSet {
+            key,
+            old: Some(old),
+            new,
+        },
+        (["cas", ..], [key, new]) if is_absent => Operation::CompareAndSet {
+            key,
+            old: None,
+            new,
+        },
+        (["raw", digits], _) => {
+            raw = hex::decode(digits).map_err(|error| {
+                Failure::usage(
+                    format!("raw: {error}"),
+                    "give two hexadecimal digits for each byte",
+                )
+            })?;
+            Operation::Raw { bytes: &raw }
+        }
+        _ => {
+            return Err(Failure::usage(
+                format!("'{}' is not a valid operation", words.join(" ")),
+                "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, raw HEX, or \
+                 JSON. Quote a key or value that contains spaces",
+            ));
+        }
+    };
+
+    let bytes = operation.to_bytes();
+    let next = format!("a key must have 1 to {KEY_BYTES_MAX} bytes, and {SIZE_LIMIT}");
+    bytes
+        .map(Bytes::from)
+        .map_err(|error| Failure::usage(error, next))
+}

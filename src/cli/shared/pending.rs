@@ -1,0 +1,125 @@
+//! Counts what waits for a member's decision, for `status` and `member pending`.
+
+use std::time::{Duration, SystemTime};
+
+use consortium_procedures::agreements::query;
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::Health;
+use crate::application::records::{Agreement, AgreementState, ConfidentialSpace, Query};
+use crate::cli::shared::agreements::prospects::Prospects;
+use crate::cli::shell::terminal;
+use crate::client::{Api, Members, Page, Rules};
+use crate::committee::MemberId;
+use crate::crypto::Digest;
+
+/// Returns the agreements in `page` that can still execute, and that `member` or one of its clients
+/// has yet to answer.
+pub(crate) async fn waiting<'a, E>(
+    page: &'a Page,
+    member: &str,
+    prospects: &mut Prospects,
+    space_of: impl AsyncFn(bytes::Bytes) -> Result<Option<ConfidentialSpace>, E>,
+) -> Result<Vec<&'a Agreement>, E> {
+    // An idle ledger has no recent block whose time would show that a deadline has passed.
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now_us = page
+        .time_us
+        .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
+
+    let mut found = Vec::new();
+    for agreement in &page.answer.agreements {
+        if agreement.state_at(now_us) != AgreementState::Open {
+            continue;
+        }
+        let missing = prospects.missing(agreement, page.height);
+        if !missing.iter().any(|who| who.member() == Some(member)) {
+            continue;
+        }
+
+        let obstacle = prospects
+            .obstacle(agreement, page.height, &space_of)
+            .await?;
+        if obstacle.is_none() {
+            found.push(agreement);
+        }
+    }
+    Ok(found)
+}
+
+/// How many decisions wait for one member, as `status` shows it.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Count {
+    pub(crate) name: String,
+    pub(crate) ballots: usize,
+    upgrades: usize,
+    /// At most one page of them. It is 0 if the caller may not read them.
+    agreements: usize,
+}
+
+impl Count {
+    /// Counts what waits for the member at `api` by its own report, `health`. Returns `None` if
+    /// nothing does. Agreements are left out if they cannot be read by `deadline`.
+    pub(crate) async fn of(api: &Api, health: &Health, deadline: Instant) -> Option<Self> {
+        let agreements = count_agreements(api, health, deadline - Instant::now());
+        let count = Self {
+            name: health.name.clone(),
+            ballots: health.waiting.ballots.len(),
+            upgrades: health.waiting.upgrades.len(),
+            agreements: timeout_at(deadline, agreements)
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or(0),
+        };
+        (count.ballots + count.upgrades + count.agreements > 0).then_some(count)
+    }
+
+    /// Returns the line for `status`.
+    pub(crate) fn line(&self) -> String {
+        let kinds = [
+            (self.ballots, "ballot"),
+            (self.upgrades, "upgrade"),
+            (self.agreements, "agreement"),
+        ];
+        let kinds = kinds.iter().filter(|(count, _)| *count > 0);
+        let kinds = kinds
+            .map(|(count, kind)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" }));
+
+        let name = terminal::line(&self.name);
+        let kinds = kinds.collect::<Vec<_>>().join(", ");
+        format!("waiting for {name}: {kinds} (see `consortium member pending`)")
+    }
+}
+
+async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option<usize> {
+    // A query would make a ledger without blocks create one.
+    if health.counters.transactions == 0 {
+        return None;
+    }
+
+    let names = api.signers(limit).await.ok()?;
+    let own = names
+        .signers
+        .iter()
+        .find(|signer| MemberId::of(&signer.key) == health.member);
+    let name = own?.member.clone();
+
+    let member = Members::new([api.clone()], limit);
+    let rules = Rules::unchecked(Digest::ZERO, 1);
+    let page = member.query(query(&name), &rules).await.ok()?;
+
+    let space_of = async |key| {
+        let query = Query::Confidential {
+            key,
+            reader: None,
+            from: 1,
+            limit: 1,
+        };
+        let page = member.query(query, &rules).await;
+        page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
+    };
+    let found = waiting(&page, &name, &mut Prospects::new(names), space_of).await;
+    Some(found.ok()?.len())
+}

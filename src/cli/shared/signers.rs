@@ -1,0 +1,40 @@
+//! Finds out which signers the ledger knows by name.
+
+use std::collections::BTreeSet;
+
+use crate::api::Signers;
+use crate::cli::shared::reads::agreed;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
+use crate::cli::shell::target::{QUICK, Targets};
+use crate::client::Api;
+
+/// Returns the newest list of member and client names on which f + 1 members agree.
+pub(crate) async fn signers(targets: &Targets) -> Result<Signers, Failure> {
+    let ask = async |api: Api, limit| api.signers(limit).await;
+    let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
+    agreed::agreed(targets, ask, |list| list.height, is_same).await
+}
+
+/// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
+pub(crate) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
+    if names.is_empty() {
+        return;
+    }
+
+    let answers = targets.every(async |api, _| api.signers(QUICK).await).await;
+    // A member that lags may not know a new name yet, so a name counts as known if any member lists
+    // it.
+    let known = answers.iter().flatten().flat_map(|list| &list.signers);
+    let known: BTreeSet<&str> = known.map(|signer| signer.name.as_str()).collect();
+    if known.is_empty() {
+        return;
+    }
+
+    for name in names.iter().filter(|name| !known.contains(name.as_str())) {
+        say(format!(
+            "note: no member or client is currently named '{name}'; check the spelling with \
+             `consortium client list`"
+        ));
+    }
+}
