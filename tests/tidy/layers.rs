@@ -1,6 +1,7 @@
-//! Keeps `records` and the client in layers, and the name of `records` out of its hosts.
+//! Keeps `records`, the client and the command line in layers, and the name of `records` out of its
+//! hosts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::{Source, module_of};
 use crate::{SOURCES, at, check, fail, on_cycles, top_level_imports};
@@ -12,6 +13,9 @@ const CLIENT_ROOT: &str = "src/client/lib.rs";
 
 /// The directories of `records`, from the lowest layer. Its `mod.rs` is above them all.
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
+
+/// The directories of `cli`, from the lowest layer. Its other modules are above them all.
+const CLI_LAYERS: [&str; 3] = ["shell", "shared", "commands"];
 
 /// The crates that must ask the application what it offers.
 pub(crate) const HOSTS: [&str; 4] = ["node", "datadir", "api", "offline"];
@@ -25,6 +29,17 @@ fn the_files_of_records_import_in_one_direction() {
 #[test]
 fn the_modules_of_the_client_import_only_from_earlier_layers() {
     fail(imports_against_table(&SOURCES).into_iter());
+}
+
+#[test]
+fn the_command_line_imports_downwards_and_no_command_imports_another() {
+    let files = SOURCES.iter().filter(|s| s.home() == Some("cli"));
+    let modules: BTreeSet<_> = files.filter_map(|s| module_of(&s.path).pop()).collect();
+    for layer in CLI_LAYERS {
+        assert!(modules.contains(layer), "cli has no module `{layer}`");
+    }
+
+    fail(misplaced_cli_imports(&SOURCES).into_iter());
 }
 
 #[test]
@@ -86,6 +101,46 @@ fn imports_against_table(sources: &[Source]) -> Vec<String> {
     found
 }
 
+/// Reports the imports in `cli` that lead upwards, to another command, or around a cycle. An item
+/// of `cli/mod.rs` is above everything else, because that file dispatches to all commands.
+fn misplaced_cli_imports(sources: &[Source]) -> Vec<String> {
+    let files = sources.iter().filter(|s| s.home() == Some("cli"));
+    let files: Vec<_> = files.map(|s| (module_of(&s.path), s)).collect();
+    let is_module = |name: &String| files.iter().any(|(module, _)| module.first() == Some(name));
+
+    // Returns the layer of a path below `cli`, and its module in that layer.
+    let locate = |path: &[String]| match path.first() {
+        Some(name) if is_module(name) => match CLI_LAYERS.iter().position(|layer| layer == name) {
+            Some(layer) => (layer, path[..path.len().min(2)].join("::")),
+            None => (CLI_LAYERS.len(), name.clone()),
+        },
+        _ => (CLI_LAYERS.len() + 1, "cli/mod.rs".to_owned()),
+    };
+
+    let mut found = Vec::new();
+    let mut imports = BTreeMap::new();
+    for (module, s) in files.iter().filter(|(module, _)| !module.is_empty()) {
+        let (own_layer, from) = locate(module);
+        for path in s.cli_paths().iter().filter(|path| !s.is_test(path.line)) {
+            let (layer, to) = locate(&path.names);
+            if to == from {
+                continue;
+            }
+
+            let place = format!("{}:{}", s.path, path.line);
+            if layer > own_layer {
+                found.push(format!("{place}: {to} is in a higher layer"));
+            } else if layer == own_layer && module[0] == "commands" {
+                found.push(format!("{place}: {to} is another command"));
+            } else {
+                imports.entry((from.clone(), to)).or_insert(place);
+            }
+        }
+    }
+    found.extend(on_cycles(imports));
+    found
+}
+
 fn named_applications(s: &Source) -> Vec<String> {
     if !s.home().is_some_and(|home| HOSTS.contains(&home)) || s.path.ends_with("/compat.rs") {
         return Vec::new();
@@ -143,6 +198,36 @@ fn an_import_from_a_later_layer_or_from_the_root_is_found_in_the_client() {
         ];
         let found = imports_against_table(&sources);
         assert_eq!(found.len(), faults, "{file} with {text}: {found:?}");
+    }
+}
+
+#[test]
+fn upward_imports_imports_of_commands_and_cycles_are_found_in_the_command_line() {
+    for (file, path, expected) in [
+        ("commands/a.rs", "crate::cli::shell::b::B", None),
+        ("commands/b/c.rs", "super::B", None),
+        ("shell/c.rs", "crate::client::Client", None),
+        ("args.rs", "super::commands::b::B", None),
+        ("commands/a.rs", "super::b::B", Some("another command")),
+        ("commands/a.rs", "crate::cli::help", Some("higher layer")),
+        ("shell/c.rs", "crate::cli::commands::b", Some("higher")),
+        ("args.rs", "super::run", Some("higher layer")),
+        ("args.rs", "crate::cli::help", Some("on a cycle")),
+        ("shell/a.rs", "super::b::B", Some("on a cycle")),
+    ] {
+        let text = format!("use {path};");
+        let files = [
+            ("args.rs", ""),
+            ("help.rs", "use super::args::Cli;"),
+            ("commands/b/mod.rs", ""),
+            ("shell/b.rs", "use crate::cli::shell::a::A;"),
+            (file, text.as_str()),
+        ];
+        let sources = files.map(|(file, text)| Source::new(&format!("src/cli/{file}"), text));
+
+        let found = misplaced_cli_imports(&sources).join("\n");
+        let is_expected = expected.map_or(found.is_empty(), |problem| found.contains(problem));
+        assert!(is_expected, "{file} with {path}: {found}");
     }
 }
 

@@ -73,6 +73,23 @@ impl Source {
 
     /// Every path of this crate that is named, absolute. An empty one is the crate itself.
     pub(crate) fn crate_paths(&self) -> Vec<Named> {
+        self.paths_from(&module_of(&self.path))
+    }
+
+    /// Returns the paths into `cli` that one of its files names, relative to `cli`. Unlike the
+    /// other directories of `src`, it is a module of the top crate.
+    pub(crate) fn cli_paths(&self) -> Vec<Named> {
+        let module = [vec!["cli".to_owned()], module_of(&self.path)].concat();
+        let mut paths = self.paths_from(&module);
+        paths.retain(|path| path.names.first() == module.first());
+        for path in &mut paths {
+            path.names.remove(0);
+        }
+        paths
+    }
+
+    /// Returns the paths of this crate that are named, given that this file is `module`.
+    fn paths_from(&self, module: &[String]) -> Vec<Named> {
         let mut found = Vec::new();
         let mut inline: Vec<(String, usize)> = Vec::new(); // inline modules and their depths
         let mut depth = 0;
@@ -97,7 +114,7 @@ impl Source {
                     line: self.tokens[start].line,
                 }),
                 "super" | "self" if at(i) == "::" && !continues(&self.tokens, start) => {
-                    let mut here = module_of(&self.path);
+                    let mut here = module.to_vec();
                     here.extend(inline.iter().map(|(name, _)| name.clone()));
                     i = expand(&self.tokens, start, &mut found, &here);
                 }
