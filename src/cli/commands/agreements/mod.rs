@@ -1,0 +1,300 @@
+//! The `agreement` commands. See `docs/use/agreements.md`.
+//!
+//! `accept` signs the transaction that it has read from a proof and shown, so a member cannot make
+//! a party accept anything else. An id is never abbreviated, because a proposer could search for
+//! a second proposal whose id begins in the same way.
+
+mod acceptance;
+mod archived;
+mod propose;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use consortium_procedures::ledger::Scan;
+use consortium_procedures::{agreements, survey};
+use serde_json::json;
+
+use self::acceptance::DocumentCheck;
+use self::propose::propose;
+use crate::api::Wait;
+use crate::application::records::{Agreement, AgreementState, Operation, Who};
+use crate::cli::shared::agreements::prospects::{self, Prospects};
+use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show};
+use crate::cli::shared::error_probability;
+use crate::cli::shared::reads::reader::Reader;
+use crate::cli::shared::reads::source::ArchiveOption;
+use crate::cli::shared::signers::{note_unknown_signers, signers};
+use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::{Common, Signing};
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::signing::NearMiss;
+use crate::cli::shell::values::{lifetime, party};
+use crate::crypto::Digest;
+
+const PROPOSE_HELP: &str = "\
+OPERATION is put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or a 'transact' in JSON.
+The command prints the agreement's id.
+
+Example:  consortium agreement propose --with bob --for 7days put orders/17 chairs --as alice";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AgreementCommand {
+    /// Propose, accept, reject or show a transaction that needs several parties' consent.
+    #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
+    Agreement(Action),
+    /// The earlier name of `agreement propose`.
+    #[command(hide = true, after_help = PROPOSE_HELP)]
+    Propose(ProposeArgs),
+    /// The earlier name of `agreement accept`.
+    #[command(hide = true)]
+    Accept(AcceptArgs),
+    /// The earlier name of `agreement reject`.
+    #[command(hide = true)]
+    Reject(AnswerArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ProposeArgs {
+    /// The other parties, as MEMBER or MEMBER/CLIENT, separated by commas.
+    #[arg(long, value_name = "WHO", value_delimiter = ',', required = true, value_parser = party)]
+    with: Vec<Who>,
+    /// How long the parties have to accept, at most 90days.
+    #[arg(long = "for", id = "for", value_name = "AGE", default_value = "7days")]
+    #[arg(value_parser = lifetime)]
+    seconds: u32,
+    /// Idempotency id: the same key, id and proposal make at most one agreement.
+    #[arg(long, value_name = "TEXT")]
+    id: Option<String>,
+    /// Read keys and values as hexadecimal.
+    #[arg(long)]
+    hex: bool,
+    /// With cas: set the key only if it does not exist.
+    #[arg(long)]
+    absent: bool,
+    #[command(flatten)]
+    signing: Signing,
+    #[command(flatten)]
+    near_miss: NearMiss,
+    /// The operation to agree on (see below).
+    #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
+    words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AnswerArgs {
+    /// The agreement's whole id.
+    #[arg(value_name = "ID")]
+    agreement: Digest,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AcceptArgs {
+    #[command(flatten)]
+    answer: AnswerArgs,
+    #[command(flatten)]
+    documents: DocumentCheck,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// Propose a transaction that executes only when all named parties accept it.
+    #[command(after_help = PROPOSE_HELP)]
+    Propose(ProposeArgs),
+    /// Accept an agreement. The last acceptance executes its transaction.
+    #[command(after_help = "Example:  consortium agreement accept ID --as bob")]
+    Accept(AcceptArgs),
+    /// Reject an open agreement, or withdraw your own proposal.
+    #[command(after_help = "Example:  consortium agreement reject ID --as bob")]
+    Reject(AnswerArgs),
+    /// List the open agreements that a member or client has proposed or is a party to.
+    #[command(after_help = "Example:  consortium agreement list bob")]
+    List {
+        /// MEMBER, which includes its clients, or MEMBER/CLIENT.
+        #[arg(value_name = "WHO", value_parser = party)]
+        who: Who,
+    },
+    /// Show an agreement. With --as or --key, decrypt its confidential values.
+    #[command(after_help = "Example:  consortium agreement show ID --proof agreed.proof")]
+    Show {
+        /// The agreement's whole id.
+        #[arg(value_name = "ID")]
+        agreement: Digest,
+        /// Write a proof that can be verified offline to FILE.
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+        #[command(flatten)]
+        source: ArchiveOption,
+        #[command(flatten)]
+        signing: Signing,
+    },
+}
+
+pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
+    match command {
+        AgreementCommand::Agreement(Action::Propose(args)) | AgreementCommand::Propose(args) => {
+            propose(common, args).await
+        }
+        AgreementCommand::Agreement(Action::Accept(args)) | AgreementCommand::Accept(args) => {
+            accept(common, &args.answer, &args.documents).await
+        }
+        AgreementCommand::Agreement(Action::Reject(args)) | AgreementCommand::Reject(args) => {
+            let reader = Reader::find(common, false).await?;
+            let client = client_of(common, &reader, &args.signing).await?;
+            let submitted = client.reject(args.agreement).await?;
+            let operation = Operation::Reject(args.agreement);
+            result_of(&client, &encode(&operation)?, &submitted).await?;
+
+            let document = json!({"id": args.agreement, "height": submitted.height});
+            Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
+        }
+        AgreementCommand::Agreement(Action::List { who }) => list(common, who).await,
+        AgreementCommand::Agreement(Action::Show {
+            agreement,
+            proof,
+            source,
+            signing,
+        }) => {
+            if let Some(url) = &source.archive {
+                return archived::run(common, url, *agreement, proof.as_deref(), signing).await;
+            }
+
+            let reader = Reader::find(common, proof.is_some()).await?;
+            let (page, mut agreement) = fetch(&reader, *agreement).await?;
+            if let Some(path) = proof {
+                error_probability::write_proof(path, &page.proof, &reader.targets).await?;
+            }
+
+            if agreement.state_at(page.time_us) == AgreementState::Open {
+                note_obstacle(&reader, &agreement).await;
+            }
+            if signing.key.is_some() || signing.member.is_some() {
+                let client = client_of(common, &reader, signing).await?;
+                let writer = Writer::new(&reader.targets, &client, signing);
+                agreement = opened(&writer, &page, &agreement).await?;
+            }
+
+            let document = show::document(&agreement, page.time_us);
+            Output::new(common).document(&document, |_| show::details(&agreement, page.time_us))
+        }
+    }
+}
+
+async fn accept(
+    common: &Common,
+    args: &AnswerArgs,
+    documents: &DocumentCheck,
+) -> Result<(), Failure> {
+    let reader = Reader::find(common, false).await?;
+    let (page, agreement) = fetch(&reader, args.agreement).await?;
+
+    let state = agreement.state_at(page.time_us);
+    if state != AgreementState::Open {
+        let show = on_ledger(format!("agreement show {}", agreement.id));
+        let what = format!(
+            "the agreement is no longer open: its state is {}",
+            state.name()
+        );
+        return Err(Failure::refused(
+            what,
+            next!["see what happened with ", show],
+        ));
+    }
+
+    note_obstacle(&reader, &agreement).await;
+    let client = client_of(common, &reader, &args.signing).await?;
+    let writer = Writer::new(&reader.targets, &client, &args.signing);
+    let plain = opened(&writer, &page, &agreement).await?;
+    let prepared = writer
+        .entries
+        .prepare_acceptance(&agreement, &plain.transaction);
+    prepared.await.map_err(|error| writer.failure(error))?;
+
+    let output = Output::new(common);
+    if !output.is_json() {
+        output.lines(&show::terms(&plain))?;
+    }
+    documents.run(common, &plain.transaction)?;
+
+    let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
+    let submitted = client.submit(operation, Wait::Durable).await?;
+    // A rejection names its key as the terms have shown it.
+    let shown = Operation::Accept(agreement.id, plain.transaction).to_bytes();
+    let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
+
+    let missing = result.strip_prefix("waiting for ");
+    let state = match missing {
+        Some(_) => AgreementState::Open,
+        None => AgreementState::Executed,
+    };
+    let document = json!({
+        "id": agreement.id,
+        "height": submitted.height,
+        "state": state.name(),
+        "waiting_for": Vec::from_iter(missing.iter().flat_map(|names| names.split(','))),
+    });
+    output.document(&document, |_| match missing {
+        Some(names) => format!("\naccepted; the agreement still waits for {names}"),
+        None => format!(
+            "\naccepted; the transaction executed in block {}",
+            submitted.height
+        ),
+    })
+}
+
+/// Says so if the open `agreement` cannot execute. Names have no proof, so this refuses nothing.
+async fn note_obstacle(reader: &Reader, agreement: &Agreement) {
+    if let Ok(Some(why)) = prospects::obstacle(&reader.targets, agreement).await {
+        say(format!(
+            "note: this agreement cannot execute, because {why}. Ask for a new proposal"
+        ));
+    }
+}
+
+async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
+    let reader = Reader::find(common, false).await?;
+    note_unknown_signers(&reader.targets, &[who.to_string()]).await;
+    let query = agreements::query(who.member().unwrap_or_default());
+
+    let scan = Scan::start(&reader.targets).await?;
+    let mut prospects = Prospects::new(signers(&reader.targets).await?);
+
+    // Only summaries are collected, because each transaction can have 64 KiB.
+    let mut next = Some(reader.first(query).await?);
+    let mut summaries = Vec::new();
+    while let Some(page) = next {
+        let is_open =
+            |agreement: &&Agreement| agreement.state_at(page.time_us) == AgreementState::Open;
+        let open = page.answer.agreements.iter().filter(is_open);
+        for agreement in open.filter(|agreement| concerns(agreement, who)) {
+            let space_of = async |key| survey::containing(&scan, key).await;
+            let obstacle = prospects.obstacle(agreement, page.height, space_of).await?;
+            summaries.push(show::Summary::of(
+                agreement,
+                &prospects.missing(agreement, page.height),
+                obstacle,
+            ));
+        }
+        next = scan.next(&page).await?;
+    }
+
+    summaries.sort_by_key(|summary| summary.height);
+    let document = json!({ "agreements": summaries });
+    Output::new(common).document(&document, |_| show::summaries(&summaries))
+}
+
+fn concerns(agreement: &Agreement, who: &Who) -> bool {
+    let proposer = agreement.proposer.signer.as_deref();
+    let proposer = proposer.and_then(|name| name.parse().ok());
+
+    let mut all = agreement
+        .parties
+        .iter()
+        .map(|party| &party.who)
+        .chain(&proposer);
+    all.any(|other| who.overlaps(other))
+}

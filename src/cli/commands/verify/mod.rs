@@ -1,0 +1,239 @@
+//! The `verify` command, which checks a proof, a member's directory or an archive.
+//!
+//! The genesis file is the only thing that is trusted. The command writes nothing, contacts no
+//! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
+//! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
+//!
+//! Invariants:
+//! - The advice for a fault comes from the check that found it, and never from the options, which
+//!   may name a healthy directory or archive as well. Enforced by `Found`.
+
+mod books;
+pub(crate) mod evidence;
+pub(crate) mod views;
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use consortium_datadir::member_dir::read_genesis;
+
+use crate::blocks::{Genesis, Predecessor};
+use crate::cli::shared::verification::proof::of_proof;
+use crate::cli::shared::verification::stored::{self, StoredLedger};
+use crate::cli::shared::verification::{Found, Link, Report, trusted_genesis};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::runtime::on_runtime;
+
+/// Advice for an earlier ledger that is not the one that the successor names. Its data may be all
+/// that is left of that ledger, so the advice never discards any.
+const OTHER_PREDECESSOR: &str = "check the --predecessor options, or try another copy of the \
+    earlier ledger. Until one matches, do not rely on what this ledger has inherited";
+
+pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
+    let genesis_file = trusted_genesis(common)?;
+    let genesis = read_genesis(genesis_file)?;
+    if let Some(evidence) = &args.evidence {
+        return evidence::verify(common, evidence, &genesis);
+    }
+    if args.views {
+        return on_runtime(views::verify(common, args, &genesis));
+    }
+
+    let start = Instant::now();
+    let mut report = match (&args.proof, &common.dir, &args.archive) {
+        // The directory may come from the environment, so it yields to the other options.
+        (Some(proof), _, None) => of_proof(proof, &genesis)?,
+        (None, Some(dir), None) => StoredLedger::Member(dir).verify(common, &genesis)?,
+        (None, _, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
+        (None, None, None) if args.predecessor.is_some() => of_genesis(&genesis),
+        _ => {
+            return Err(Failure::usage(
+                "'verify' needs exactly one thing to verify",
+                "give one of --proof FILE, --evidence FILE, --dir MEMBER_DIR, --archive URL or \
+                 --views",
+            ));
+        }
+    };
+
+    if let Some(path) = &args.file
+        && report.ok
+    {
+        report.check_document(path)?;
+    }
+    check_predecessor(common, args, &genesis, &mut report)?;
+
+    report.add_error_probability(&genesis);
+    report.seconds = start.elapsed().as_secs_f64();
+    Output::new(common).document(&report, Report::table)?;
+    report.verdict()
+}
+
+/// Verifies the blocks and the closed books in an archive, which may have only one of the two.
+fn of_archive(
+    common: &Common,
+    url: &str,
+    genesis: &Genesis,
+    genesis_file: &Path,
+) -> Result<Report, Failure> {
+    let (books, faults) = books::verify_books(common, url, genesis)?;
+    let mut report = if books > 0 && !stored::has_blocks(url, genesis)? {
+        say("note: this archive has closed books, but no blocks");
+        of_genesis(genesis)
+    } else {
+        StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
+    };
+
+    report.ok &= faults.is_empty();
+    report.faults.extend(faults);
+    report.closed_books = Some(books).filter(|books| *books > 0);
+    Ok(report)
+}
+
+/// Returns an initial report that covers only the genesis file. It is used when the command checks
+/// nothing except which earlier ledger this one was restored from.
+fn of_genesis(genesis: &Genesis) -> Report {
+    let header = genesis.header();
+    Report {
+        ok: true,
+        finality: "certificate".into(),
+        digest: header.digest(),
+        views: 1,
+        ..Report::default()
+    }
+}
+
+/// If this ledger was restored from an earlier one, checks the link between them as far as the
+/// `--predecessor` options allow. Any fault is added to `report`.
+pub(crate) fn check_predecessor(
+    common: &Common,
+    args: &VerifyArgs,
+    genesis: &Genesis,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let Some(predecessor) = genesis.successor_of else {
+        return match &args.predecessor {
+            None => Ok(()),
+            Some(_) => Err(Failure::usage(
+                "this ledger has no predecessor, because it was not restored from another \
+                 ledger",
+                "omit --predecessor",
+            )),
+        };
+    };
+
+    let mut link = Link {
+        predecessor,
+        followed: "named",
+    };
+    if let Some(path) = &args.predecessor {
+        let old = read_genesis(path)?;
+        let mut wrong = |file: String, what: String| {
+            report.ok = false;
+            report.faults.push(Found {
+                file,
+                height: None,
+                what,
+                next: OTHER_PREDECESSOR.into(),
+            });
+        };
+
+        let got = old.chain();
+        let want = predecessor.chain;
+        if got != want {
+            wrong(
+                path.display().to_string(),
+                format!(
+                    "it is the genesis file of chain {got}, but the successor names {want} as \
+                     the chain that it was restored from"
+                ),
+            );
+        } else if let Some(source) = predecessor_source(args, path) {
+            let (checked, legacy) = source.final_state(common, &old)?;
+            let found = checked.faults.into_iter().map(|found| found.what);
+            let what = found
+                .chain(differs(&legacy.predecessor, &predecessor))
+                .next();
+            match what {
+                Some(what) => wrong(source.to_string(), what),
+                None => link.followed = "replayed",
+            }
+        } else {
+            link.followed = "document";
+        }
+    }
+
+    report.successor_of = Some(link);
+    Ok(())
+}
+
+/// Returns the directory or archive of the earlier ledger, if the user gave one.
+fn predecessor_source<'a>(
+    args: &'a VerifyArgs,
+    genesis_file: &'a Path,
+) -> Option<StoredLedger<'a>> {
+    let archive = args.predecessor_archive.as_deref();
+    let archive = archive.map(|url| StoredLedger::Archive { url, genesis_file });
+    args.predecessor_dir
+        .as_deref()
+        .map(StoredLedger::Member)
+        .or(archive)
+}
+
+/// Compares the last block of the earlier ledger (`got`) with the block that the restored ledger
+/// claims to continue (`want`), and describes any difference.
+fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
+    if got.height != want.height {
+        let got = got.height;
+        let want = want.height;
+        return Some(format!(
+            "it ends at height {got}, but the successor continues from {want}; use the directory \
+             or archive that 'restore' read"
+        ));
+    }
+
+    let parts = [
+        ("header", got.digest, want.digest),
+        ("state", got.state_digest, want.state_digest),
+    ];
+    let other = parts.into_iter().find(|(_, got, want)| got != want);
+    other.map(|(what, got, want)| {
+        format!("its {what} is {got}, but the successor names {want} in its genesis file")
+    })
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Verify this proof file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) proof: Option<PathBuf>,
+    /// Also check that this file is a document that the proof shows.
+    #[arg(long, value_name = "FILE", requires = "proof")]
+    #[arg(conflicts_with_all = ["evidence", "views"], env = "CONSORTIUM_VERIFY_FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// Verify evidence against a member, as JSON from `faults -o json` or as hexadecimal.
+    #[arg(long, value_name = "FILE", conflicts_with = "proof")]
+    pub(crate) evidence: Option<PathBuf>,
+    /// Verify this archive.
+    #[arg(long, value_name = "URL")]
+    pub(crate) archive: Option<String>,
+    /// Fetch the history of committees from the members and verify it.
+    #[arg(long)]
+    pub(crate) views: bool,
+    /// Also check that this ledger was restored from the ledger with this genesis file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) predecessor: Option<PathBuf>,
+    /// Replay the predecessor from this member directory, up to the block that was restored.
+    #[arg(long, value_name = "DIR", requires = "predecessor")]
+    pub(crate) predecessor_dir: Option<PathBuf>,
+    /// Replay the predecessor from this archive, up to the block that was restored.
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "predecessor",
+        conflicts_with = "predecessor_dir"
+    )]
+    pub(crate) predecessor_archive: Option<String>,
+}
