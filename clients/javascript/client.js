@@ -129,7 +129,14 @@ export class Client {
     this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
     this.agreements = new Agreements(ledger, this.#sealer, this.#opener, this.#keyring);
     this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
-    this.#entries = entriesOf(ledger, this.#keyring, this.#opener, this.#sealer, this.confidential);
+    this.#entries = entriesOf(
+      ledger,
+      this.#keyring,
+      this.#opener,
+      this.#sealer,
+      this.#puts,
+      this.confidential,
+    );
   }
 
   /**

@@ -25,6 +25,7 @@ import { Salter } from "./salting.js";
 /** @import { Keyring } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
 /** @import { ProvedTransaction } from "./proofs.js" */
+/** @import { PutQueue } from "./put-queue.js" */
 /** @import { When } from "./queries.js" */
 /** @import { Confidential } from "./readers.js" */
 /** @import { Sealer } from "./sealing.js" */
@@ -41,11 +42,11 @@ import { Salter } from "./salting.js";
 
 /**
  * @param {Connection} ledger @param {Keyring} keyring @param {Opener} opener @param {Sealer} sealer
- * @param {Confidential} confidential
+ * @param {PutQueue} puts @param {Confidential} confidential
  */
-export function entriesOf(ledger, keyring, opener, sealer, confidential) {
+export function entriesOf(ledger, keyring, opener, sealer, puts, confidential) {
   const contents = new Contents(ledger, opener);
-  const salter = new Salter(ledger, sealer, opener);
+  const salter = new Salter(ledger, sealer, opener, puts);
   const reader = new EntryReader(ledger, keyring, opener, contents, confidential);
   const follower = new EntryFollower(ledger, keyring, opener, contents);
   const parts = { ledger, keyring, opener, salter, reader, follower };
@@ -65,7 +66,8 @@ class Entries {
   /** @param {Data} key @param {Data} value @param {Once} [once] @param {unknown[]} surplus */
   async write(key, value, once, ...surplus) {
     checkCall("write(key, value", ["id"], once, surplus);
-    return written(this.#submit(operations.put(key, value), once));
+    this.#requireWritable();
+    return written(this.#parts.salter.put(key, value, once?.id));
   }
 
   /** @param {Data} key @param {unknown} value @param {Once} [once] @param {unknown[]} surplus */
@@ -166,8 +168,7 @@ class Entries {
 
   /** @param {Uint8Array} plain @param {Once} [once] */
   #submit(plain, once) {
-    this.#requireEntries();
-    this.#parts.ledger.ownKey();
+    this.#requireWritable();
     return this.#parts.salter.submit(plain, once?.id);
   }
 
@@ -186,6 +187,11 @@ class Entries {
       return position;
     };
     return Object.defineProperty(entries, "position", { get });
+  }
+
+  #requireWritable() {
+    this.#requireEntries();
+    this.#parts.ledger.ownKey();
   }
 
   #requireReadable() {

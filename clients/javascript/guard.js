@@ -38,6 +38,14 @@ const CREATION_MS = 600000;
 /** What the ledger stores in place of a hidden name. */
 const TAG = /^[0-9a-f]{64}$/;
 
+/** The guard has found a plain value for a forgettable space, so nothing was signed. */
+export class NeedsSalt extends LedgerError {
+  constructor() {
+    const message = "a forgettable space does not accept plain values; nothing was sent";
+    super("forgettable", message, "Use putForgettable.");
+  }
+}
+
 /** Checks the operation of one call, or of several calls that were all made before it. */
 export class Guard {
   #ledger;
@@ -80,8 +88,7 @@ export class Guard {
     if (steps) {
       // An acceptance repeats keys that its proposal has already published.
       if ((await this.inspect([...steps.if, ...steps.do], name === "accept")).length > 0) {
-        const message = "a forgettable space does not accept plain values; nothing was sent";
-        throw new LedgerError("forgettable", message, "Use putForgettable.");
+        throw new NeedsSalt();
       }
       if (name === "propose" || name === "accept") await this.#agreement(steps, operation.id);
     } else if (name === "get") {

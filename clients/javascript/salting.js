@@ -17,16 +17,19 @@ import { LedgerError } from "./errors.js";
 import { findFirst, hasSucceeded, outcomeOf, settle } from "./first-attempt.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
+import { NeedsSalt } from "./guard.js";
 import { conflict, idInUse } from "./ids.js";
 import { randomBytes } from "./key.js";
 import { digestIn, put, readOperation, standIn, transact } from "./operations.js";
 import { downloadSalt } from "./salted-retry.js";
 
+/** @import { Data } from "./bytes.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
 /** @import { Steps } from "./format3.js" */
 /** @import { Guard } from "./guard.js" */
 /** @import { Opener } from "./opening.js" */
+/** @import { PutQueue } from "./put-queue.js" */
 /** @import { Sealer } from "./sealing.js" */
 /**
  * @typedef {object} Secret A forgettable value in an operation.
@@ -54,12 +57,35 @@ export class Salter {
   #ledger;
   #sealer;
   #opener;
+  #puts;
 
-  /** @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener */
-  constructor(ledger, sealer, opener) {
+  /**
+   * @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener @param {PutQueue} puts
+   */
+  constructor(ledger, sealer, opener, puts) {
     this.#ledger = ledger;
     this.#sealer = sealer;
     this.#opener = opener;
+    this.#puts = puts;
+  }
+
+  /**
+   * Submits a put. It is first tried as a plain one, so that concurrent calls share their requests.
+   * @param {Data} key @param {Data} value @param {string} [id]
+   */
+  async put(key, value, id) {
+    const plain = put(key, value);
+
+    // The queue would take a lookalike for a digest, and refuse a value that fits only when salted.
+    const fits = plain.length <= this.#ledger.verifier.genesis.transactionBytesMax;
+    if (id === undefined && fits && !isPrivate(bytes(key)) && !digestIn(bytes(value))) {
+      try {
+        return await this.#puts.put(key, value);
+      } catch (error) {
+        if (!(error instanceof NeedsSalt)) throw error;
+      }
+    }
+    return this.submit(plain, id);
   }
 
   /** Submits a put, a deletion or a transaction. @param {Uint8Array} plain @param {string} [id] */

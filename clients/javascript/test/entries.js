@@ -119,6 +119,28 @@ test("a transaction over all kinds of space signs no secret, and is safe to repe
   assert.ok(!wasSent("secret"));
 });
 
+test("concurrent writes share requests, and still sign no forgettable value", async () => {
+  const names = Array.from({ length: 20 }, (_, number) => `${PLAIN}many/${number}`);
+  for (const grouping of [undefined, "any"]) {
+    const shared = (await ledger.client({ key, members: front.url, grouping })).entries();
+    const start = front.seen.length;
+    const writes = names.map((name) => shared.write(name, "public"));
+    await Promise.all([...writes, shared.write(`${PEOPLE}among`, "secret among")]);
+
+    const posts = front.seen.slice(start).filter(({ method }) => method === "POST");
+    assert.ok(posts.length < names.length / 2, `${posts.length} requests`);
+    const { proved } = await writes[0];
+    assert.equal(proved.proof.includes(hex(bytes(names[1]))), grouping === "any");
+  }
+  assert.equal((await entries.read(`${PEOPLE}among`)).text(), "secret among");
+  assert.ok(!wasSent("secret"));
+
+  const large = "x".repeat(client.verifier.genesis.transactionBytesMax);
+  await assert.rejects(entries.write(`${PLAIN}large`, large), { code: "too_large" });
+  await entries.write(`${PEOPLE}large`, large);
+  assert.equal((await entries.read(`${PEOPLE}large`)).text(), large);
+});
+
 test("a retry finishes an interrupted upload", async () => {
   await client.createSpace("once/", { writers: ["alice"], mode: "once", forgettable: true });
   front.meddle = (path, forward) => (path.startsWith("/v1/forgettable") ? REFUSAL : forward());
