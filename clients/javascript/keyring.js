@@ -13,7 +13,7 @@ import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
 import { need } from "./errors.js";
 import { searchEntries } from "./key-search.js";
 import { transact } from "./operations.js";
-import { changed } from "./pins.js";
+import { changed, revokedReader } from "./pins.js";
 import { Signatures } from "./signatures.js";
 import { PAGE_SPACES, resume } from "./space-search.js";
 import { faultsOf } from "./views.js";
@@ -237,9 +237,7 @@ export class Keyring {
       const named = new Set(signers.map(({ name, key }) => `${key}${name}`));
       return readers.filter(({ name, key }) => !named.has(`${key}${name}`));
     });
-    if (!revoked) return;
-    const message = `the key of the reader ${revoked.name} of ${shown(prefix)} has lost its name`;
-    throw new ConfidentialError("revoked_reader", `${message}: the owner must remove that reader`);
+    if (revoked) throw revokedReader(prefix, revoked.name);
   }
 
   /** Returns the secrets of one epoch. @param {View} view @param {number} epoch */

@@ -26,8 +26,9 @@ import { sha256 } from "./hashes.js";
  */
 /**
  * @typedef {{id: string, epoch: number, readers: Record<string, string>, trusted: boolean,
- *   list: PinnedList | null}} Pin
- *   A space that the user has created or trusted supersedes overlapping pins.
+ *   list: PinnedList | null, replaced?: Record<string, string>}} Pin
+ *   A space that the user has created or trusted supersedes overlapping pins. `replaced` has the
+ *   keys whose replacement the user has accepted since that list, with their successors.
  */
 /**
  * The readers and the current epoch of a space, as its owner signs them.
@@ -38,7 +39,10 @@ import { sha256 } from "./hashes.js";
 
 /** The most names in a pin, including those of former readers. */
 const NAMES_MAX = 256;
-const ADVICE = "If you expected that, call confidential.trust(prefix).";
+const ADVICE =
+  "If a reader has replaced its key, get the new one from its company, and run `consortium " +
+  "client accept READER KEY`, which updates pinFiles. If you expected another change, or keep " +
+  "the pins elsewhere, call confidential.trust(prefix).";
 const UNSIGNED =
   "has readers that its owner has not signed. Either the owner has used an earlier release, and " +
   "can sign them by starting an epoch, or the members are lying";
@@ -84,15 +88,16 @@ export class Pins {
     const written = await this.#text(fileOf(prefix));
     if (written === null) return null;
     try {
-      const { id, epoch, readers, trusted, list = null } = parseExactly(written);
+      const { id, epoch, readers, trusted, list = null, replaced } = parseExactly(written);
       const keys = [
         id,
         ...Object.values(readers),
+        ...Object.entries(replaced ?? {}).flat(),
         ...(list ? [list.digest, ...list.approved, ...list.owners] : []),
       ];
       const numbers = [epoch, list ? list.revision : 0];
       if (numbers.every(Number.isSafeInteger) && keys.every((it) => /^[0-9a-f]{64}$/.test(it))) {
-        return { id, epoch, readers, trusted: trusted === true, list };
+        return { id, epoch, readers, trusted: trusted === true, list, replaced };
       }
     } catch {
       // Reported below.
@@ -116,9 +121,12 @@ export class Pins {
     }
   }
 
-  /** Throws if `list` contradicts its pin, or returns whether it is pinned. @param {List} list */
-  async has(list) {
-    return (await this.#consistent(list))?.list?.digest === digestOf(list);
+  /**
+   * Throws if `list` contradicts its pin, or returns whether it is pinned.
+   * @param {List} list @param {string | undefined} own The client's key.
+   */
+  async has(list, own) {
+    return (await this.#consistent(list, own))?.list?.digest === digestOf(list);
   }
 
   /**
@@ -127,7 +135,10 @@ export class Pins {
    * @param {string} own The client's key. @param {boolean} isStrict
    */
   async advance(list, signer, own, isStrict) {
-    const earlier = await this.#consistent(list);
+    const earlier = await this.#consistent(list, own);
+    // Another process may have pinned the list, and accepted further keys since.
+    if (earlier?.list?.digest === digestOf(list)) return;
+
     if (!signer && (isStrict || earlier?.list?.signed)) throw changed(list.prefix, UNSIGNED);
     const isApproved = (/** @type {string} */ key) => !earlier || approvedIn(earlier).includes(key);
     if (signer && !isApproved(signer)) {
@@ -138,11 +149,17 @@ export class Pins {
     const owners = earlier?.list?.owners ?? [];
     const isOwner = owners.length === 0 || [own, ...owners].includes(signer ?? "");
     // A reader could otherwise add an accomplice, who would outlast its own removal.
-    const added = signer && !isOwner && list.readers.find(({ key }) => !isApproved(key));
-    if (added) {
+    const added = list.readers.find(({ key }) => !isApproved(key));
+    if (added && signer && !isOwner) {
       const what = `has got the reader ${added.name} from ${signer}, who is not known as an owner`;
       throw changed(list.prefix, what);
     }
+    // A thief of the owner's old key could have added one, too.
+    const successors = Object.values(earlier?.replaced ?? {});
+    if (added && signer && signer !== own && successors.includes(signer)) {
+      throw changed(list.prefix, `has the new reader ${added.name} besides its owner's new key`);
+    }
+
     const pin = pinOf(list, Boolean(signer), isOwner ? signer : undefined, earlier);
     if (!signer) pin.list.approved = pin.list.approved.filter(isApproved);
     await this.write(fileOf(list.prefix), pin);
@@ -222,10 +239,16 @@ export class Pins {
     return null;
   }
 
-  /** @param {List} list */
-  async #consistent(list) {
+  /** @param {List} list @param {string | undefined} own */
+  async #consistent(list, own) {
     const pin = await this.load(list.prefix);
-    const what = pin && difference(pin, list);
+    // The pinned list may have a replaced key, which its owner must still be able to remove.
+    if (!pin || pin.list?.digest === digestOf(list)) return pin;
+
+    const revoked = list.readers.find(({ key }) => Object.hasOwn(pin.replaced ?? {}, key));
+    if (revoked && list.id === pin.id) throw revokedReader(list.prefix, revoked.name);
+
+    const what = difference(pin, list, own);
     if (what) throw changed(list.prefix, what);
     return pin;
   }
@@ -253,13 +276,25 @@ export function changed(prefix, what) {
   return new ConfidentialError("changed", `the space ${shown(prefix)} ${what}. ${ADVICE}`);
 }
 
-/** Returns how `list` contradicts `pin`, if it does. @param {Pin} pin @param {List} list */
-function difference(pin, list) {
+/** @param {Uint8Array} prefix @param {string} name */
+export function revokedReader(prefix, name) {
+  const message =
+    `the key of the reader ${name} of ${shown(prefix)} has lost its name: the owner must run ` +
+    "`consortium client accept` if that key was replaced, and otherwise remove that reader";
+  return new ConfidentialError("revoked_reader", message);
+}
+
+/**
+ * Returns how `list` contradicts `pin`, if it does. A name may have passed to the client's `own`
+ * key, because that gives no secret to anyone else.
+ * @param {Pin} pin @param {List} list @param {string | undefined} own
+ */
+function difference(pin, list, own) {
   const { id, epoch, revision, readers } = list;
   if (id !== pin.id) return "has been replaced by another space";
   if (epoch < pin.epoch) return `is in epoch ${epoch}, but this client has seen ${pin.epoch}`;
   const replaced = readers.find(
-    ({ name, key }) => Object.hasOwn(pin.readers, name) && pin.readers[name] !== key,
+    ({ name, key }) => key !== own && Object.hasOwn(pin.readers, name) && pin.readers[name] !== key,
   );
   if (replaced) return `has another key for its reader ${replaced.name}`;
   const isOld = pin.list && revision <= pin.list.revision && digestOf(list) !== pin.list.digest;

@@ -48,7 +48,7 @@ export class Signatures {
 
   /** Throws unless `list` follows from what the client remembers. @param {List} list */
   async checkList(list) {
-    if (await this.#pins.has(list)) return;
+    if (await this.#pins.has(list, this.#ledger.key?.public)) return;
     const signer = await this.#signerOf(list);
     await this.#pins.advance(list, signer, this.#ledger.ownKey().public, this.#isStrict);
     if (!signer) this.#warnOfUnsigned(list);

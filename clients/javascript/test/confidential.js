@@ -8,6 +8,7 @@ import { bytes, hex, join, unhex } from "../bytes.js";
 import { EpochKeys, ReadingSecret, readReadingKey } from "../confidential.js";
 import { CONTENT_BYTES_MAX, verifyDisclosure } from "../disclosure.js";
 import * as hpke from "../hpke.js";
+import { fileOf, Pins } from "../pins.js";
 
 const vectors = JSON.parse(
   readFileSync(new URL("../../../tests/golden/confidential.json", import.meta.url), "utf8"),
@@ -119,4 +120,43 @@ test("a new epoch keeps the names and needs a new grant", async () => {
   const grant = await second.grant(reader, secret.public);
   const granted = await secret.openGrant(first.space, second.epoch, reader, grant);
   assert.deepEqual(await granted.open({ storedKey, signer }, envelope), { key, value });
+});
+
+test("an accepted key, or the client's own new one, explains no other change", async () => {
+  const keyOf = (digit) => String(digit).repeat(64);
+  const prefix = bytes("_private/alice/");
+  const listOf = (revision, digits) => {
+    const readers = Object.entries(digits).map(([name, digit]) => ({ name, key: keyOf(digit) }));
+    return { prefix, id: keyOf(0), revision, epoch: revision, check: keyOf(0), readers };
+  };
+  const before = listOf(1, { alice: 1, bob: 2 });
+
+  // The owner alice has the key 1 or, if that is accepted, 4. The client has the key 9.
+  for (const [isAccepted, readers, signedBy, refusal] of [
+    [false, { alice: 1, bob: 9 }, 1, null],
+    [false, { alice: 1, bob: 9 }, null, /has not signed/],
+    [false, { alice: 9, bob: 2 }, 2, /not known as an owner/],
+    [false, { alice: 1, bob: 5 }, 1, /another key for its reader bob.*consortium client accept/],
+    [true, { alice: 4, bob: 2 }, 4, null],
+    [true, { alice: 4, bob: 2, carol: 3 }, 4, /the new reader carol/],
+    [true, { alice: 1, bob: 2, carol: 3 }, 1, /lost its name.*consortium client accept/],
+  ]) {
+    const pins = new Pins(new Map(), "chain");
+    await pins.update(before, true, keyOf(1));
+    if (isAccepted) {
+      // This is what `consortium client accept` writes.
+      const pin = await pins.load(prefix);
+      pin.readers.alice = keyOf(4);
+      pin.replaced = { [keyOf(1)]: keyOf(4) };
+      Object.assign(pin.list, { approved: [keyOf(2), keyOf(4)], owners: [keyOf(4)] });
+      await pins.write(fileOf(prefix), pin);
+      await pins.approve(listOf(2, { bob: 2 }));
+    }
+    assert.ok(await pins.has(before, keyOf(9)));
+
+    const next = listOf(2, readers);
+    const advanced = pins.advance(next, signedBy ? keyOf(signedBy) : undefined, keyOf(9), true);
+    if (refusal) await assert.rejects(advanced, refusal);
+    else assert.ok(await advanced.then(() => pins.has(next, keyOf(9))));
+  }
 });

@@ -23,7 +23,7 @@ from .errors import Refused, need
 from .interface import ClientInterface
 from .member import Member
 from .operations import STAND_IN
-from .pins import Pins, ReaderList, changed
+from .pins import Pins, ReaderList, changed, revoked_reader
 from .records import Query
 from .signatures import Signatures
 from .space_cache import CACHE_MAX as CACHE_MAX
@@ -285,10 +285,7 @@ class Keyring:
         """Raises if a reader's key has lost its name, because it may have been stolen."""
         named = self.names(lambda key, name: readers.get(key) == name)
         for name in (name for key, name in readers.items() if key not in named):
-            message = f"the key of the reader {name} of {prefix!r} has lost its name"
-            raise ConfidentialError(
-                "revoked_reader", f"{message}: the owner must remove that reader"
-            )
+            raise revoked_reader(prefix, name)
 
     def keys(self, view: View, epoch: int) -> "EpochKeys":
         """Returns the secrets of one epoch."""

@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -93,6 +93,8 @@ class Pin:
     """Whether the user has created or trusted the space, so that it supersedes overlapping pins."""
     list: PinnedList | None = None
     """The files of earlier releases lack it."""
+    replaced: dict[str, str] = field(default_factory=dict)
+    """The keys whose replacement the user has accepted since that list, with their successors."""
 
     @classmethod
     def of(cls, now: ReaderList, is_signed: bool, owner: str | None, earlier: "Pin | None") -> Self:
@@ -112,14 +114,20 @@ class Pin:
     def approving(self, keys: set[str]) -> Self:
         return replace(self, list=self.list and replace(self.list, approved=sorted(keys)))
 
-    def difference(self, now: ReaderList) -> str | None:
-        """Returns how `now` contradicts this pin, if it does."""
+    def is_of(self, now: ReaderList) -> bool:
+        return self.list is not None and self.list.digest == now.digest
+
+    def difference(self, now: ReaderList, own: str) -> str | None:
+        """Returns how `now` contradicts this pin, if it does.
+
+        A name may have passed to the client's `own` key, which gives no secret to anyone else.
+        """
         if now.id.hex() != self.id:
             return "has been replaced by another space"
         if now.epoch < self.epoch:
             return f"is in epoch {now.epoch}, but this client has seen {self.epoch}"
         for key, name in now.readers.items():
-            if self.readers.get(name, key) != key:
+            if key != own and self.readers.get(name, key) != key:
                 return f"has another key for its reader {name}"
         if self.list and now.revision <= self.list.revision and now.digest != self.list.digest:
             return "has other or older readers than this client has seen"
@@ -135,8 +143,19 @@ class Pin:
 
 
 def changed(prefix: bytes, what: str) -> ConfidentialError:
-    advice = f"if you expected that, call trust_space({prefix!r})"
+    advice = (
+        "if a reader has replaced its key, get the new one from its company, and run `consortium "
+        f"client accept READER KEY`. If you expected another change, call trust_space({prefix!r})"
+    )
     return ConfidentialError("changed", f"the space {prefix!r} {what}: {advice}")
+
+
+def revoked_reader(prefix: bytes, name: str) -> ConfidentialError:
+    message = (
+        f"the key of the reader {name} of {prefix!r} has lost its name: the owner must run "
+        "`consortium client accept` if that key was replaced, and otherwise remove that reader"
+    )
+    return ConfidentialError("revoked_reader", message)
 
 
 def read_pin(fields: Any) -> Pin:
@@ -145,7 +164,10 @@ def read_pin(fields: Any) -> Pin:
     pinned = it and PinnedList(
         int(it["revision"]), it["digest"], it["signed"], [*it["approved"]], [*it["owners"]]
     )
-    return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers, trusted, pinned or None)
+    successors = fields.get("replaced", {})
+    replaced = {fixed(old).hex(): fixed(new).hex() for old, new in successors.items()}
+    id = fixed(fields["id"]).hex()
+    return Pin(id, int(fields["epoch"]), readers, trusted, pinned or None, replaced)
 
 
 def file_of(subject: bytes, start: str = "") -> str:
@@ -188,20 +210,20 @@ class Pins:
             if other != space.prefix and any(path.exists() for path in paths):
                 raise changed(space.prefix, f"has replaced the space {other!r}")
 
-    def has(self, now: ReaderList) -> bool:
+    def has(self, now: ReaderList, own: str) -> bool:
         """Raises if `now` contradicts its pin, and otherwise returns whether it is pinned."""
-        pin = self._consistent(now)
-        return bool(pin and pin.list and pin.list.digest == now.digest)
+        pin = self._consistent(now, own)
+        return pin is not None and pin.is_of(now)
 
     def advance(self, now: ReaderList, signer: str | None, own: str, is_strict: bool) -> None:
         """Pins a list that the members show, unless nobody whom the client knows has signed it."""
         with self.locked():
             # Another process may have pinned the list, and approved further keys since.
-            if not self.has(now):
+            if not self.has(now, own):
                 self._advance(now, signer, own, is_strict)
 
     def _advance(self, now: ReaderList, signer: str | None, own: str, is_strict: bool) -> None:
-        earlier = self._consistent(now)
+        earlier = self._consistent(now, own)
         # The first signer that the client sees counts as an owner.
         owners = earlier.list.owners if earlier and earlier.list else []
         owner = signer if not owners or signer in (own, *owners) else None
@@ -212,9 +234,14 @@ class Pins:
             what = f"has readers that are signed by {signer}, which this client does not know"
             raise changed(now.prefix, what)
         # A reader could otherwise add an accomplice, who would outlast its own removal.
-        if earlier and signer and not owner and (added := pin.approved - earlier.approved):
+        added = pin.approved - earlier.approved if earlier else set()
+        if added and signer and not owner:
             what = f"has got the reader {now.readers[min(added)]} from {now.readers[signer]}"
             raise changed(now.prefix, f"{what}, who is not known as an owner")
+        # A thief of the owner's old key could have added one, too.
+        if added and earlier and signer != own and signer in earlier.replaced.values():
+            what = f"has the new reader {now.readers[min(added)]} besides its owner's new key"
+            raise changed(now.prefix, what)
         if earlier and not signer:
             pin = pin.approving(pin.approved & earlier.approved)
         self.write(file_of(now.prefix), asdict(pin.keeping(earlier)))
@@ -274,9 +301,16 @@ class Pins:
     def load(self, prefix: bytes) -> Pin | None:
         return self.read(file_of(prefix), read_pin, f"call trust_space({prefix!r})")
 
-    def _consistent(self, now: ReaderList) -> Pin | None:
+    def _consistent(self, now: ReaderList, own: str) -> Pin | None:
         pin = self.load(now.prefix)
-        if what := pin and pin.difference(now):
+        # The pinned list may have a replaced key, which its owner must still be able to remove.
+        if not pin or pin.is_of(now):
+            return pin
+
+        revoked = now.readers.keys() & pin.replaced.keys()
+        if revoked and now.id.hex() == pin.id:
+            raise revoked_reader(now.prefix, now.readers[min(revoked)])
+        if what := pin.difference(now, own):
             raise changed(now.prefix, what)
         return pin
 

@@ -48,7 +48,7 @@ class Signatures:
 
     def check_list(self, now: ReaderList) -> None:
         """Raises unless `now` follows from what the client remembers, and then remembers it."""
-        if not self.pins.has(now):
+        if not self.pins.has(now, self._key.public):
             signer = self._signer_of(now)
             self.pins.advance(now, signer, self._key.public, self._is_strict)
             if not signer:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import tempfile
 import unittest
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from consortium.confidential import (
     derive_key_pair,
 )
 from consortium.disclosure import CONTENT_BYTES_MAX, ConfidentialError, Disclosure
+from consortium.pins import Pins, ReaderList, file_of
 
 
 def decoded(value: Any) -> Any:
@@ -126,3 +128,43 @@ class Confidential(unittest.TestCase):
         granted = SECRET.open_grant(first.space, second.epoch, READER, grant)
         opened = granted.open(sealed.stored_key, SIGNER, sealed.envelope)
         self.assertEqual(opened, Opened(key, b"price 120"))
+
+
+class ReplacedKeys(unittest.TestCase):
+    def test_an_accepted_key_or_the_clients_own_new_one_explains_no_other_change(self) -> None:
+        prefix, keys = b"_private/alice/", [str(digit) * 64 for digit in range(10)]
+
+        def list_of(revision: int, digits: dict[str, int]) -> ReaderList:
+            readers = {keys[digit]: name for name, digit in digits.items()}
+            return ReaderList(prefix, bytes(32), revision, revision, bytes(32), readers)
+
+        # The owner alice has the key 1 or, if that is accepted, 4. The client has the key 9.
+        before = list_of(1, {"alice": 1, "bob": 2})
+        for is_accepted, readers, signer, refusal in [
+            (False, {"alice": 1, "bob": 9}, keys[1], None),
+            (False, {"alice": 1, "bob": 9}, None, "has not signed"),
+            (False, {"alice": 9, "bob": 2}, keys[2], "not known as an owner"),
+            (False, {"alice": 1, "bob": 5}, keys[1], "reader bob.*consortium client accept"),
+            (True, {"alice": 4, "bob": 2}, keys[4], None),
+            (True, {"alice": 4, "bob": 2, "carol": 3}, keys[4], "the new reader carol"),
+            (True, {"alice": 1, "bob": 2, "carol": 3}, keys[1], "lost its name.*client accept"),
+        ]:
+            pins = Pins(Path(self.enterContext(tempfile.TemporaryDirectory())))
+            pins.update(before, True, keys[1])
+            if is_accepted:
+                # This is what `consortium client accept` writes.
+                pin: Any = pins.read(file_of(prefix), dict)
+                pin["readers"]["alice"] = keys[4]
+                pin["replaced"] = {keys[1]: keys[4]}
+                pin["list"] |= {"approved": [keys[2], keys[4]], "owners": [keys[4]]}
+                pins.write(file_of(prefix), pin)
+                pins.approve(list_of(2, {"bob": 2}))
+            self.assertTrue(pins.has(before, keys[9]))
+
+            now = list_of(2, readers)
+            if refusal:
+                with self.assertRaisesRegex(ConfidentialError, refusal):
+                    pins.advance(now, signer, keys[9], True)
+            else:
+                pins.advance(now, signer, keys[9], True)
+                self.assertTrue(pins.has(now, keys[9]))
