@@ -19,7 +19,7 @@ import { follow } from "./events.js";
 import { throwWithKey } from "./failed-key.js";
 import { feed } from "./feed.js";
 import { hasSucceeded, outcomeOf, recall, settle } from "./first-attempt.js";
-import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import { deriveSalt, download, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
 import { FormerKeys } from "./former-keys.js";
 import { readNewest } from "./freshness.js";
@@ -541,7 +541,7 @@ export class Client {
         "Only its digest remains.",
       );
     }
-    return this.#members.any((ask) => fetchValue(ask, key, value));
+    return download(this.#connection, (ask) => fetchValue(ask, key, value));
   }
 
   /**

@@ -8,7 +8,7 @@
 import { bytes, hex, join, same, unhex } from "./bytes.js";
 import { ConfidentialError, ENVELOPE_SALT, shown, standInOf } from "./disclosure.js";
 import { need } from "./errors.js";
-import { fetchSalted, fetchValue, handOver } from "./forgettable.js";
+import { download, fetchSalted, fetchValue, handOver } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { randomBytes } from "./key.js";
 import { pause } from "./members.js";
@@ -131,7 +131,7 @@ export class Fetcher {
     const start = performance.now();
     for (; ; await pause(PAUSE_MS)) {
       try {
-        return await this.#ledger.members.any(attempt);
+        return await download(this.#ledger, attempt);
       } catch (error) {
         const { code } = /** @type {{code: string}} */ (error);
         if (!["forgotten", "not_found", "absent"].includes(code)) throw error;

@@ -12,6 +12,8 @@ import { digestIn, standIn } from "./operations.js";
 
 /** How long the other members are waited for, once enough have the bytes. */
 const GRACE_MS = 2000;
+/** The codes for a value that the ledger no longer has. */
+export const GONE = ["forgotten", "absent", "closed"];
 
 /** @param {Uint8Array} key */
 const pathOf = (key) => `v1/forgettable?encoding=hex&key=${hex(key)}`;
@@ -76,6 +78,43 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   if (denied.length > 0) message += ` (${(cause = denial(denied)).message})`;
   const help = "Repeat the call. With the same id, that does not create a second version.";
   throw new LedgerError("not_held", message, help, { cause });
+}
+
+/**
+ * Returns what `attempt` downloads from any member. The answer that a value is gone needs f + 1
+ * members, because it has no proof, and callers stop waiting for such a value or skip its upload.
+ * @template T
+ * @param {import("./connection.js").Connection} ledger
+ * @param {(ask: import("./members.js").Ask) => Promise<T>} attempt
+ * @returns {Promise<T>}
+ */
+export async function download(ledger, attempt) {
+  const { members } = ledger;
+  const needed = ledger.convincing();
+  try {
+    return await members.any(attempt);
+  } catch (error) {
+    if (needed === 1 || !isRefusal(error) || !GONE.includes(error.code)) throw error;
+  }
+
+  /** @param {import("./members.js").Ask} ask @returns {Promise<T | LedgerError>} */
+  const question = (ask) =>
+    attempt(ask).catch((error) => {
+      if (!isRefusal(error)) throw error;
+      return error;
+    });
+  /** @type {LedgerError[]} */
+  const refusals = [];
+  for (const answer of await members.several(members.urls.length, question, needed, needed)) {
+    if (!(answer instanceof LedgerError)) return answer;
+    refusals.push(answer);
+  }
+
+  for (const refusal of refusals) {
+    if (refusals.filter(({ code }) => code === refusal.code).length >= needed) throw refusal;
+  }
+  const message = `no member has sent the value, but fewer than ${needed} say that it is gone`;
+  throw Object.assign(new LedgerError("not_found", message, "Try again."), { status: 404 });
 }
 
 /**

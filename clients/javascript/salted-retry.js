@@ -7,7 +7,7 @@
 
 import { bytes, same, startsWith } from "./bytes.js";
 import { findFirst, hasSucceeded } from "./first-attempt.js";
-import { deriveSalt, fetchSalted } from "./forgettable.js";
+import { deriveSalt, fetchSalted, GONE } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { poll } from "./former-keys.js";
 import { conflict, idInUse } from "./ids.js";
@@ -17,9 +17,6 @@ import { digestIn, put, readOperation, sizedPut, standIn } from "./operations.js
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt } from "./first-attempt.js" */
 /** @typedef {{key: Uint8Array, salt: Uint8Array, value: Uint8Array}} Given */
-
-/** The codes for a value that the ledger no longer has. */
-const GONE = ["forgotten", "absent", "closed"];
 
 /**
  * Returns the outcome of the first attempt with `id`, and its salt if that can be had.

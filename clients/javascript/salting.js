@@ -15,7 +15,7 @@ import { isPrivate, KEY_BYTES_MAX, sealedEpoch, shown } from "./disclosure.js";
 import { withSizeClass } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { findFirst, hasSucceeded, outcomeOf, settle } from "./first-attempt.js";
-import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import { deriveSalt, download, fetchValue, handOver } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { NeedsSalt } from "./guard.js";
 import { conflict, idInUse } from "./ids.js";
@@ -205,7 +205,7 @@ export class Salter {
     const stored = versions[versions.findIndex(isOwn) + 1]?.value;
     if (!stored || !digestIn(stored)) return null;
 
-    const fetched = this.#ledger.members.any((ask) => fetchValue(ask, key, stored));
+    const fetched = download(this.#ledger, (ask) => fetchValue(ask, key, stored));
     const present = await fetched.catch((error) => {
       if (error.code !== "forgotten") throw error;
     });

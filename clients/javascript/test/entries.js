@@ -156,6 +156,28 @@ test("a retry finishes an interrupted upload", async () => {
   assert.equal((await entries.read("once/1")).text(), "Ben");
 });
 
+test("one member cannot call a value forgotten", async (t) => {
+  const fronts = await Promise.all([0, 1, 2, 3].map(() => Front.before(ledger.apis[0])));
+  t.after(() => fronts.forEach((each) => each.stop()));
+  const answerDownloads = (each, status, code) => {
+    const refusal = { status, body: JSON.stringify({ code, status }) };
+    each.meddle = (path, forward) => (path.includes("&digest=") ? refusal : forward());
+  };
+  const members = fronts.map(({ url }) => url);
+  const names = [`${PEOPLE}claimed`, `${FILES}claimed`];
+  for (const name of names) await entries.write(name, "Ann", { id: name });
+
+  answerDownloads(fronts[0], 410, "forgotten");
+  for (const each of fronts.slice(1)) answerDownloads(each, 404, "not_found");
+  const misled = (await ledger.client({ key, members })).entries();
+  const contents = () => Promise.all(names.map(async (name) => (await misled.read(name)).content));
+  assert.deepEqual(await contents(), ["unreadable", "unreadable"]);
+  await assert.rejects(misled.write(names[1], "Ann", { id: names[1] }), { code: "undelivered" });
+
+  answerDownloads(fronts[1], 410, "forgotten");
+  assert.deepEqual(await contents(), ["forgotten", "forgotten"]);
+});
+
 test("only a confidential space stores a value that looks like a digest", async () => {
   await assert.rejects(entries.write(`${PEOPLE}alike`, DIGEST), RangeError);
   for (const space of [DEALS, FILES]) {

@@ -654,8 +654,9 @@ class Client:
             need(is_it, "the member sent another value than the one that the ledger refers to")
             return value
 
+        needed = self._members.convincing(self.genesis.seats)
         try:
-            return self._members.ask(fetch)[0]
+            return self._members.ask(fetch, rejections=needed)[0]
         except Refused as error:
             raise Forgotten(str(error)) if error.code == "forgotten" else error from None
 

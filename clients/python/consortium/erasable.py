@@ -142,17 +142,19 @@ def fetch_salted(
         need(is_it, "the member sent another value than the one that the ledger refers to")
         return salt, value
 
+    # That a value is gone has no proof, and callers stop waiting for it or skip its upload.
+    needed = members.convincing(client.genesis.seats)
     while True:
-        answers = members.ask(ask)
+        answers = members.ask(ask, rejections=needed)
         if isinstance(answers[0], str) and len(members.order) > 1:
-            answers = members.ask(ask, len(members.order), members.one_correct)
+            answers = members.ask(ask, len(members.order), needed, rejections=needed)
         for answer in answers:
             if isinstance(answer, tuple):
                 return answer
 
-        if answers.count("forgotten") >= members.one_correct:
+        if answers.count("forgotten") >= needed:
             raise NotHeld(key, "forgotten")
-        reason = "absent" if answers.count("absent") >= members.one_correct else "not_found"
+        reason = "absent" if answers.count("absent") >= needed else "not_found"
         if start < cache.impatient_until:
             raise NotHeld(key, reason)
         if time.monotonic() > start + WAIT_SECONDS:

@@ -11,6 +11,8 @@ from unittest.mock import patch
 
 from consortium import AsyncClient, Client, NoValue, Refused, Unreachable, erasable
 from consortium.entries import Entry
+from consortium.member import Member
+from consortium.members import Members
 from consortium.pins import Pins
 
 from .ledger import FEWEST_NAMES, TIMEOUT, Ledger
@@ -84,6 +86,32 @@ class Entries(Ledger):
             self.assertEqual([entry.text() for entry in self.entries.history(key)], [value])
         with self.assertRaisesRegex(Refused, "conflict"):
             self.entries.transact(changes | {people + "1": "Bob"}, id="lost")
+
+    def test_one_member_cannot_call_a_value_forgotten(self) -> None:
+        _, people, _, both = self.spaces("claimed")
+        keys = [people + "1", both + "1"]
+        for key in keys:
+            self.entries.write(key, "Ann", id=key)
+
+        # The client lists only two members of a committee that tolerates one fault.
+        urls = [self.liar(), self.liar()]
+        codes = dict(zip(urls, ["forgotten", "not_found"], strict=True))
+        entries = self.enterContext(Client(urls, self.genesis(), self.alice.key)).entries()
+        honest = Member.ask
+
+        def ask(member: Member, path: str, *rest: Any, **named: Any) -> Any:
+            if "&digest=" in path:
+                raise Refused(404, codes[member.url], "the value is not here")
+            return honest(member, path, *rest, **named)
+
+        self.enterContext(patch.object(Member, "ask", ask))
+        self.enterContext(patch.object(Members, "faults", return_value=1))
+        self.enterContext(patch.object(erasable, "WAIT_SECONDS", 0))
+        self.assertEqual([entries.read(key).content for key in keys], ["unreadable"] * 2)
+        self.assertRaises(erasable.NotHeld, entries.write, keys[1], "Ann", id=keys[1])
+
+        codes[urls[1]] = "forgotten"
+        self.assertEqual([entries.read(key).content for key in keys], ["forgotten"] * 2)
 
     def test_the_entries_of_a_removed_space_are_found_without_sending_a_name(self) -> None:
         prefix = "_private/alice/removed/deep/"
