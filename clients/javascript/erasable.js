@@ -5,7 +5,7 @@
 // of the value, not even with the writer's key. Its nonce is therefore always random. A write with
 // an id keeps that nonce with the pins, but only until the envelope is delivered.
 
-import { bytes, hex, join, same, unhex } from "./bytes.js";
+import { bytes, hex, join, same, startsWith, unhex } from "./bytes.js";
 import { ConfidentialError, ENVELOPE_SALT, shown, standInOf } from "./disclosure.js";
 import { need } from "./errors.js";
 import { download, fetchSalted, fetchValue, handOver } from "./forgettable.js";
@@ -66,6 +66,11 @@ export function withSizeClass(operation, longestBytes) {
   if (!name || !steps || steps.if.length + steps.do.length >= KEYS_MAX) return operation;
   const declaration = { key: `_size/${kib}k${name === "transact" ? "" : "/kv"}`, value: null };
   return transact(/** @type {any} */ ({ if: [...steps.if, declaration], do: steps.do }));
+}
+
+/** @param {{key: Uint8Array}} condition */
+export function isSizeClass({ key }) {
+  return startsWith(key, bytes("_size/"));
 }
 
 /**

@@ -5,7 +5,8 @@
 // the ledger was restored. A former key's salts cannot be derived, so its value is downloaded
 // instead. A value that the ledger no longer has counts as equal, because the id and the key are.
 
-import { bytes, same, startsWith } from "./bytes.js";
+import { same } from "./bytes.js";
+import { isSizeClass } from "./erasable.js";
 import { findFirst, hasSucceeded } from "./first-attempt.js";
 import { deriveSalt, fetchSalted, GONE } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
@@ -55,11 +56,6 @@ function digestOf(operation, key) {
   const held = isPut && same(steps.do[0].key, key) && steps.do[0].value;
   if (!held || !digestIn(held)) throw conflict();
   return held;
-}
-
-/** @param {{key: Uint8Array}} condition */
-function isSizeClass({ key }) {
-  return startsWith(key, bytes("_size/"));
 }
 
 /**

@@ -12,7 +12,7 @@ import { isWithheld } from "./access.js";
 import { bytes, join, same } from "./bytes.js";
 import { isClosed } from "./closed.js";
 import { isPrivate, KEY_BYTES_MAX, sealedEpoch, shown } from "./disclosure.js";
-import { withSizeClass } from "./erasable.js";
+import { isSizeClass, withSizeClass } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { findFirst, hasSucceeded, outcomeOf, settle } from "./first-attempt.js";
 import { deriveSalt, download, fetchValue, handOver } from "./forgettable.js";
@@ -147,10 +147,11 @@ export class Salter {
     const salted = await this.#salt(write, this.#ledger.verifier.genesis.chain);
     const [bare, sized] = formsOf(write, salted);
 
-    // A size class would also have to cover the envelopes, whose sizes are not known here.
+    const hasClasses = await guard.hasFormat4();
+    const sizeBytes = hasClasses ? longestBytesOf(salted) : 0;
     const submitted = isSealed
-      ? this.#sealer.submit(bare, { id })
-      : this.#ledger.submit((await guard.hasFormat4()) ? sized : bare, { id });
+      ? this.#sealer.submit(bare, { id }, { unsalted: write.plain, sizeBytes })
+      : this.#ledger.submit(hasClasses ? sized : bare, { id });
     const outcome = await outcomeOf(submitted);
     if (outcome.code === "conflict" || isClosed(outcome)) throw outcome;
     return { outcome, salted };
@@ -242,7 +243,9 @@ export class Salter {
 
     const forms = formsOf(write, salted);
     if (write.isSealed) {
-      return { outcome: await outcomeOf(this.#sealer.submit(forms[0], { id })), salted };
+      const sizeBytes = stepsOf(first.operation)?.if.some(isSizeClass) ? longestBytesOf(salted) : 0;
+      const repeated = this.#sealer.submit(forms[0], { id }, { unsalted: write.plain, sizeBytes });
+      return { outcome: await outcomeOf(repeated), salted };
     }
     if (!forms.some((form) => same(form, first.operation))) throw conflict();
     return { outcome: first.outcome, salted };
@@ -301,6 +304,15 @@ function formsOf({ plain }, salted) {
 
   const isPut = readOperation(plain)?.name === "put";
   const bare = isPut ? put(steps.do[0].key, steps.do[0].value) : transact(steps);
-  const sizes = salted.filter(({ list }) => list === "do").map(({ value }) => value.length);
-  return [bare, sizes.length > 0 ? withSizeClass(bare, Math.max(...sizes)) : bare];
+  const longestBytes = longestBytesOf(salted);
+  return [bare, longestBytes > 0 ? withSizeClass(bare, longestBytes) : bare];
+}
+
+/**
+ * Returns the length that a size class must cover, or 0 if no value is written.
+ * @param {Secret[]} secrets
+ */
+function longestBytesOf(secrets) {
+  const written = secrets.filter(({ list }) => list === "do");
+  return Math.max(0, ...written.map(({ value }) => Math.max(value.length, 1)));
 }

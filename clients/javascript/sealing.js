@@ -20,7 +20,15 @@ import {
   standInOf,
   VISIBLE,
 } from "./disclosure.js";
-import { NotHeld, pendingNonce, sealedStandIn, sized, upload } from "./erasable.js";
+import {
+  isSizeClass,
+  NotHeld,
+  pendingNonce,
+  sealedStandIn,
+  sized,
+  upload,
+  withSizeClass,
+} from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import {
   findFirst,
@@ -42,11 +50,26 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 /** @import { Step, Steps } from "./format3.js" */
 /** @import { Keyring, View } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
-/** @typedef {{plain: Uint8Array, id?: string, nonce?: Uint8Array, isErasable: boolean}} Write */
+/**
+ * @typedef {object} Salting Describes a write in which digests have replaced forgettable values.
+ * @property {Uint8Array} unsalted The operation that still has those values.
+ * @property {number} sizeBytes The length for which to declare a size class, or 0 to declare none.
+ */
+/**
+ * @typedef {object} Write
+ * @property {Uint8Array} plain
+ * @property {string} [id]
+ * @property {Uint8Array} [nonce]
+ * @property {Uint8Array} [otherNonce] The nonce that an earlier release has used for this write.
+ * @property {Salting} [salting]
+ * @property {boolean} isErasable
+ */
 /**
  * @typedef {object} Attempt
  * @property {View[]} views The spaces that have been read so far.
  * @property {Uint8Array} [nonce]
+ * @property {Uint8Array} [otherNonce]
+ * @property {Salting} [salting]
  * @property {Steps | null} [saved] What an earlier call with the same id has sent.
  * @property {string} [signer] The key that signed `saved`, unless that is the client's own.
  * @property {boolean} [isBlank] Zeros take the place of ciphertext, for a dry run.
@@ -83,20 +106,22 @@ export class Sealer {
 
   /**
    * Submits a put, a deletion, a compare-and-set, a transaction or a proposal.
-   * @param {Uint8Array} plain @param {{id?: string}} [once]
+   * @param {Uint8Array} plain @param {{id?: string}} [once] @param {Salting} [salting]
    */
-  async submit(plain, { id } = {}) {
+  async submit(plain, { id } = {}, salting) {
     if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id });
     const result = await this.#submitUnreserved(plain, id);
     if (result) return result;
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
     const isErasable = id !== undefined && (await this.#hasErasableKey(plain));
     // The other envelopes stay, so their nonce must not depend on a forgettable value.
-    const nonce = idDigest && (isErasable ? idDigest : join([idDigest, sha256(plain)]));
+    const fullNonce = idDigest && join([idDigest, sha256(salting?.unsalted ?? plain)]);
+    const nonce = isErasable || salting ? idDigest : fullNonce;
+    const otherNonce = salting && fullNonce;
     for (let number = 1; ; number++) {
       const attemptId = id === undefined ? undefined : idOfAttempt(id, number);
       try {
-        return await this.#send({ plain, nonce, isErasable, id: attemptId });
+        return await this.#send({ plain, nonce, otherNonce, salting, isErasable, id: attemptId });
       } catch (error) {
         if (!(error instanceof LedgerError)) throw error;
         if (await this.#wasSealedAgain(id, number, error)) continue;
@@ -153,10 +178,10 @@ export class Sealer {
    * @param {Write} write @param {Uint8Array} [earlier] What was signed with the same id.
    * @param {string} [signer] The key that signed it, unless that is the client's own.
    */
-  async #begin({ id, nonce, isErasable }, earlier, signer) {
+  async #begin({ id, nonce, otherNonce, salting, isErasable }, earlier, signer) {
     const saved = earlier && stepsOf(earlier);
     /** @type {Attempt} */
-    const attempt = { views: [], nonce, saved, signer, erasable: [] };
+    const attempt = { views: [], nonce, otherNonce, salting, saved, signer, erasable: [] };
     if (id && isErasable) {
       const own = this.#ledger.ownKey().public;
       attempt.pending = await pendingNonce(this.#keyring.pins, own, id, !saved);
@@ -291,7 +316,7 @@ export class Sealer {
   /** @param {Uint8Array} plain @param {Attempt} attempt */
   async #seal(plain, attempt) {
     try {
-      return sized(await this.#sealSteps(plain, attempt), attempt.longestBytes ?? 0);
+      return declareSize(await this.#sealSteps(plain, attempt), attempt);
     } catch (error) {
       if (!(error instanceof ConfidentialError && error.code === "no_space")) throw error;
       const [steps, guard] = [/** @type {Steps} */ (stepsOf(plain)), this.#ledger.guard()];
@@ -364,7 +389,13 @@ export class Sealer {
     const signer = unhex(attempt.signer ?? this.#ledger.ownKey().public);
     const used = keys.isErasable ? attempt.pending?.nonce : nonce;
     const { storedKey, envelope } = await keys.seal(key, signer, value, used);
-    if (!keys.isErasable) return { key: storedKey, value: envelope };
+    if (!keys.isErasable) {
+      if (!before || same(before, envelope) || !attempt.otherNonce) {
+        return { key: storedKey, value: envelope };
+      }
+      const other = await keys.seal(key, signer, value, attempt.otherNonce);
+      return { key: storedKey, value: other.envelope };
+    }
     attempt.longestBytes = Math.max(attempt.longestBytes ?? 0, envelope.length);
     const own = sealedStandIn(storedKey, envelope, keys.epoch.number);
     const held = before ?? own;
@@ -399,6 +430,23 @@ export class Sealer {
     const isEqual = entry?.state === "present" && entry.value && same(entry.value, step.value);
     return { key, version: isEqual ? BigInt(entry.version ?? 0) : NO_VERSION };
   }
+}
+
+/**
+ * Adds the size class of a write's forgettable values, unless they are both plain and encrypted.
+ * @param {Uint8Array} sealed @param {Attempt} attempt
+ */
+function declareSize(sealed, { salting, saved, longestBytes = 0 }) {
+  if (!salting) return sized(sealed, longestBytes);
+
+  // Whether an attempt declares a size class depends on its client and on the format then.
+  if (saved) {
+    const steps = /** @type {Steps} */ (stepsOf(sealed));
+    const declared = saved.if.slice(steps.if.length).filter(isSizeClass);
+    return assemble(sealed, { if: [...steps.if, ...declared], do: steps.do });
+  }
+  if (longestBytes > 0 || salting.sizeBytes === 0) return sealed;
+  return withSizeClass(sealed, salting.sizeBytes);
 }
 
 /**

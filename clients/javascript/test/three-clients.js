@@ -6,13 +6,21 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 
+import { hex } from "../bytes.js";
 import { Key, text } from "../index.js";
 import { pinFiles } from "../node-tls.js";
-import { exec, Ledger } from "./support.js";
+import { exec, Front, Ledger } from "./support.js";
 
 const path = (relative) => fileURLToPath(new URL(relative, import.meta.url));
 const PYTHON = process.env.TEST_PYTHON ?? path("../../../target/servers/python/bin/python");
 const NAMES = ["rust", "python", "javascript"];
+
+/** Performs one call with the Python client, and returns what it prints. */
+async function callPython(ledger, ...words) {
+  const env = { PYTHONPATH: path("../../python"), PYTHONDONTWRITEBYTECODE: "1" };
+  const all = [path("../../python/tests/peer.py"), ledger.apis[0], join(ledger.folder, "home")];
+  return (await exec(PYTHON, [...all, ...words], { cwd: ledger.folder, env })).stdout.trimEnd();
+}
 
 /** Returns the same calls for each client. All share one home, and so their pins. */
 async function clientsOf(ledger) {
@@ -28,13 +36,8 @@ async function clientsOf(ledger) {
     disclose: (key, file) => command("disclose", key, "--proof", file),
     verify: (file) => ledger.run("verify", "--genesis", "ledger/genesis.json", "--proof", file),
   };
-  const env = { PYTHONPATH: path("../../python"), PYTHONDONTWRITEBYTECODE: "1" };
-  const call = async (...words) => {
-    const all = [path("../../python/tests/peer.py"), ledger.apis[0], home, ...words];
-    return (await exec(PYTHON, all, { cwd: ledger.folder, env })).stdout.trimEnd();
-  };
   const python = Object.fromEntries(
-    Object.keys(rust).map((name) => [name, (...words) => call(name, ...words)]),
+    Object.keys(rust).map((name) => [name, (...words) => callPython(ledger, name, ...words)]),
   );
   const key = await Key.fromText(ledger.read("home/javascript.key"));
   const client = await ledger.client({ key, pins: pinFiles(home) });
@@ -76,4 +79,39 @@ test("each client reads what the other two wrote, and verifies their disclosures
     }
   };
   await Promise.all(clients.map(round));
+});
+
+test("Python and JavaScript sign the same salted and encrypted transaction", async (t) => {
+  const ledger = await Ledger.start("--names", "alice", "--members", "1");
+  const front = await Front.before(ledger.apis[0]);
+  t.after(() => ledger.stop().finally(() => front.stop()));
+  await ledger.run("client", "add", "python", "--dir", "ledger/alice");
+  const key = await Key.fromText(ledger.read("home/python.key"));
+  const client = await ledger.client({ key, members: front.url });
+  await client.createSpace("people/", { writers: ["alice"], forgettable: true });
+  await client.createSpace("_private/alice/", { writers: ["alice"], readers: [] });
+
+  const steps = (values) => Object.entries(values).map(([key, value]) => ({ key, value }));
+  for (const [id, changes, conditions] of [
+    ["written", { "people/1": "Ann", "_private/alice/1": "120" }, {}],
+    ["expected", { "_private/alice/2": "130" }, { "people/1": "Ann" }],
+  ]) {
+    const transact = () =>
+      client.entries().transact({ if: steps(conditions), do: steps(changes) }, { id });
+
+    // JavaScript's first attempt never arrives, so neither client can copy from the other.
+    const start = front.seen.length;
+    const isWrite = ({ body }) => body.includes("_private/alice/");
+    const refusal = { status: 400, body: JSON.stringify({ code: "invalid", status: 400 }) };
+    front.meddle = (_, forward) => (isWrite(front.seen.at(-1)) ? refusal : forward());
+    await assert.rejects(transact(), { code: "invalid" });
+    front.meddle = null;
+    const { body } = front.seen.slice(start).find(isWrite);
+
+    const words = [id, JSON.stringify(changes), JSON.stringify(conditions)];
+    const height = Number(await callPython(ledger, "transact", ...words));
+    const retried = await transact();
+    assert.equal(retried.height, height);
+    assert.ok(hex(body).includes(hex(retried.proved.operation)), id);
+  }
 });

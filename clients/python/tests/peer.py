@@ -1,5 +1,6 @@
 """Performs one call for clients/javascript/test/three-clients.js."""
 
+import json
 import sys
 from pathlib import Path
 
@@ -18,6 +19,11 @@ def main(url: str, home: str, call: str, *words: str) -> None:
                 client.change_readers(prefix, add=[reader])
             case "put", key, value:
                 client.put(key, value)
+            case "transact", id, changes, conditions:
+                written = client.entries().transact(
+                    json.loads(changes), if_value=json.loads(conditions), id=id
+                )
+                print(written.height)
             case "get", key:
                 print((client.get(key).value or b"").decode())
             case "disclose", key, file:
