@@ -85,3 +85,22 @@ export async function closedValue(members, needed, floor, key, closed) {
   const { answer } = await agreed(members, needed, floor, question, spare + 1);
   return answer === null ? null : unhex(answer);
 }
+
+/**
+ * Returns whether `needed` members say that `key` is closed. A token for a prefix may not ask for
+ * the closings, which would prove that.
+ * @param {Members} members @param {number} needed @param {Uint8Array} key
+ */
+export async function agreeOnClosing(members, needed, key) {
+  // A closing is never undone, so the members' heights do not matter.
+  /** @type {Question<boolean>} */
+  const question = (ask) =>
+    ask(`v1/kv?certified=true&encoding=hex&key=${hex(key)}`).then(
+      () => ({ answer: false, height: 0 }),
+      (error) => {
+        if (error.code !== "closed" && error.code !== "proof_withheld") throw error;
+        return { answer: error.code === "closed", height: 0 };
+      },
+    );
+  return (await agreed(members, needed, 0, question)).answer;
+}

@@ -6,9 +6,10 @@
 // is sent, for which the ledger has the same empty answer.
 
 import { isWithheld } from "./access.js";
+import { agreeOnClosing } from "./agreement.js";
 import { attach } from "./attachment.js";
 import { bytes, join, same, startsWith } from "./bytes.js";
-import { closingOf } from "./closed.js";
+import { closingOf, isClosed } from "./closed.js";
 import { ConfidentialError } from "./disclosure.js";
 import { unopened } from "./entry-content.js";
 import { Entry, noValue } from "./entry.js";
@@ -168,7 +169,9 @@ export class EntryReader {
       page = await this.#ledger.page(query);
     } catch (error) {
       // The proof of a query shows neighbouring keys, which a narrow token may not see.
-      if (isWithheld(error) && !mode.at && place === "plain") return this.#lookUpInMap(key, mode);
+      if (isWithheld(error) && !mode.at && place === "plain") {
+        return this.#lookUpWithNarrowToken(target, mode);
+      }
 
       await closingOf(this.#ledger.page, query, error);
       return { entry: closed(target), opened: { content: "closed" }, proof: null };
@@ -189,6 +192,18 @@ export class EntryReader {
     const isProved = hasNoValue || opened.content === "value";
     const entry = entryOf(version, { ...opened, key }, page);
     return { entry, opened, proof: isProved ? proof : null };
+  }
+
+  /** @param {Target} target @param {Mode} mode @returns {Promise<Found>} */
+  async #lookUpWithNarrowToken(target, mode) {
+    const ledger = this.#ledger;
+    try {
+      return await this.#lookUpInMap(target.asked, mode);
+    } catch (error) {
+      if (!isClosed(error)) throw error;
+      if (!(await agreeOnClosing(ledger.members, ledger.convincing(), target.asked))) throw error;
+      return { entry: closed(target), opened: { content: "closed" }, proof: null };
+    }
   }
 
   /**

@@ -404,6 +404,7 @@ test("a prefix token reads the closed keys that enough members serve", async () 
   assert.equal((await (await connect(entries)).get("mine/old/2")).value, null);
   for (const tooFew of [entries.slice(0, 3), entries.slice(3)]) {
     await assert.rejects((await connect(tooFew)).get("mine/old/1"), { code: "closed" });
+    assert.equal((await (await connect(tooFew)).entries().read("mine/old/1")).content, "closed");
   }
 });
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from .cancellation import sleep
 from .encoding import decode
-from .errors import Refused, Unreachable, need
+from .errors import AccessError, Refused, Unreachable, need
 from .member import Member, read
 from .members import PAUSE, Members
 
@@ -79,3 +79,19 @@ def closed_value(
     if len(members.order) < needed:
         raise closed
     return agreed(members, needed, floor, ask)
+
+
+def agree_on_closing(members: Members, seats: int, key: bytes) -> bool:
+    """Returns whether f + 1 members say that `key` is closed, which a narrow token cannot prove."""
+
+    # A closing is never undone, so the members' heights do not matter.
+    def ask(member: Member, seconds: float) -> tuple[bool, int]:
+        try:
+            member.ask(f"/v1/kv/{key.hex()}?certified=true&encoding=hex", seconds)
+        except (AccessError, Refused) as error:
+            if error.code not in ("closed", "absent", "proof_withheld"):
+                raise
+            return error.code == "closed", 0
+        return False, 0
+
+    return agreed(members, members.convincing(seats), 0, ask)[0]

@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from . import erasable, readers
+from .agreement import agree_on_closing
 from .attachment import attach
 from .disclosure import ConfidentialError
 from .entry import Entry, EntryProof, NoValue
@@ -58,10 +59,13 @@ def look_up(reader: EntryReader, key: bytes, at: Moment | None, place: Place) ->
 
 def look_up_in_map(reader: EntryReader, key: bytes) -> Found:
     """Reads a key that is stored as it is from the Merkle map, which has only the value."""
+    client = reader.client
     try:
-        found = reader.client._stored_value(key)
+        found = client._stored_value(key)
     except Refused as error:
         if error.code != "closed":
+            raise
+        if not agree_on_closing(client._members, client.genesis.seats, key):
             raise
         return Found(without_value(key, "closed"))
 
