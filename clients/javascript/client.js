@@ -19,7 +19,7 @@ import { follow } from "./events.js";
 import { throwWithKey } from "./failed-key.js";
 import { feed } from "./feed.js";
 import { hasSucceeded, outcomeOf, recall, settle } from "./first-attempt.js";
-import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import { deriveSalt, download, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
 import { FormerKeys } from "./former-keys.js";
 import { readNewest } from "./freshness.js";
@@ -129,7 +129,14 @@ export class Client {
     this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
     this.agreements = new Agreements(ledger, this.#sealer, this.#opener, this.#keyring);
     this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
-    this.#entries = entriesOf(ledger, this.#keyring, this.#opener, this.#sealer, this.confidential);
+    this.#entries = entriesOf(
+      ledger,
+      this.#keyring,
+      this.#opener,
+      this.#sealer,
+      this.#puts,
+      this.confidential,
+    );
   }
 
   /**
@@ -534,7 +541,7 @@ export class Client {
         "Only its digest remains.",
       );
     }
-    return this.#members.any((ask) => fetchValue(ask, key, value));
+    return download(this.#connection, (ask) => fetchValue(ask, key, value));
   }
 
   /**

@@ -5,9 +5,10 @@
 // the ledger was restored. A former key's salts cannot be derived, so its value is downloaded
 // instead. A value that the ledger no longer has counts as equal, because the id and the key are.
 
-import { bytes, same, startsWith } from "./bytes.js";
+import { same } from "./bytes.js";
+import { isSizeClass } from "./erasable.js";
 import { findFirst, hasSucceeded } from "./first-attempt.js";
-import { deriveSalt, fetchSalted } from "./forgettable.js";
+import { deriveSalt, fetchSalted, GONE } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { poll } from "./former-keys.js";
 import { conflict, idInUse } from "./ids.js";
@@ -17,9 +18,6 @@ import { digestIn, put, readOperation, sizedPut, standIn } from "./operations.js
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt } from "./first-attempt.js" */
 /** @typedef {{key: Uint8Array, salt: Uint8Array, value: Uint8Array}} Given */
-
-/** The codes for a value that the ledger no longer has. */
-const GONE = ["forgotten", "absent", "closed"];
 
 /**
  * Returns the outcome of the first attempt with `id`, and its salt if that can be had.
@@ -58,11 +56,6 @@ function digestOf(operation, key) {
   const held = isPut && same(steps.do[0].key, key) && steps.do[0].value;
   if (!held || !digestIn(held)) throw conflict();
   return held;
-}
-
-/** @param {{key: Uint8Array}} condition */
-function isSizeClass({ key }) {
-  return startsWith(key, bytes("_size/"));
 }
 
 /**

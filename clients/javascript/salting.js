@@ -12,21 +12,24 @@ import { isWithheld } from "./access.js";
 import { bytes, join, same } from "./bytes.js";
 import { isClosed } from "./closed.js";
 import { isPrivate, KEY_BYTES_MAX, sealedEpoch, shown } from "./disclosure.js";
-import { withSizeClass } from "./erasable.js";
+import { isSizeClass, withSizeClass } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { findFirst, hasSucceeded, outcomeOf, settle } from "./first-attempt.js";
-import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import { deriveSalt, download, fetchValue, handOver } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
+import { NeedsSalt } from "./guard.js";
 import { conflict, idInUse } from "./ids.js";
 import { randomBytes } from "./key.js";
 import { digestIn, put, readOperation, standIn, transact } from "./operations.js";
 import { downloadSalt } from "./salted-retry.js";
 
+/** @import { Data } from "./bytes.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
 /** @import { Steps } from "./format3.js" */
 /** @import { Guard } from "./guard.js" */
 /** @import { Opener } from "./opening.js" */
+/** @import { PutQueue } from "./put-queue.js" */
 /** @import { Sealer } from "./sealing.js" */
 /**
  * @typedef {object} Secret A forgettable value in an operation.
@@ -54,12 +57,35 @@ export class Salter {
   #ledger;
   #sealer;
   #opener;
+  #puts;
 
-  /** @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener */
-  constructor(ledger, sealer, opener) {
+  /**
+   * @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener @param {PutQueue} puts
+   */
+  constructor(ledger, sealer, opener, puts) {
     this.#ledger = ledger;
     this.#sealer = sealer;
     this.#opener = opener;
+    this.#puts = puts;
+  }
+
+  /**
+   * Submits a put. It is first tried as a plain one, so that concurrent calls share their requests.
+   * @param {Data} key @param {Data} value @param {string} [id]
+   */
+  async put(key, value, id) {
+    const plain = put(key, value);
+
+    // The queue would take a lookalike for a digest, and refuse a value that fits only when salted.
+    const fits = plain.length <= this.#ledger.verifier.genesis.transactionBytesMax;
+    if (id === undefined && fits && !isPrivate(bytes(key)) && !digestIn(bytes(value))) {
+      try {
+        return await this.#puts.put(key, value);
+      } catch (error) {
+        if (!(error instanceof NeedsSalt)) throw error;
+      }
+    }
+    return this.submit(plain, id);
   }
 
   /** Submits a put, a deletion or a transaction. @param {Uint8Array} plain @param {string} [id] */
@@ -121,10 +147,11 @@ export class Salter {
     const salted = await this.#salt(write, this.#ledger.verifier.genesis.chain);
     const [bare, sized] = formsOf(write, salted);
 
-    // A size class would also have to cover the envelopes, whose sizes are not known here.
+    const hasClasses = await guard.hasFormat4();
+    const sizeBytes = hasClasses ? longestBytesOf(salted) : 0;
     const submitted = isSealed
-      ? this.#sealer.submit(bare, { id })
-      : this.#ledger.submit((await guard.hasFormat4()) ? sized : bare, { id });
+      ? this.#sealer.submit(bare, { id }, { unsalted: write.plain, sizeBytes })
+      : this.#ledger.submit(hasClasses ? sized : bare, { id });
     const outcome = await outcomeOf(submitted);
     if (outcome.code === "conflict" || isClosed(outcome)) throw outcome;
     return { outcome, salted };
@@ -179,7 +206,7 @@ export class Salter {
     const stored = versions[versions.findIndex(isOwn) + 1]?.value;
     if (!stored || !digestIn(stored)) return null;
 
-    const fetched = this.#ledger.members.any((ask) => fetchValue(ask, key, stored));
+    const fetched = download(this.#ledger, (ask) => fetchValue(ask, key, stored));
     const present = await fetched.catch((error) => {
       if (error.code !== "forgotten") throw error;
     });
@@ -216,7 +243,9 @@ export class Salter {
 
     const forms = formsOf(write, salted);
     if (write.isSealed) {
-      return { outcome: await outcomeOf(this.#sealer.submit(forms[0], { id })), salted };
+      const sizeBytes = stepsOf(first.operation)?.if.some(isSizeClass) ? longestBytesOf(salted) : 0;
+      const repeated = this.#sealer.submit(forms[0], { id }, { unsalted: write.plain, sizeBytes });
+      return { outcome: await outcomeOf(repeated), salted };
     }
     if (!forms.some((form) => same(form, first.operation))) throw conflict();
     return { outcome: first.outcome, salted };
@@ -275,6 +304,15 @@ function formsOf({ plain }, salted) {
 
   const isPut = readOperation(plain)?.name === "put";
   const bare = isPut ? put(steps.do[0].key, steps.do[0].value) : transact(steps);
-  const sizes = salted.filter(({ list }) => list === "do").map(({ value }) => value.length);
-  return [bare, sizes.length > 0 ? withSizeClass(bare, Math.max(...sizes)) : bare];
+  const longestBytes = longestBytesOf(salted);
+  return [bare, longestBytes > 0 ? withSizeClass(bare, longestBytes) : bare];
+}
+
+/**
+ * Returns the length that a size class must cover, or 0 if no value is written.
+ * @param {Secret[]} secrets
+ */
+function longestBytesOf(secrets) {
+  const written = secrets.filter(({ list }) => list === "do");
+  return Math.max(0, ...written.map(({ value }) => Math.max(value.length, 1)));
 }

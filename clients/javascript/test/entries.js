@@ -119,6 +119,28 @@ test("a transaction over all kinds of space signs no secret, and is safe to repe
   assert.ok(!wasSent("secret"));
 });
 
+test("concurrent writes share requests, and still sign no forgettable value", async () => {
+  const names = Array.from({ length: 20 }, (_, number) => `${PLAIN}many/${number}`);
+  for (const grouping of [undefined, "any"]) {
+    const shared = (await ledger.client({ key, members: front.url, grouping })).entries();
+    const start = front.seen.length;
+    const writes = names.map((name) => shared.write(name, "public"));
+    await Promise.all([...writes, shared.write(`${PEOPLE}among`, "secret among")]);
+
+    const posts = front.seen.slice(start).filter(({ method }) => method === "POST");
+    assert.ok(posts.length < names.length / 2, `${posts.length} requests`);
+    const { proved } = await writes[0];
+    assert.equal(proved.proof.includes(hex(bytes(names[1]))), grouping === "any");
+  }
+  assert.equal((await entries.read(`${PEOPLE}among`)).text(), "secret among");
+  assert.ok(!wasSent("secret"));
+
+  const large = "x".repeat(client.verifier.genesis.transactionBytesMax);
+  await assert.rejects(entries.write(`${PLAIN}large`, large), { code: "too_large" });
+  await entries.write(`${PEOPLE}large`, large);
+  assert.equal((await entries.read(`${PEOPLE}large`)).text(), large);
+});
+
 test("a retry finishes an interrupted upload", async () => {
   await client.createSpace("once/", { writers: ["alice"], mode: "once", forgettable: true });
   front.meddle = (path, forward) => (path.startsWith("/v1/forgettable") ? REFUSAL : forward());
@@ -132,6 +154,28 @@ test("a retry finishes an interrupted upload", async () => {
   await assert.rejects(entries.write("once/1", "Ben"), { code: "fixed" });
   assert.equal((await entries.read(`${PEOPLE}late`)).text(), "Ann");
   assert.equal((await entries.read("once/1")).text(), "Ben");
+});
+
+test("one member cannot call a value forgotten", async (t) => {
+  const fronts = await Promise.all([0, 1, 2, 3].map(() => Front.before(ledger.apis[0])));
+  t.after(() => fronts.forEach((each) => each.stop()));
+  const answerDownloads = (each, status, code) => {
+    const refusal = { status, body: JSON.stringify({ code, status }) };
+    each.meddle = (path, forward) => (path.includes("&digest=") ? refusal : forward());
+  };
+  const members = fronts.map(({ url }) => url);
+  const names = [`${PEOPLE}claimed`, `${FILES}claimed`];
+  for (const name of names) await entries.write(name, "Ann", { id: name });
+
+  answerDownloads(fronts[0], 410, "forgotten");
+  for (const each of fronts.slice(1)) answerDownloads(each, 404, "not_found");
+  const misled = (await ledger.client({ key, members })).entries();
+  const contents = () => Promise.all(names.map(async (name) => (await misled.read(name)).content));
+  assert.deepEqual(await contents(), ["unreadable", "unreadable"]);
+  await assert.rejects(misled.write(names[1], "Ann", { id: names[1] }), { code: "undelivered" });
+
+  answerDownloads(fronts[1], 410, "forgotten");
+  assert.deepEqual(await contents(), ["forgotten", "forgotten"]);
 });
 
 test("only a confidential space stores a value that looks like a digest", async () => {
