@@ -16,6 +16,8 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
     match option {
         "again" | "check" | "clients" | "for" | "format" | "from" | "history" | "rate"
         | "schema" | "tables" => true,
+        // A variable for `list` must not make a follower copy forgettable values.
+        "reveal" => true,
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
@@ -39,7 +41,7 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         // The signing key in a shell must not decide which file `key protect` changes.
         ("key", "key") => false,
         // These options never had the short variable.
-        (_, "dry-run" | "height" | "reads" | "revision" | "spaces" | "writes") => false,
+        (_, "dry-run" | "height" | "reads" | "reveal" | "revision" | "spaces" | "writes") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,
         (_, "may") => value.contains('='),
