@@ -57,7 +57,10 @@ fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     scene.run(&format!("space remove {prefix}"));
     let client = scene.key("client").replace('/', "-");
     scene.run(&format!("client add {client} --as member-0"));
-    let all = events(from, scene.settle() - from, "");
+
+    // The last event announces the client's reading key. Members show that operation in hex, which
+    // only Python and JavaScript decode.
+    let all = events(from, scene.settle() - from - 1, "");
 
     let mut rust = Rust::new(scene.place);
     let truth = Scene::new(scene.place, "rust", &mut rust).ok(&all);
