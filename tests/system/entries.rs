@@ -362,6 +362,43 @@ fn commands_reveal_only_on_request(place: &Place) {
     }
 }
 
+fn a_digest_that_cannot_be_revealed_is_reported(place: &Place) {
+    let key = SPACES[3].key(1);
+    for command in ["list", "history"] {
+        let page = place.json(&words(&format!("{command} {key} --reveal --dir ledger")));
+        assert_eq!(page["unreadable"][0]["key"], key, "{page}");
+    }
+}
+
+fn a_listing_does_not_send_a_hidden_name_as_its_start(place: &Place) {
+    let space = &SPACES[4];
+    let options = format!("--from {} --as member-0", space.key(1));
+    let shown = run(place, &format!("list {} {options}", space.prefix));
+    assert!(shown.contains("hush-value-2"), "{shown}");
+
+    let output = place.run(&words(&format!("list _private/ {options} --dir ledger")));
+    assert_eq!(code(&output), 1);
+    assert!(err(&output).contains("hidden name"), "{}", err(&output));
+}
+
+fn advice_fits_an_archive(place: &Place) {
+    for (line, advice) in [
+        ("get people/typo", "recent enough"),
+        ("get plain/1", "only closed books"),
+    ] {
+        let output = place.run(&words(&format!("{line} --archive books --dir ledger")));
+        assert_eq!(code(&output), 1);
+        assert!(err(&output).contains(advice), "{}", err(&output));
+    }
+}
+
+#[test]
+fn the_help_warns_that_removing_a_forgettable_space_erases_it() {
+    let help = Place::new().done(&words("space remove --help"));
+    let help = words(&help).join(" ");
+    assert!(help.contains("always loses its entries"), "{help}");
+}
+
 fn no_file_has_a_secret(place: &Place) {
     assert!(!holding(&place.path("ledger"), b"public-value").is_empty());
     for below in ["ledger", "home", "ids", "archive"] {
@@ -398,6 +435,8 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     settle(place);
     others_cannot_decrypt(place).await;
     commands_reveal_only_on_request(place);
+    a_digest_that_cannot_be_revealed_is_reported(place);
+    a_listing_does_not_send_a_hidden_name_as_its_start(place);
 
     let open = async |name: &str| {
         let url = place.path(name).display().to_string();
@@ -445,6 +484,8 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
         ("plain/1".into(), SPACES[0].content(2)),
     ];
     assert_eq!(all(entries.list("p").await).await, around);
+
+    advice_fits_an_archive(place);
 
     // Either directory supplies the genesis file.
     for dir in ["ledger", "ledger/member-0"] {

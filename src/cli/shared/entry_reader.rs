@@ -29,6 +29,8 @@ use crate::crypto::{PublicKey, SecretKey};
 const NOTES_MAX: usize = 20;
 /// How many unreadable versions the JSON of one command lists.
 const LISTED_MAX: usize = 10_000;
+/// The number of hex digits that the ledger stores in place of a hidden name.
+const TAG_DIGITS: usize = 64;
 
 const USE_BOOKS: &str = "use an archive that `consortium space close` has written for this ledger";
 
@@ -122,6 +124,7 @@ impl ReadAs {
             source,
             entries: source.entries(),
             name: None,
+            reveals: false,
             notes: RefCell::default(),
             unreadable: RefCell::default(),
         };
@@ -144,6 +147,8 @@ pub(crate) struct EntryReader<'a> {
     pub(crate) source: &'a ReadSource,
     pub(crate) entries: Entries,
     name: Option<String>,
+    /// Whether the user has asked for values in place of digests, even without naming a reader.
+    pub(crate) reveals: bool,
     notes: RefCell<BTreeSet<String>>,
     unreadable: RefCell<Vec<Value>>,
 }
@@ -216,6 +221,28 @@ impl EntryReader<'_> {
     pub(crate) async fn public_prefix(&self, prefix: &Bytes) -> Result<Bytes, Failure> {
         let public = self.entries.public_prefix(prefix).await;
         public.map_err(|error| self.failure(error))
+    }
+
+    /// Fails if the first key of `range` is a hidden name that would be sent to the members. A
+    /// listing within one space selects hidden names itself, but a wider one cannot.
+    pub(crate) async fn check_start(&self, range: &Range) -> Result<(), Failure> {
+        let tag = range.from.last_chunk::<TAG_DIGITS>();
+        if tag.is_some_and(|tag| tag.iter().all(u8::is_ascii_hexdigit)) {
+            return Ok(());
+        }
+        let Some(space) = self.confidential_prefix(&range.from).await? else {
+            return Ok(());
+        };
+
+        let is_hidden = self.public_prefix(&range.from).await? != range.from;
+        if is_hidden && !range.prefix.starts_with(&space) {
+            let space = terminal::bytes(&space);
+            return Err(Failure::refused(
+                format!("--from is a hidden name in the space {space}, so it was not sent"),
+                format!("use {space} as the prefix, or give --from the prefix of that space"),
+            ));
+        }
+        Ok(())
     }
 
     /// Decrypts an event. Returns `None` if it has no key under `prefix`.
@@ -328,6 +355,10 @@ impl EntryReader<'_> {
                 Some(failure)
             }
             Content::Unreadable(Unreadable::Undelivered) => Some(self.undelivered(entry)),
+            Content::Unreadable(Unreadable::NoReader) if self.reveals => Some(Failure::refused(
+                "its space is confidential, and no reader was named",
+                "name a reader of the space with --as MEMBER or --key NAME",
+            )),
             Content::Closed => {
                 let what = format!("the value of {} is closed", terminal::bytes(&entry.key));
                 Some(Failure::refused(what, USE_BOOKS))

@@ -107,8 +107,15 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     } else {
         "absent"
     };
+    let what = format!("'{}' is {how} at height {}", args.key, value.height);
+
+    // The key may be closed, or the members may have a value that a write would replace.
+    if args.source.archive.is_some() {
+        let next = "check the spelling, and that the archive is recent enough to have the key";
+        return Ok(Lookup::Absent(Failure::refused(what, next)));
+    }
     Ok(Lookup::Absent(Failure::refused(
-        format!("'{}' is {how} at height {}", args.key, value.height),
+        what,
         next![
             "check the spelling, or write the key with ",
             on_ledger("submit put KEY VALUE")

@@ -238,7 +238,12 @@ pub(crate) async fn print(
     };
 
     let source = how.source(common, prefix).await?;
-    let reader = reader.of(common, &source, prefix).await?;
+    let mut reader = reader.of(common, &source, prefix).await?;
+    reader.reveals = reveals;
+    if let Query::List(range, _) | Query::Diff(range, ..) = &query {
+        reader.check_start(range).await?;
+    }
+
     print_all(common, &reader, query, how, reveals).await?;
     Ok(())
 }
@@ -255,7 +260,8 @@ pub(crate) async fn history(
     reveals: bool,
 ) -> Result<(), Failure> {
     let source = how.source(common, &key).await?;
-    let reader = reader.of(common, &source, &key).await?;
+    let mut reader = reader.of(common, &source, &key).await?;
+    reader.reveals = reveals;
 
     if at.is_some() {
         let mut options = QueryOptions::default();

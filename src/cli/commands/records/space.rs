@@ -120,12 +120,12 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Remove an unused space without rules. With --vote, remove any space but not its entries.
+    /// Remove an unused space without rules. With --vote, remove any space.
     #[command(after_help = "Example:  consortium space remove drafts/")]
     Remove {
         /// The prefix of the space.
         prefix: String,
-        /// Put the removal to a vote of the members.
+        /// Put the removal to a vote of the members. A forgettable space always loses its entries.
         #[arg(long)]
         vote: bool,
         /// Also remove the entries of the space, with their history.

@@ -186,7 +186,8 @@ pub(crate) fn archive_failure(error: VerifyError) -> Failure {
         VerifyError::NothingArchived { .. } => Failure::refused(
             error,
             "check the address, and that --genesis belongs to the archived ledger. To create the \
-             archive, run `consortium archive URL --dir MEMBER_DIR`",
+             archive, run `consortium archive URL --dir MEMBER_DIR`. If it has only closed books, \
+             read a key or a prefix that is closed. After a restore, repeat `space close` first",
         ),
         VerifyError::Config(_)
         | VerifyError::NoData { .. }
