@@ -128,24 +128,33 @@ pub async fn propose(
         Digest::of(Domain::Operation, bytes)
     };
 
-    if let Some(ballot) = list.ballots.iter().find(|ballot| ballot.id == id) {
-        let has_voted =
-            |dir: &PathBuf| keys::member(dir).is_ok_and(|voter| ballot.approvals.contains(&voter));
-        let approvals = u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX);
-        let needed = list.votes_needed;
-        // A repeated vote closes a ballot that has enough approvals because members have left.
-        if dirs.iter().all(has_voted) && approvals < needed {
-            let done = Done::Open {
-                ballot: id,
-                approvals,
-                needed,
-            };
-            let height = list.height;
-            return Ok(Decision { height, done });
-        }
+    if let Some(decision) = already_approved(&list, dirs, id) {
+        return Ok(decision);
+    }
+    submit_as(ledger, dirs, operation, bytes, verdict).await
+}
+
+/// Returns the state of the open ballot `id`, if a further vote by the members in `dirs` would be
+/// refused because they have all approved it.
+fn already_approved(list: &Membership, dirs: &[PathBuf], id: Digest) -> Option<Decision> {
+    let ballot = list.ballots.iter().find(|ballot| ballot.id == id)?;
+    let has_voted =
+        |dir: &PathBuf| keys::member(dir).is_ok_and(|voter| ballot.approvals.contains(&voter));
+    let approvals = u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX);
+    let needed = list.votes_needed;
+
+    // A repeated vote closes a ballot that has enough approvals because members have left.
+    if !dirs.iter().all(has_voted) || approvals >= needed {
+        return None;
     }
 
-    submit_as(ledger, dirs, operation, bytes, verdict).await
+    let done = Done::Open {
+        ballot: id,
+        approvals,
+        needed,
+    };
+    let height = list.height;
+    Some(Decision { height, done })
 }
 
 /// Returns the result of a `vote`. A vote that was refused because others made the change first,
@@ -189,6 +198,21 @@ pub fn application_motion(ledger: &Ledger, operation: Bytes) -> Result<Act, Vote
 pub async fn move_act(ledger: &Ledger, dirs: &[PathBuf], act: &Act) -> Result<Decision, VoteError> {
     let id = act.ballot().ok_or(VoteError::Unmovable)?;
     vote_on_application(ledger, dirs, &act.to_bytes(), id).await
+}
+
+/// Like [`move_act`], but returns the state of the ballot if the members in `dirs` have already
+/// approved it, so that a procedure can be repeated.
+pub(crate) async fn propose_act(
+    ledger: &Ledger,
+    dirs: &[PathBuf],
+    act: &Act,
+) -> Result<Decision, VoteError> {
+    let id = act.ballot().ok_or(VoteError::Unmovable)?;
+    let list = ledger.membership(false).await?;
+    if let Some(decision) = already_approved(&list, dirs, id) {
+        return Ok(decision);
+    }
+    move_act(ledger, dirs, act).await
 }
 
 /// Approves the open ballot `id` on an operation of the application.

@@ -192,7 +192,7 @@ impl<'a, S: Signers> Close<'a, S> {
     async fn vote(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
         let voters = self.signers.voters().map_err(Error::Signer)?;
         let act = votes::application_motion(self.ledger, self.close_operation()?)?;
-        let decision = votes::move_act(self.ledger, &voters, &act).await?;
+        let decision = votes::propose_act(self.ledger, &voters, &act).await?;
 
         self.height = self.height.max(decision.height);
         let name = act.name();

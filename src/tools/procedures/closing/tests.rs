@@ -494,6 +494,18 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
         panic!("no ballot is open: {:?}", runs.events);
     };
 
+    // A repeated run reports the same ballot, instead of failing because the member has voted.
+    let repeated = scene.close_losing(voting(1), |_| false).await;
+    let owners = Vec::new();
+    assert_eq!(
+        repeated.result.unwrap(),
+        Outcome::WaitingForApproval { owners }
+    );
+    let Some(Event::Voted { decision, .. }) = repeated.events.last() else {
+        panic!("the ballot was not reported: {:?}", repeated.events);
+    };
+    assert!(matches!(decision.done, Done::Open { ballot: id, approvals: 1, .. } if id == *ballot));
+
     let voters = [scene.members[0].dir.clone()];
     let approval = votes::approve_application(&scene.ledger, &voters, *ballot).await;
     assert_eq!(approval.unwrap().done, Done::Effective);
