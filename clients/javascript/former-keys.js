@@ -7,7 +7,8 @@
 // cached, so an ordinary write costs no further request.
 //
 // The list has no proof, so the client asks until 2f + 1 members agree, and believes what f + 1
-// say. A member of an earlier release counts as listing no key.
+// say. A member of an earlier release counts as listing no key, but such members do not end the
+// poll while f + 1 others could still list one.
 
 import { AccessError } from "./access.js";
 import { hex, unhex } from "./bytes.js";
@@ -103,7 +104,11 @@ export class FormerKeys {
   async #askForKeys() {
     const ledger = this.#ledger;
     const path = `v1/former-keys/${ledger.ownKey().public}`;
-    const answers = await poll(ledger, (ask) => listedBy(ask, path));
+    const answers = await poll(
+      ledger,
+      (ask) => listedBy(ask, path),
+      (answer) => answer.isUnaware,
+    );
 
     const needed = ledger.convincing();
     const label = (/** @type {FormerKey} */ { key, until }) => `${key} ${until}`;
@@ -122,7 +127,7 @@ export class FormerKeys {
 
 /**
  * @param {Ask} ask @param {string} path
- * @returns {Promise<{isNamed: boolean, keys: FormerKey[]}>}
+ * @returns {Promise<{isNamed: boolean, keys: FormerKey[], isUnaware: boolean}>}
  */
 async function listedBy(ask, path) {
   try {
@@ -131,10 +136,10 @@ async function listedBy(ask, path) {
       need(Number.isSafeInteger(until), "the height of a former key is not a number");
       return { key: hex(unhex(key, 32)), until };
     });
-    return { isNamed: json.name !== null, keys };
+    return { isNamed: json.name !== null, keys, isUnaware: false };
   } catch (error) {
     if (!isRefusal(error)) throw error;
-    return { isNamed: false, keys: [] };
+    return { isNamed: false, keys: [], isUnaware: true };
   }
 }
 
@@ -151,9 +156,10 @@ function isRefuted(claims, contradictions, needed) {
  * that denies access has no answer.
  * @template T
  * @param {Connection} ledger @param {(ask: Ask) => Promise<T>} question
+ * @param {(answer: T) => boolean} [isUnaware] Whether the member does not know the question.
  * @returns {Promise<T[]>}
  */
-export async function poll(ledger, question) {
+export async function poll(ledger, question, isUnaware = () => false) {
   const { members } = ledger;
   const listed = members.urls.length;
   const needed = ledger.convincing();
@@ -166,7 +172,8 @@ export async function poll(ledger, question) {
   const wanted = Math.min(2 * needed - 1, listed);
   const first = (await members.several(wanted, attempt, needed, needed)).flat();
   const isUnanimous = first.length === wanted && new Set(first.map(describe)).size === 1;
-  if (isUnanimous || wanted === listed) return first;
+  const othersMayKnow = first.some(isUnaware) && wanted + needed <= listed;
+  if ((isUnanimous && !othersMayKnow) || wanted === listed) return first;
   return (await members.several(listed, attempt, needed, needed)).flat();
 }
 

@@ -6,7 +6,8 @@ the client looks each id up under those keys before it signs. The list is normal
 cached, so an ordinary write costs no further request.
 
 The list has no proof, so the client asks until 2f + 1 members agree, and believes what f + 1 say.
-A member of an earlier release counts as listing no key.
+A member of an earlier release counts as listing no key, but such members do not end the poll while
+f + 1 others could still list one.
 """
 
 import time
@@ -45,6 +46,7 @@ class Listing(NamedTuple):
 
     is_named: bool = False
     keys: tuple[FormerKey, ...] = ()
+    is_unaware: bool = False
 
 
 def attempt_of_former_key(client: ClientInterface, id: str) -> Result | None:
@@ -110,14 +112,14 @@ def former_keys(client: ClientInterface) -> dict[tuple[str, int], bool]:
             if 400 <= response.status < 500 and response.status != 408:
                 with suppress(Unreachable):
                     read(response, seconds)
-                return Listing()
+                return Listing(is_unaware=True)
             told = read(response, seconds)
         if response.status != 200:
             raise member.refusal(told)
         listed = (FormerKey(fixed(it["key"]).hex(), int(it["until"])) for it in told["keys"])
         return Listing(told["name"] is not None, tuple(listed)[:KEYS_MAX])
 
-    answers = poll(client, ask)
+    answers = poll(client, ask, lambda answer: answer.is_unaware)
     needed = client._members.convincing(client.genesis.seats)
     keys = {}
     for former in sorted({former for answer in answers for former in answer.keys}):
@@ -137,10 +139,15 @@ def is_refuted(client: ClientInterface, claims: int, contradictions: int) -> boo
     return claims == 0 or claims < needed <= contradictions
 
 
-def poll(client: ClientInterface, question: Callable[[Member, float], T]) -> list[T]:
+def poll(
+    client: ClientInterface,
+    question: Callable[[Member, float], T],
+    is_unaware: Callable[[T], bool] = lambda _: False,
+) -> list[T]:
     """Returns the answers of 2f + 1 members if they agree, and otherwise those of all members.
 
-    A member that denies access has no answer.
+    A member that denies access has no answer. An answer `is_unaware` if its member does not know
+    the question.
     """
     members = client._members
     listed = len(members.order)
@@ -154,7 +161,9 @@ def poll(client: ClientInterface, question: Callable[[Member, float], T]) -> lis
 
     wanted = min(2 * needed - 1, listed)
     answers = members.ask(ask, wanted, needed, rejections=needed)
-    is_unanimous = answers[0] is not None and answers.count(answers[0]) == len(answers)
-    if len(answers) == wanted < listed and not is_unanimous:
+    first = answers[0]
+    is_unanimous = first is not None and answers.count(first) == len(answers)
+    others_may_know = first is not None and is_unaware(first) and wanted + needed <= listed
+    if len(answers) == wanted < listed and (others_may_know or not is_unanimous):
         answers = members.ask(ask, listed, needed, rejections=needed)
     return [answer for answer in answers if answer is not None]

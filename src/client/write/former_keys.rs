@@ -7,7 +7,8 @@
 //!
 //! The list has no proof. A member that added a key of its own could have a write skipped, and one
 //! that left a key out could have it executed twice. The client therefore asks until 2f + 1 members
-//! agree, and believes what f + 1 say. A member of an earlier release counts as listing no key.
+//! agree, and believes what f + 1 say. A member of an earlier release counts as listing no key,
+//! but such members do not end the poll while f + 1 others could still list one.
 //!
 //! Invariants:
 //! - A write is taken as executed only if f + 1 members list the key and one proves the
@@ -157,7 +158,7 @@ impl Shared {
         };
 
         let is_proved = |lookup: &Lookup| matches!(lookup, Lookup::Proved(_));
-        let mut poll = self.poll(&link, start, ask, is_proved).await?;
+        let mut poll = self.poll(&link, start, ask, is_proved, |_| false).await?;
         let support = poll.support(|lookup| *lookup == Lookup::Unproved);
         match poll.answers.pop() {
             Some(Lookup::Proved(attempt)) => Ok(Some(*attempt)),
@@ -196,21 +197,27 @@ impl Shared {
         let ask = |member: usize, limit| async move {
             // A custom transport has no HTTP addresses.
             let Some(api) = apis.get(member) else {
-                return Ok(FormerKeys::default());
+                return Ok(Some(FormerKeys::default()));
             };
 
             match api.get::<FormerKeys>(path, limit).await {
                 Ok(mut listed) => {
                     listed.keys.truncate(FormerKeys::KEYS_MAX);
-                    Ok(listed)
+                    Ok(Some(listed))
                 }
                 Err(error) if error.is_rejection() || matches!(error, AskError::Malformed(_)) => {
-                    Ok(FormerKeys::default())
+                    Ok(None)
                 }
                 Err(error) => Err(error),
             }
         };
-        let poll = self.poll(&link, start, ask, |_| false).await?;
+        let is_unaware = |answer: &Option<FormerKeys>| answer.is_none();
+        let poll = self.poll(&link, start, ask, |_| false, is_unaware).await?;
+        let answers = poll.answers.into_iter().map(Option::unwrap_or_default);
+        let poll = Poll {
+            answers: answers.collect(),
+            needed: poll.needed,
+        };
 
         let claimed = poll.answers.iter().flat_map(|answer| &answer.keys);
         let claimed: BTreeSet<FormerKey> = claimed.copied().collect();
@@ -231,12 +238,15 @@ impl Shared {
 
     /// Asks all members, until 2f + 1 of them agree or an answer `is_proved`, which is then the
     /// last one. A member that denies access has no answer. Fails only if no member responds.
+    ///
+    /// An answer `is_unaware` if its member does not know the question.
     async fn poll<T: PartialEq, F>(
         &self,
         link: &Link,
         start: Instant,
         question: impl Fn(usize, Duration) -> F,
         is_proved: impl Fn(&T) -> bool,
+        is_unaware: impl Fn(&T) -> bool,
     ) -> Result<Poll<T>, ClientError>
     where
         F: Future<Output = Result<T, AskError>>,
@@ -260,7 +270,8 @@ impl Shared {
                 };
 
                 let agreeing = answers.iter().filter(|answer| *answer == newest).count();
-                if is_proved(newest) || agreeing > 2 * faults {
+                let others_may_know = is_unaware(newest) && agreeing + needed <= listed;
+                if is_proved(newest) || (agreeing > 2 * faults && !others_may_know) {
                     Next::Done
                 } else if agreeing + denials + faults >= listed {
                     Next::AskAll(Patience::Brief)

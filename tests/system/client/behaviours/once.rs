@@ -33,6 +33,7 @@ fn all_clients_behave_alike() {
         one_member_cannot_decide_a_dry_run,
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
+        members_of_an_earlier_release_do_not_hide_a_former_key,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
 }
@@ -350,6 +351,31 @@ fn one_member_can_neither_skip_nor_block_nor_repeat_a_write(scene: &mut Scene<'_
         assert_eq!(scene.ok(&repeated_history), json!(["1"]));
         assert_eq!(scene.ok(&foreign_history), json!(["1", "1"]));
     }
+}
+
+/// The first 2f + 1 addresses do not know the request for former keys, but f + 1 others do.
+fn members_of_an_earlier_release_do_not_hide_a_former_key(scene: &mut Scene<'_>) {
+    let key = scene.key("mixed-releases");
+    let call = with_id(put(&key, "1"), &key);
+    scene.sign_as_client_of("member-0", "old-mixed");
+    let name = scene.signer.clone();
+    scene.ok(&call);
+
+    scene.sign_as("new-mixed");
+    scene.run(&format!("client revoke {name} --as member-0"));
+    scene.run(&format!("client add {name} {} --as member-0", scene.signer));
+    scene.settle();
+
+    let as_earlier = |member: &String| Liar::asking(member, "/v1/former-keys/", "/v1/unknown/");
+    let earlier = Vec::from_iter(scene.members[..3].iter().map(as_earlier));
+    let mut members = Vec::from_iter(earlier.iter().map(Liar::url));
+    members.extend_from_slice(&scene.members[2..]);
+    scene.connect_within(&members, 60);
+    scene.ok(&call);
+
+    scene.settle();
+    scene.connect_to_all();
+    assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
 }
 
 fn a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket(scene: &mut Scene<'_>) {
