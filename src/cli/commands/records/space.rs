@@ -33,6 +33,7 @@ use crate::cli::shell::lists;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::terminal;
 use crate::cli::shell::values::key_of;
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
@@ -497,7 +498,7 @@ async fn decide(
         return submit(common, prefix, &operation, signing, None).await;
     }
 
-    let operation = bytes_of(&operation)?;
+    let encoded = bytes_of(&operation)?;
 
     // Validate the prefix before opening the ballot. The operation executes only with the last
     // vote, so without this check only the last voter would see the error.
@@ -514,8 +515,31 @@ async fn decide(
         return Err(no_space());
     }
 
-    note_unknown_names(&reader, &operation).await;
-    move_application(&signing.of_member(common)?, operation).await
+    note_unknown_names(&reader, &encoded).await;
+    warn_of_removal(&operation, &found.answer.spaces);
+    move_application(&signing.of_member(common)?, encoded).await
+}
+
+/// Prints a warning if `operation` removes one of `spaces` that is forgettable.
+fn warn_of_removal(operation: &Operation, spaces: &[Space]) {
+    let (Operation::RemoveSpace(prefix) | Operation::ClearSpace(prefix)) = operation else {
+        return;
+    };
+    let is_affected = |space: &Space| space.prefix == *prefix && space.rules.is_forgettable;
+    if !spaces.iter().any(is_affected) {
+        return;
+    }
+
+    // Clients refuse to write a confidential key that has no space.
+    let later_writes = if prefix.starts_with(b"_private/") {
+        ""
+    } else {
+        ", and later writes there will be plain and permanent"
+    };
+    say(format!(
+        "warning: removing the forgettable space '{}' erases every entry in it{later_writes}",
+        terminal::bytes(prefix)
+    ));
 }
 
 fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
@@ -545,6 +569,7 @@ async fn submit(
     let query = Query::Spaces(Range::of(prefix.clone()));
     let before = reader.first(query).await?.answer.spaces;
     note_unknown_names(&reader, &encoded).await;
+    warn_of_removal(operation, &before);
 
     let owner = before
         .first()
