@@ -146,7 +146,7 @@ impl Follower {
     }
 
     /// Like [`Feed::step`]. After [`Follower::reveal`], a put has its value instead of a salted
-    /// digest, or is unreadable.
+    /// digest, or becomes an erasure if that value is forgotten, or else is unreadable.
     #[doc(hidden)]
     pub async fn step(&mut self) -> Result<Option<feed::Change>, Error> {
         let Some(mut change) = self.peek().await? else {
@@ -162,7 +162,11 @@ impl Follower {
                     change.value = Some(value);
                 }
             } else {
-                change.kind = Kind::Unreadable;
+                change.kind = if entry.content == Content::Forgotten {
+                    Kind::Forget
+                } else {
+                    Kind::Unreadable
+                };
                 change.value = None;
                 change.problem = Some(format!("the value is {}", entry.content));
             }
