@@ -9,7 +9,7 @@
 // the write fail instead of publishing its value.
 
 import { isWithheld } from "./access.js";
-import { bytes, join, same } from "./bytes.js";
+import { bytes, join, same, startsWith } from "./bytes.js";
 import { isClosed } from "./closed.js";
 import { isPrivate, KEY_BYTES_MAX, sealedEpoch, shown } from "./disclosure.js";
 import { isSizeClass, withSizeClass } from "./erasable.js";
@@ -52,12 +52,16 @@ import { downloadSalt } from "./salted-retry.js";
 const VERSIONS_MAX = 100;
 /** How many values are uploaded at once. */
 const UPLOADS_MAX = 16;
+/** The most forgettable prefixes that a client remembers. Beyond that, it drops the oldest. */
+const SALTED_PREFIXES_MAX = 1024;
 
 export class Salter {
   #ledger;
   #sealer;
   #opener;
   #puts;
+  /** The prefixes for which a value has been salted, oldest first. @type {Uint8Array[]} */
+  #saltedPrefixes = [];
 
   /**
    * @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener @param {PutQueue} puts
@@ -78,7 +82,9 @@ export class Salter {
 
     // The queue would take a lookalike for a digest, and refuse a value that fits only when salted.
     const fits = plain.length <= this.#ledger.verifier.genesis.transactionBytesMax;
-    if (id === undefined && fits && !isPrivate(bytes(key)) && !digestIn(bytes(value))) {
+    // It would also publish a value whose forgettable space has been removed.
+    const mayBeSecret = isPrivate(bytes(key)) || this.#saltedPrefixOf(bytes(key));
+    if (id === undefined && fits && !mayBeSecret && !digestIn(bytes(value))) {
       try {
         return await this.#puts.put(key, value);
       } catch (error) {
@@ -126,7 +132,11 @@ export class Salter {
       for (const [at, { key, value }] of steps[list].entries()) {
         if (!value || (await this.#opener.isConfidential(key))) continue;
         const [space] = await guard.inspect([{ key, value: bytes("") }]);
-        if (!space) continue;
+        if (!space) {
+          this.#refuseRemovedSpace(key);
+          continue;
+        }
+        this.#rememberSalted(space.prefix);
 
         // The guard and every reader would take such a value for one that has been salted already.
         if (digestIn(value) || (isPrivate(key) && sealedEpoch(value) !== null)) {
@@ -139,6 +149,33 @@ export class Salter {
       }
     }
     return secrets;
+  }
+
+  /** @param {Uint8Array} key */
+  #saltedPrefixOf(key) {
+    return this.#saltedPrefixes.find((prefix) => startsWith(key, prefix));
+  }
+
+  /** @param {Uint8Array} prefix */
+  #rememberSalted(prefix) {
+    if (this.#saltedPrefixes.some((known) => same(known, prefix))) return;
+    this.#saltedPrefixes.push(Uint8Array.from(prefix));
+    if (this.#saltedPrefixes.length > SALTED_PREFIXES_MAX) this.#saltedPrefixes.shift();
+  }
+
+  /**
+   * Throws if `key`, which has no forgettable space, had one when this client wrote there.
+   * @param {Uint8Array} key
+   */
+  #refuseRemovedSpace(key) {
+    const prefix = this.#saltedPrefixOf(key);
+    if (!prefix) return;
+
+    const message =
+      `the forgettable space ${shown(prefix)} has been removed, and a value there would now be ` +
+      "plain and permanent, so nothing was sent";
+    const help = "Create the space again, or write plain values with a new client.";
+    throw new LedgerError("no_space", message, help);
   }
 
   /** @param {Write} write @param {Guard} guard */

@@ -170,6 +170,8 @@ class Client:
         self._puts = PutQueue(self)
         # Until when this client expects each forgettable space that it has asked for.
         self._creations: dict[bytes, float] = {}
+        # The forgettable prefixes for which the entries have salted a value, oldest first.
+        self._salted_prefixes: tuple[bytes, ...] = ()
         self._has_format_4 = False
         self._caches: dict[str | None, Cache] = {}
         # For each signing key, until when its former keys are cached, and those keys.

@@ -24,6 +24,9 @@ from .results import Result
 from .space_search import Found
 from .terms import Step, Transaction
 
+SALTED_PREFIXES_MAX = 1024
+"""The most forgettable prefixes that a client remembers. Beyond that, it drops the oldest."""
+
 
 def write(client: ClientInterface, key: bytes, value: bytes, id: str | None) -> Written:
     steps = (Step(key, value),)
@@ -31,11 +34,15 @@ def write(client: ClientInterface, key: bytes, value: bytes, id: str | None) -> 
         forgettable_spaces(client, steps)
 
     def put() -> Result:
+        # The ordinary put would publish the value if its forgettable space has been removed.
+        if key.startswith(client._salted_prefixes) and forgettable_spaces(client, steps):
+            return client.put_forgettable(key, value, id=id)
+
         # Trying the ordinary put first lets concurrent writes share their requests.
         try:
             return client.put(key, value, id=id)
-        except NeedsSalt:
-            pass
+        except NeedsSalt as error:
+            remember_salted(client, error.prefix)
         return client.put_forgettable(key, value, id=id)
 
     return once(client, put, steps, id)
@@ -106,7 +113,26 @@ def forgettable_spaces(client: ClientInterface, steps: tuple[Step, ...]) -> dict
                 what += "ciphertext, which a forgettable space cannot store, so nothing was sent"
                 raise Refused(422, "invalid", what)
             spaces[step.key] = space
+            remember_salted(client, space.prefix)
+        if step.key not in spaces:
+            refuse_removed_space(client, step.key)
     return spaces
+
+
+def remember_salted(client: ClientInterface, prefix: bytes) -> None:
+    with client._lock:
+        if prefix not in client._salted_prefixes:
+            client._salted_prefixes = (*client._salted_prefixes, prefix)[-SALTED_PREFIXES_MAX:]
+
+
+def refuse_removed_space(client: ClientInterface, key: bytes) -> None:
+    """Raises if `key`, which has no forgettable space, had one when this client wrote there."""
+    for prefix in client._salted_prefixes:
+        if key.startswith(prefix):
+            what = f"the forgettable space {quoted(prefix)} has been removed, and a value there "
+            what += "would now be plain and permanent, so nothing was sent"
+            advice = "create the space again, or write plain values with a new client"
+            raise Refused(422, "no_space", f"{what}: {advice}")
 
 
 def key_to_forget(client: ClientInterface, key: bytes) -> bytes:

@@ -39,6 +39,9 @@ TAG = re.compile(b"[0-9a-f]{64}")
 class NeedsSalt(Error):
     """An operation has a plain value for a forgettable space, so it was not signed."""
 
+    prefix = b""
+    """The prefix of that space."""
+
 
 def quoted(key: bytes) -> str:
     return f"'{printable(key)}'"
@@ -90,7 +93,9 @@ class Guard:
             # An acceptance repeats keys that its proposal has already published.
             for space in self.inspect(transaction.steps, is_published=name == "accept"):
                 advice = "use put_forgettable; nothing was sent"
-                raise NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
+                error = NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
+                error.prefix = space.prefix
+                raise error
             if name in ("propose", "accept"):
                 self._agreement(transaction, fields.get("id"))
         elif name == "get":

@@ -5,6 +5,7 @@ read from and write to the ledger. They depend on this protocol instead of on `C
 imports point in one direction. `Client` documents the methods.
 """
 
+import threading
 from typing import Any, Protocol
 
 from .answers import Agreement, FoundRules
@@ -28,9 +29,11 @@ class ClientInterface(Protocol):
     _allows_near_misses: bool
     _grouping: str | None
     _creations: dict[bytes, float]
+    _salted_prefixes: tuple[bytes, ...]
     _has_format_4: bool
     _caches: dict[str | None, Cache]
     _former_keys: dict[str, tuple[float, dict[tuple[str, int], bool]]]
+    _lock: threading.RLock
 
     def page(self, query: Query, state: int | None = None) -> Page[Any]: ...
     def rules(self, prefix: Text, at: Moment | None = None) -> FoundRules: ...

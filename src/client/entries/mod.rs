@@ -38,6 +38,7 @@ mod read;
 mod reader;
 #[cfg(feature = "confidential")]
 mod resumable;
+pub(crate) mod salted_prefixes;
 mod source;
 mod write;
 mod writer;

@@ -279,7 +279,12 @@ impl Entries {
     /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
     /// the last call of [`Client::expire_spaces`].
     pub async fn check(&self, operation: Bytes) -> Result<Checked, Error> {
-        Ok(Checked::of(&self.writer()?.client, operation).await?)
+        let client = &self.writer()?.client;
+        let checked = Checked::of(client, operation).await?;
+        client
+            .salted_prefixes()
+            .admit(&checked.operation, &checked.spaces)?;
+        Ok(checked)
     }
 
     /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.

@@ -23,7 +23,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::atomic::AtomicU8;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +37,7 @@ use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
 use super::session::Job;
+use crate::entries::salted_prefixes::SaltedPrefixes;
 use crate::error::invalid;
 use crate::private_prefix::is_possible;
 use crate::{Client, ClientError, ForgettableSpace, Members, Shared, lock, printable};
@@ -74,6 +75,7 @@ pub(crate) struct Guard {
     warned: Mutex<BTreeSet<String>>,
     /// A format that the ledger is known to have reached, or 0. A ledger's format never falls.
     known_format: AtomicU8,
+    salted_prefixes: Mutex<SaltedPrefixes>,
 }
 
 #[derive(Default)]
@@ -107,6 +109,11 @@ impl Client {
         let mut client = self.clone();
         client.policy.skips_lookups = true;
         client
+    }
+
+    /// Returns the prefixes that all the entries of this client and its clones remember.
+    pub(crate) fn salted_prefixes(&self) -> MutexGuard<'_, SaltedPrefixes> {
+        lock(&self.shared.guard.salted_prefixes)
     }
 
     /// Makes the next check read the spaces again.

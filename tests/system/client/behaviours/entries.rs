@@ -27,6 +27,7 @@ fn all_clients_behave_alike() {
         one_transaction_spans_every_kind_of_space,
         a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
         a_mistyped_prefix_publishes_no_secret,
+        a_running_writer_publishes_nothing_after_its_space_is_removed,
     ]);
 }
 
@@ -407,6 +408,34 @@ fn a_mistyped_prefix_publishes_no_secret(scene: &mut Scene<'_>) {
         assert_eq!(listing["entries"], json!([]));
         scene.fails(&read("entries.prove", &unknown), "failed");
     });
+}
+
+fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Scene<'_>) {
+    // The command line starts again for each call, so it remembers nothing.
+    if scene.is_command_line() {
+        return;
+    }
+
+    let prefix = scene.key("removed/");
+    let key = format!("{prefix}2");
+    scene.run(&format!(
+        "space create {prefix} --writers everybody --forgettable"
+    ));
+    scene.ok(&write("entries.write", &format!("{prefix}1"), "salted"));
+    scene.run(&format!("space remove {prefix} --entries --vote"));
+
+    let count = scene.settle();
+    for call in ["entries.write", "entries.transact"] {
+        let message = scene.fails(&write(call, &key, SECRET), "failed");
+        assert!(message.contains("has been removed"), "{message}");
+    }
+    assert_eq!(scene.settle(), count, "nothing was sent");
+
+    // The old methods and deletions still pass, and so do the entries of a new client.
+    scene.ok(&write("put", &key, "public"));
+    scene.ok(&read("entries.delete", &key));
+    scene.connect_to_all();
+    scene.ok(&write("entries.write", &key, "public"));
 }
 
 /// Runs `calls` through a proxy, and asserts that the secret is in no path, no response and no
