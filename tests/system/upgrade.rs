@@ -95,6 +95,7 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     fs::write(place.path("new.json"), founder).expect("written");
     let restore = place.run(&words("restore --dir ledger/alice --founder new.json"));
     assert!(err(&restore).contains("client restore"), "{restore:?}");
+    assert!(err(&restore).contains("can execute twice"), "{restore:?}");
 }
 
 #[test]

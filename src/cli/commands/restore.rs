@@ -150,6 +150,14 @@ fn print_next_steps(
     source: StoredLedger<'_>,
     restored: &Restored,
 ) {
+    // The state records the heights at which keys were replaced, but not the times, so it does not
+    // show which names are affected.
+    say(
+        "warning: if `client replace` or `member identity` replaced a key in the old ledger's last \
+         25 hours, a retry with an id that the old key used can execute twice on the successor, so \
+         check whether such a write has executed before you repeat it",
+    );
+
     let height = restored.successor_of.height;
     let lost = match source {
         StoredLedger::Member(_) => format!(

@@ -139,3 +139,23 @@ pub(crate) async fn finish(
         acceptance: acceptance.map_err(repair::Error::from)?,
     })
 }
+
+/// Accepts `new` again after a finished replacement, whose old key is no longer known.
+pub(crate) async fn repeat(
+    ledger: &Ledger,
+    home: &Home,
+    identity: &SecretKey,
+    new: NewKey,
+    report: Reporter<'_, Event>,
+) -> Result<HandedOver, Error> {
+    let key = new.key;
+    let accept = Accept::new(ledger, home, identity, new, None).await?;
+    let acceptance = run(accept, &mut |event| report(event)).await;
+    let acceptance = acceptance.map_err(repair::Error::from)?;
+
+    let is_awaited = !acceptance.waiting.is_empty() || !acceptance.repairs.remains.is_empty();
+    Ok(HandedOver {
+        lacks_reading_key: is_awaited && !has_reading_key(ledger, key).await?,
+        acceptance,
+    })
+}

@@ -42,6 +42,12 @@ impl Machine<'_> {
     /// Runs `client replace`, and returns the command that it asks `partners` to run.
     #[track_caller]
     fn replace(&self, arguments: &str, partners: &[&str]) -> String {
+        self.replace_saying(arguments, partners).0
+    }
+
+    /// Like `replace`, but also returns the standard error.
+    #[track_caller]
+    fn replace_saying(&self, arguments: &str, partners: &[&str]) -> (String, String) {
         let (code, printed, said) = self.run(&format!("client replace {arguments} -o json"));
         assert_eq!(code, 0, "{said}");
 
@@ -49,10 +55,8 @@ impl Machine<'_> {
         assert_eq!(document["accept"]["partners"], json!(partners));
         let command = document["accept"]["command"].as_str().expect("text");
         assert!(said.contains(command), "{said}");
-        command
-            .strip_prefix("consortium ")
-            .expect("a command")
-            .into()
+        let command = command.strip_prefix("consortium ").expect("a command");
+        (command.into(), said)
     }
 }
 
@@ -94,6 +98,7 @@ fn a_replacement_takes_one_command_at_each_company() {
     let put = format!("submit put {ORDERS}early 1 --as alice");
     alice.fails(&put, "client accept READER KEY");
     alice.fails(&accept.replace("bob/shop", "bob"), "nothing was changed");
+    alice.fails(&accept.replace("bob/shop", "bob"), "may be unfinished");
     carol.done(&accept);
     alice.done(&accept);
 
@@ -121,7 +126,14 @@ fn a_key_on_its_own_machine_only_gives_its_consent(
     ));
     laptop.done(&format!("submit put {BIDS}1 before --key first"));
 
-    let accept = carol.replace(&format!("clerk {}", consent("second").trim()), &["alice"]);
+    let arguments = format!("clerk {}", consent("second").trim());
+    let (accept, said) = carol.replace_saying(&arguments, &["alice"]);
+    assert!(!said.contains("the old key owned"), "{said}");
+
+    // An operator who has lost the output gets the partners' command again.
+    let (again, said) = carol.replace_saying(&arguments, &["alice"]);
+    assert!(said.contains("already has this key"), "{said}");
+    assert_eq!(again, accept);
     alice.done(&accept);
 
     assert_eq!(
@@ -136,7 +148,14 @@ fn a_reader_that_the_old_key_has_added_is_not_accepted(bob: &Machine<'_>, alice:
     bob.done(&format!(
         "space change {ORDERS} --add-readers carol/clerk --key shop"
     ));
-    let accept = bob.replace("shop", &["alice", "carol"]);
+    let (accept, said) = bob.replace_saying("shop", &["alice", "carol"]);
+    for text in [
+        "could have added readers or writers",
+        "The readers are now alice, bob/shop, carol/clerk, carol/erp.",
+        "--remove-readers READER --key shop`",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
 
     let why = "it has the new reader carol/clerk";
     alice.fails(&accept, why);

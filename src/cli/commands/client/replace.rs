@@ -1,5 +1,8 @@
 //! `client replace`, which passes a client's name, scopes and confidential spaces to a new key.
 
+use std::path::Path;
+
+use consortium_datadir::shell_quoting;
 use consortium_procedures::clients::Member;
 use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
@@ -92,6 +95,9 @@ fn note(event: Event) {
         Event::Planned { is_resumed: true } => {
             say("note: finishing an earlier replacement. For another key, repeat this command");
         }
+        Event::AlreadyReplaced => {
+            say("note: the client already has this key, so it is not replaced again");
+        }
         Event::NamingOldKey => {
             say("note: naming the old key again, until it has passed on its spaces");
         }
@@ -110,6 +116,19 @@ fn note(event: Event) {
             path.display()
         )),
         Event::Withdrawn { agreement } => note_withdrawal(agreement),
+        Event::PassedOn {
+            prefix,
+            readers,
+            key_file,
+        } => say(terminal::line(&format!(
+            "warning: the old key owned {prefix}, so it could have added readers or writers. The \
+             readers are now {readers}. Before anyone writes again, check the writers too, and \
+             remove each unexpected reader with `consortium space change {prefix} \
+             --remove-readers READER --key {key}`",
+            prefix = advice::word(&prefix),
+            readers = readers.join(", "),
+            key = shell_quoting::word(Path::new(&key_file))
+        ))),
         Event::Spaces(event) => repair::note(&event),
     }
 }

@@ -189,8 +189,9 @@ impl From<Error> for Failure {
             Error::OtherKey { .. } => Self::refused(
                 terminal::line(&error.to_string()),
                 next![
-                    "check the name and the key with their company, outside the ledger. If they \
-                     are right, do not accept the key in ",
+                    "the replacement may be unfinished, so ask the key's company, outside the \
+                     ledger, to finish it, and then repeat this command. If it is finished, and \
+                     the name and the key are right, do not accept the key in ",
                     on_ledger("client list"),
                     ", because someone else may have taken the name",
                 ],

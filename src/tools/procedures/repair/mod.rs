@@ -111,6 +111,7 @@ pub enum Event {
     /// It names all readers, because a thief of the owner's key could have added one.
     Repaired {
         prefix: Bytes,
+        owner: Who,
         readers: Vec<String>,
         lost: Vec<Lost>,
     },
@@ -393,6 +394,7 @@ impl<'a> Repair<'a> {
 
         Event::Repaired {
             prefix: owned.prefix.clone(),
+            owner: owned.owner.clone(),
             readers,
             lost: owned.lost(names),
         }

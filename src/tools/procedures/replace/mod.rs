@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_application::records::Who;
 use consortium_client::Keystore;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
@@ -48,6 +49,8 @@ pub enum Event {
     Planned {
         is_resumed: bool,
     },
+    /// The name already has the key in the consent.
+    AlreadyReplaced,
     NamingOldKey,
     /// The old key was revoked, although it has not passed on its spaces.
     GaveUp,
@@ -60,6 +63,13 @@ pub enum Event {
     },
     Withdrawn {
         agreement: Digest,
+    },
+    /// The new key now owns a space of the old one, with all readers and writers that a thief may
+    /// have added. `key_file` is the new key's name in the keystore.
+    PassedOn {
+        prefix: Bytes,
+        readers: Vec<String>,
+        key_file: String,
     },
     Spaces(repair::Event),
 }
@@ -174,6 +184,10 @@ impl<'a> ReplaceClient<'a> {
     fn plan(&self) -> &Plan {
         let plan = self.plan.as_ref();
         plan.expect("the plan must have been saved before this step")
+    }
+
+    fn who(&self) -> Who {
+        Who::Client(self.member.name.clone(), self.name.into())
     }
 
     fn given_key(&self) -> Option<PublicKey> {
@@ -371,10 +385,45 @@ impl<'a> ReplaceClient<'a> {
             secret: self.local(&plan.new).map(|local| &local.secret),
         };
 
-        let report = &mut |event| report(Event::Spaces(event));
+        let client = self.who();
+        let key_file = match (&plan.file, self.local(&plan.new)) {
+            (Some(file), _) => file.as_str(),
+            (None, Some(local)) => local.file.as_str(),
+            (None, None) => self.name,
+        };
+        let report = &mut |event: repair::Event| match event {
+            repair::Event::Repaired {
+                prefix,
+                owner,
+                readers,
+                ..
+            } if owner == client => report(Event::PassedOn {
+                prefix,
+                readers,
+                key_file: key_file.to_owned(),
+            }),
+            repair::Event::Repaired { .. } | repair::Event::UnreadableKey(_) => {
+                report(Event::Spaces(event));
+            }
+        };
+
         let identity = &self.member.identity;
         let spaces = handover::finish(self.ledger, self.home, identity, plan.old, new, report);
         let spaces = spaces.await?;
+
+        let height = self.ledger.signers().await?.height;
+        Ok(Outcome { height, spaces })
+    }
+
+    async fn repeat_acceptance(&self, report: Reporter<'_, Event>) -> Result<Outcome, Error> {
+        let new = repair::NewKey {
+            who: self.who(),
+            key: self.given_key().expect("this step needs a consent"),
+        };
+
+        let report = &mut |event| report(Event::Spaces(event));
+        let identity = &self.member.identity;
+        let spaces = handover::repeat(self.ledger, self.home, identity, new, report).await?;
 
         let height = self.ledger.signers().await?.height;
         Ok(Outcome { height, spaces })
@@ -410,6 +459,11 @@ impl Procedure for ReplaceClient<'_> {
                 self.state = None;
                 report(Event::Planned { is_resumed: false });
             }
+            Step::RepeatAcceptance => {
+                report(Event::AlreadyReplaced);
+                let outcome = self.repeat_acceptance(report).await?;
+                self.state = Some(State::Finished(Box::new(outcome)));
+            }
             Step::NameOldKey => {
                 report(Event::NamingOldKey);
                 let named = self.name_key(&self.plan().old).await;
@@ -417,7 +471,11 @@ impl Procedure for ReplaceClient<'_> {
             }
             Step::RemoveOldScopes => {
                 let removed = scopes::grant(ledger, &self.member.identity, self.plan().old, None);
-                let removed = removed.await.map(|spread| report(Event::Granted(spread)));
+                let removed = removed.await.map(|mut spread| {
+                    // The grant to the new key reports whether scopes are in use.
+                    spread.is_unused = false;
+                    report(Event::Granted(spread));
+                });
                 self.defer(removed.map_err(Error::from));
             }
             Step::ShareSpaces => {

@@ -61,6 +61,8 @@ pub struct Planned {
 pub enum Step {
     /// Create the new key if there is no consent, and save the plan.
     SavePlan,
+    /// The name already has the consent's key, so find out again what the partners must do.
+    RepeatAcceptance,
     NameOldKey,
     RemoveOldScopes,
     ShareSpaces,
@@ -79,6 +81,9 @@ pub enum Step {
 
 pub(super) fn next_step(state: &State, history: &History) -> Result<Next, Error> {
     let step = match state {
+        State::Unplanned(state) if state.other_name.as_ref() == Some(&state.name) => {
+            Step::RepeatAcceptance
+        }
         State::Unplanned(state) => check(state).map(|()| Step::SavePlan)?,
         State::Planned(state) if state.has_failed => Step::GiveUp,
         State::Planned(state) => {

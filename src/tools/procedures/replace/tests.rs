@@ -41,6 +41,8 @@ fn a_replacement_that_cannot_work_saves_no_plan() {
     let name = || "bob/shop".to_owned();
 
     assert_decides(decision(|_| {}), Ok(Next::Step(SavePlan)));
+    let repeated = decision(|state| state.other_name = Some("bob/shop".into()));
+    assert_decides(repeated, Ok(Next::Step(RepeatAcceptance)));
     for (found, want) in [
         (
             decision(|state| state.is_named = false),
@@ -51,8 +53,10 @@ fn a_replacement_that_cannot_work_saves_no_plan() {
             Error::NoOldKey { name: name() },
         ),
         (
-            decision(|state| state.other_name = Some("bob/shop".into())),
-            Error::AlreadyNamed { name: name() },
+            decision(|state| state.other_name = Some("bob/till".into())),
+            Error::AlreadyNamed {
+                name: "bob/till".into(),
+            },
         ),
         (
             decision(|state| state.stranded = Some("a/".into())),
