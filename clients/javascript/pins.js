@@ -242,11 +242,13 @@ export class Pins {
   /** @param {List} list @param {string | undefined} own */
   async #consistent(list, own) {
     const pin = await this.load(list.prefix);
-    // The pinned list may have a replaced key, which its owner must still be able to remove.
-    if (!pin || pin.list?.digest === digestOf(list)) return pin;
+    if (!pin) return null;
 
+    // The pinned list may have a replaced key, which its owner must still be able to remove.
     const revoked = list.readers.find(({ key }) => Object.hasOwn(pin.replaced ?? {}, key));
-    if (revoked && list.id === pin.id) throw revokedReader(list.prefix, revoked.name);
+    if (revoked && list.id === pin.id && pin.list?.digest !== digestOf(list)) {
+      throw revokedReader(list.prefix, revoked.name);
+    }
 
     const what = difference(pin, list, own);
     if (what) throw changed(list.prefix, what);
@@ -293,8 +295,10 @@ function difference(pin, list, own) {
   const { id, epoch, revision, readers } = list;
   if (id !== pin.id) return "has been replaced by another space";
   if (epoch < pin.epoch) return `is in epoch ${epoch}, but this client has seen ${pin.epoch}`;
-  const replaced = readers.find(
-    ({ name, key }) => key !== own && Object.hasOwn(pin.readers, name) && pin.readers[name] !== key,
+  const successors = pin.replaced ?? {};
+  const others = readers.filter(({ key }) => key !== own && !Object.hasOwn(successors, key));
+  const replaced = others.find(
+    ({ name, key }) => Object.hasOwn(pin.readers, name) && pin.readers[name] !== key,
   );
   if (replaced) return `has another key for its reader ${replaced.name}`;
   const isOld = pin.list && revision <= pin.list.revision && digestOf(list) !== pin.list.digest;

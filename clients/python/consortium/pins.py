@@ -127,7 +127,7 @@ class Pin:
         if now.epoch < self.epoch:
             return f"is in epoch {now.epoch}, but this client has seen {self.epoch}"
         for key, name in now.readers.items():
-            if key != own and self.readers.get(name, key) != key:
+            if key != own and key not in self.replaced and self.readers.get(name, key) != key:
                 return f"has another key for its reader {name}"
         if self.list and now.revision <= self.list.revision and now.digest != self.list.digest:
             return "has other or older readers than this client has seen"
@@ -303,12 +303,12 @@ class Pins:
 
     def _consistent(self, now: ReaderList, own: str) -> Pin | None:
         pin = self.load(now.prefix)
-        # The pinned list may have a replaced key, which its owner must still be able to remove.
-        if not pin or pin.is_of(now):
-            return pin
+        if not pin:
+            return None
 
+        # The pinned list may have a replaced key, which its owner must still be able to remove.
         revoked = now.readers.keys() & pin.replaced.keys()
-        if revoked and now.id.hex() == pin.id:
+        if revoked and now.id.hex() == pin.id and not pin.is_of(now):
             raise revoked_reader(now.prefix, now.readers[min(revoked)])
         if what := pin.difference(now, own):
             raise changed(now.prefix, what)
