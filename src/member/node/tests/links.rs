@@ -8,7 +8,7 @@ use consortium_committee::Risk;
 use consortium_datadir::init::member_dir;
 use futures_util::FutureExt;
 
-use super::cluster::{prepare_as, put};
+use super::cluster::{PATIENCE, admitted, group, prepare_as};
 use super::removal::until;
 use crate::{Node, Options, Promise};
 
@@ -27,6 +27,32 @@ fn is_outside(node: &&Node) -> bool {
 async fn until_sparse(nodes: &[Node]) {
     let is_sparse = || nodes.iter().map(links).sum::<usize>() <= 2 * 55;
     until("links close", || is_sparse().then_some(())).await;
+}
+
+/// Writes one transaction through `node`. A failure shows the state of all `nodes`, because only
+/// that tells a slow ledger from a stalled one, or from a transaction that never reached it.
+async fn write_through(node: &Node, sequence: u64, nodes: &[Node]) {
+    let handle = node.handle();
+    let group = group(&handle.genesis().chain(), sequence, &[1]);
+    let before = handle.overview();
+
+    let submitted = admitted(&handle, group, Promise::Durable);
+    let answer = tokio::time::timeout(PATIENCE, submitted).await;
+
+    let describe = |node: &Node| {
+        let handle = node.handle();
+        let member = handle.me();
+        let overview = handle.overview();
+        format!("{member} has {} links: {overview:?}", links(node))
+    };
+    assert!(
+        answer.is_ok(),
+        "{} did not answer transaction {sequence}, submitted at height {} of view {}:\n{}",
+        handle.me(),
+        before.height,
+        before.view,
+        Vec::from_iter(nodes.iter().map(describe)).join("\n")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -71,13 +97,8 @@ async fn follow_submit_and_join(overlay: &str) {
     let nodes: Vec<Node> = sockets.into_iter().enumerate().map(start).collect();
     let mut sequences = 1..;
     let mut write = async |node: &Node| {
-        put(
-            node,
-            sequences.next().expect("a number"),
-            1,
-            Promise::Durable,
-        )
-        .await;
+        let sequence = sequences.next().expect("a number");
+        write_through(node, sequence, &nodes).await;
     };
     while nodes[1..].iter().filter(is_outside).count() < 2 {
         write(&nodes[0]).await;
