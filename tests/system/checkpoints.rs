@@ -153,24 +153,24 @@ fn pruned(place: &Place) {
         let is_near = |(said, found): (&u64, u64)| said.abs_diff(found) <= found / 8;
         said.iter().zip(found).all(is_near).then_some(())
     });
-    let at = MEMBERS[0];
-    let held = place.json(&["checkpoint", "list", "--dir", at]);
-    let (block, event) = (
-        of_members(&held, "first_block")[0],
-        of_members(&held, "first_sequence")[0],
+    lowest_block_and_event_are_named(place, MEMBERS[0]);
+    place.done(&["get", "load-0-1", "--certified", "--dir", "ledger"]);
+    let status = place.json(&["status", "--dir", "ledger"]);
+    assert!(
+        of_members(&status, "checkpoint_height")
+            .iter()
+            .all(|at| *at > 0)
     );
-    assert!(block > 1 && event > 0, "{held:#}");
-    let why = format!("block 1 was pruned: block {block} is the lowest that is kept");
-    refused(place, &["block", "1", "--dir", at], 1, &why);
-    place.done(&["block", &block.to_string(), "--dir", at]);
-    let why = format!("event 0 was pruned: event {event} is the lowest that is kept");
-    refused(place, &["tail", "--from", "0", "--dir", at], 1, &why);
-    let lowest = event.to_string();
-    let tail = place.done(&["tail", "--from", &lowest, "-o", "json", "--dir", at]);
-    let first: Value = serde_json::from_str(tail.lines().next().expect("a line")).expect("JSON");
-    assert_eq!(first["sequence"], event);
-    place.done(&["tail", "--dir", at]);
-    let status = place.json(&["status", "--dir", at]);
+    assert!(of_members(&status, "first_block").iter().all(|at| *at > 1));
+}
+
+/// The member in `dir` serves its lowest block and event, and names them if it is asked for less.
+fn lowest_block_and_event_are_named(place: &Place, dir: &str) {
+    let lowest = || {
+        let held = place.json(&["checkpoint", "list", "--dir", dir]);
+        ["first_block", "first_sequence"].map(|field| of_members(&held, field)[0])
+    };
+    let status = place.json(&["status", "--dir", dir]);
     let api = status["members"][0]["api"].as_str().expect("an address");
     let proof_status = |sequence: u64| {
         let client = reqwest::Client::builder()
@@ -182,15 +182,37 @@ fn pruned(place: &Place) {
         let response = runtime.block_on(async { request.send().await });
         response.expect("a response").status().as_u16()
     };
-    assert_eq!([0, event].map(proof_status), [410, 200]);
-    place.done(&["get", "load-0-1", "--certified", "--dir", "ledger"]);
-    let status = place.json(&["status", "--dir", "ledger"]);
-    assert!(
-        of_members(&status, "checkpoint_height")
-            .iter()
-            .all(|at| *at > 0)
-    );
-    assert!(of_members(&status, "first_block").iter().all(|at| *at > 1));
+
+    // The member prunes in the background, and responses are comparable only between two prunings.
+    let ([block, event], outputs, statuses) = place.until("the pruning to end", || {
+        let [block, event] = lowest();
+        let commands = [
+            "block 1".to_owned(),
+            "tail --from 0".to_owned(),
+            format!("block {block}"),
+            format!("tail --from {event} -o json"),
+            "tail".to_owned(),
+        ];
+        let outputs = commands.map(|command| {
+            let words = command.split(' ').chain(["--dir", dir]);
+            place.run(&Vec::from_iter(words))
+        });
+        let statuses = [0, event].map(proof_status);
+        (lowest() == [block, event]).then_some(([block, event], outputs, statuses))
+    });
+
+    assert!(block > 1 && event > 0, "block {block}, event {event}");
+    let errors = outputs.each_ref().map(err);
+    assert_eq!(outputs.each_ref().map(code), [1, 1, 0, 0, 0], "{errors:?}");
+    let why = format!("block 1 was pruned: block {block} is the lowest that is kept");
+    assert!(errors[0].contains(&why), "{why}: {errors:?}");
+    let why = format!("event 0 was pruned: event {event} is the lowest that is kept");
+    assert!(errors[1].contains(&why), "{why}: {errors:?}");
+
+    let tail = String::from_utf8_lossy(&outputs[3].stdout);
+    let first: Value = serde_json::from_str(tail.lines().next().expect("a line")).expect("JSON");
+    assert_eq!(first["sequence"], event);
+    assert_eq!(statuses, [410, 200]);
 }
 
 /// Blocks behind the newest snapshot.
