@@ -1,3 +1,5 @@
+//! Tests of the line with which a client consents to its name.
+
 use consortium_membership::register::Act;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of restoring, which interrupt it after every step.
+
 use std::convert::Infallible;
 
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
