@@ -23,6 +23,9 @@ use consortium_replica::{Command, Consortium, Heard};
 const GRACE: Duration = Duration::from_secs(1);
 /// How long a newly connected peer must be silent before we assume that it has no certificate.
 const SILENCE: Duration = Duration::from_secs(1);
+/// How long a peer must have been connected before its claim counts as its current height. It first
+/// sends what it has queued while we were away, which claims the heights of that time.
+const BACKLOG: Duration = Duration::from_millis(150);
 /// On a running ledger, consecutive certificates are fewer than this many blocks apart. If the
 /// newest known height jumps further, we have been out of touch for an unknown time. We then stop
 /// serving reads at once, without the usual grace period.
@@ -270,9 +273,14 @@ impl State {
     fn heard(&self, now: Instant, position: &OwnPosition<'_>) -> (usize, usize) {
         let seats = position.view.seats();
         let me = position.me;
-        let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;
         let is_known = |member: &MemberId| {
-            self.said.contains_key(member) || self.linked.get(member).is_some_and(is_silent)
+            let has_spoken = self.said.contains_key(member);
+            let Some(since) = self.linked.get(member) else {
+                return has_spoken;
+            };
+
+            let patience = if has_spoken { BACKLOG } else { SILENCE };
+            now.duration_since(*since) >= patience
         };
 
         let others: BTreeSet<MemberId> = seats.iter().map(|seat| seat.member).collect();

@@ -128,6 +128,23 @@ fn a_newcomer_does_not_take_its_silence_for_an_empty_ledger() {
 }
 
 #[test]
+fn claims_that_were_queued_before_a_connection_do_not_show_an_empty_ledger() {
+    let mut tested = Member::new(4, true);
+    for peer in 1..4 {
+        tested.command(Command::Connected(member(peer)));
+        tested.status(peer, 0);
+    }
+    let why = tested.behind(0).expect("newer messages may follow");
+    assert!(why.contains("0 of the 2 required"), "{why}");
+
+    tested.certificate(1, 60);
+    tested.pass(200, 0);
+    let why = tested.behind(0).expect("it lacks every block");
+    assert!(why.contains("0 of 60"), "{why}");
+    assert_eq!(tested.behind(60), None);
+}
+
+#[test]
 fn who_follows_may_lack_the_last_second_and_no_more() {
     let mut tested = Member::new(4, true);
     (1..4).for_each(|n| tested.status(n, 100));
@@ -156,6 +173,7 @@ fn certificates_of_a_view_that_the_peers_have_left_do_not_tell_their_heights() {
     let why = tested.behind(40).expect("view 1 may have blocks");
     assert!(why.contains("0 of the 2 required"), "{why}");
     (1..3).for_each(|n| tested.certificate(n, 42));
+    tested.pass(200, 40);
     assert!(tested.behind(40).is_some());
     assert_eq!(tested.behind(42), None);
 }
