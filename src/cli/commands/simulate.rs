@@ -15,7 +15,7 @@ use crate::cli::shared::engines::Role;
 use crate::cli::shared::plugins;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::{self, Meter, Output, pairs};
+use crate::cli::shell::output::{Meter, Output, pairs};
 use crate::mutants::Mutant;
 use crate::sim::{
     self, Faults, Options, Report, Speed, Summary, TwinsReport, VillainKind, Violation,
@@ -231,6 +231,8 @@ fn hunt(
 
 #[cfg(feature = "plants")]
 fn hunt_table(hunt: &sim::Hunt) -> String {
+    use crate::cli::shell::output;
+
     let row = |prey: &sim::Prey| {
         vec![
             prey.plant.to_owned(),

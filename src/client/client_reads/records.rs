@@ -34,7 +34,7 @@ impl Client {
     }
 
     /// Returns the business rules that the space with exactly this prefix has now, or had `at` an
-    /// earlier point, in [`Answer::rules`].
+    /// earlier point, in the `rules` of [`Page::answer`].
     ///
     /// # Errors
     ///
@@ -91,7 +91,7 @@ impl Client {
         self.query(Query::ReadingKeys(keys)).await
     }
 
-    /// Returns the agreement with this id, if there is one, in [`Answer::agreements`].
+    /// Returns the agreement with this id, if there is one, in [`Page::answer`].
     ///
     /// # Errors
     ///
