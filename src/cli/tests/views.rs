@@ -193,23 +193,23 @@ async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let genesis = &served.world.genesis;
     let rules = Rules::of(genesis).expect("a view");
     let apis = Arc::new(crate::client::Doors(vec![served.api()]));
-    let options = Options {
-        limit: Duration::from_millis(500),
-        ..Options::default()
-    };
+    let options = Options::default();
     let secret = crate::crypto::SecretKey::from_seed([5; 32]);
     let client = Client::new(apis, rules.clone(), &genesis.parameters, secret, options);
-    // Nobody orders it: the only member with a seat does not run.
-    let result = client
-        .submit(b"x".as_slice().into(), api::Wait::Durable)
-        .await;
-    assert!(
-        matches!(
-            result,
-            Err(ClientError::TimedOut { .. } | ClientError::Refused { .. })
-        ),
-        "{result:?}"
-    );
+
+    // Nobody orders it, because the only member with a seat does not run.
+    let submitted = client.submit(b"x".as_slice().into(), api::Wait::Durable);
+    let learned = consortium_testing::until_async("the newest view", async || {
+        let newest = rules.proved()?.newest().view.id();
+        (newest == ViewId(served.views())).then_some(())
+    });
+    tokio::select! {
+        result = submitted => {
+            assert!(matches!(result, Err(ClientError::Refused { .. })), "{result:?}");
+        }
+        () = learned => {}
+    }
+
     let proved = rules.proved().expect("with a genesis document");
     assert_eq!(proved.newest().view.id(), ViewId(served.views()));
     assert!(proved.newest().view.opening().height > Height(0));
