@@ -38,7 +38,6 @@ mod read;
 mod reader;
 #[cfg(feature = "confidential")]
 mod resumable;
-pub(crate) mod salted_prefixes;
 mod source;
 mod write;
 mod writer;

@@ -15,6 +15,7 @@
 mod agreements;
 mod checks;
 mod near_miss;
+mod salted_prefixes;
 mod source;
 mod spaces;
 #[cfg(test)]
@@ -33,11 +34,11 @@ use tokio::time::Instant;
 pub use self::checks::new_forgettable_space;
 use self::checks::{Checker, Creations, is_known_to_pass};
 pub use self::near_miss::NEAR_MISS_CODE;
+use self::salted_prefixes::SaltedPrefixes;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
 use super::session::Job;
-use crate::entries::salted_prefixes::SaltedPrefixes;
 use crate::error::invalid;
 use crate::private_prefix::is_possible;
 use crate::{Client, ClientError, ForgettableSpace, Members, Shared, lock, printable};

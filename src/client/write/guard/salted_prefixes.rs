@@ -1,7 +1,7 @@
 //! Stops a running writer from publishing its values after their forgettable space is removed.
 //!
-//! The caller of [`Entries`](super::Entries) never says that a value must be erasable, so the
-//! client concludes this from its own earlier writes.
+//! A program that writes entries never says that a value must be erasable, so the client
+//! concludes this from its own earlier writes.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ pub(crate) struct SaltedPrefixes(VecDeque<Bytes>);
 impl SaltedPrefixes {
     /// Remembers `spaces`, which the guard has found for `operation`. Fails if the operation has a
     /// value that they do not cover under a remembered prefix.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         operation: &[u8],
         spaces: &[ForgettableSpace],
