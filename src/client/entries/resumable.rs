@@ -98,7 +98,9 @@ impl Entries {
             }
         }
 
-        let entry = self.open(stored_key, held, Some(version.client), height);
+        // An inherited version has a height of the predecessor, for which a lookup would wait.
+        let state = self.writer()?.client.shared.known_height();
+        let entry = self.open(stored_key, held, Some(version.client), state);
         Ok(entry.await?.content)
     }
 }

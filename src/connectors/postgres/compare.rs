@@ -145,8 +145,8 @@ impl LedgerReader {
         self.keyring()?;
 
         let value = version.value.clone().unwrap_or_default();
-        let height = Height(version.height);
-        let opened = decrypt(&self.entries, stored_key, &value, version.client, height).await?;
+        // `page` has included the state that has this version.
+        let opened = decrypt(&self.entries, stored_key, &value, version.client, Height(0)).await?;
         let describe = |why| describe_unopened(&why, &version.client, version.signer.as_deref());
         Ok(opened.and_then(with_text_key).map_err(describe))
     }

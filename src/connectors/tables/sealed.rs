@@ -65,7 +65,8 @@ impl Unopened {
 }
 
 /// Returns the plain key and value of what `signer` has written to a confidential space. `height`
-/// is that of the verified write, or 0 if `entries` already include it.
+/// is that of the verified event or page, or 0 if `entries` already include it. Never pass the
+/// height of a version, because a successor's inherited versions have those of its predecessor.
 pub async fn decrypt(
     entries: &Entries,
     stored_key: &Bytes,

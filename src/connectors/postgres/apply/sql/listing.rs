@@ -88,6 +88,8 @@ impl<'a> Listing<'a> {
                 continue;
             }
 
+            // An older state could lack the grants that open this listing.
+            ledger.entries.include(page.height);
             listing.page = Some(page);
             return Ok(listing);
         }

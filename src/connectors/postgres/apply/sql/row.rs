@@ -114,9 +114,6 @@ impl RowMaker<'_> {
             return Ok(row);
         };
 
-        // An older state could lack the value's epoch, also if the value is fetched only later.
-        self.entries.include(Height(stored.height));
-
         let stand_in = without_epoch(&value);
         let is_digest = || StoredForm::of(&row.stored_key, stand_in) == StoredForm::Digest;
         if stored.is_forgotten {
@@ -144,7 +141,7 @@ impl RowMaker<'_> {
     ) -> Result<Content, Halt> {
         let mut content = Content::default();
         if self.space.is_confidential {
-            // This rare step has a large future. `row` has already included the write's height.
+            // This rare step has a large future. The entries already include the event or page.
             let opened = Box::pin(decrypt(self.entries, stored_key, &value, client, Height(0)));
             let (key, decrypted) = match opened.await {
                 Ok(Ok(opened)) => opened,
