@@ -23,8 +23,8 @@ use consortium_replica::{Command, Consortium, Heard};
 const GRACE: Duration = Duration::from_secs(1);
 /// How long a newly connected peer must be silent before we assume that it has no certificate.
 const SILENCE: Duration = Duration::from_secs(1);
-/// How long a peer must have been connected before its claim counts as its current height. It first
-/// sends what it has queued while we were away, which claims the heights of that time.
+/// How long a peer must have been connected before we believe that it has no block. It first sends
+/// what it has queued while we were away, which can be from before the ledger's first block.
 const BACKLOG: Duration = Duration::from_millis(150);
 /// On a running ledger, consecutive certificates are fewer than this many blocks apart. If the
 /// newest known height jumps further, we have been out of touch for an unknown time. We then stop
@@ -274,13 +274,16 @@ impl State {
         let seats = position.view.seats();
         let me = position.me;
         let is_known = |member: &MemberId| {
-            let has_spoken = self.said.contains_key(member);
+            let claim = self.said.get(member);
             let Some(since) = self.linked.get(member) else {
-                return has_spoken;
+                return claim.is_some();
             };
 
-            let patience = if has_spoken { BACKLOG } else { SILENCE };
-            now.duration_since(*since) >= patience
+            match claim {
+                None => now.duration_since(*since) >= SILENCE,
+                Some(Height(0)) => now.duration_since(*since) >= BACKLOG,
+                Some(_) => true,
+            }
         };
 
         let others: BTreeSet<MemberId> = seats.iter().map(|seat| seat.member).collect();

@@ -173,7 +173,6 @@ fn certificates_of_a_view_that_the_peers_have_left_do_not_tell_their_heights() {
     let why = tested.behind(40).expect("view 1 may have blocks");
     assert!(why.contains("0 of the 2 required"), "{why}");
     (1..3).for_each(|n| tested.certificate(n, 42));
-    tested.pass(200, 40);
     assert!(tested.behind(40).is_some());
     assert_eq!(tested.behind(42), None);
 }
