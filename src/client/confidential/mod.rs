@@ -62,17 +62,17 @@ pub use self::{
     error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,
     signatures::fingerprint,
 };
+#[cfg(not(feature = "confidential"))]
+pub(crate) use self::{
+    forms::private_keys,
+    opener::{Fetched, Opener, Pages, Verified},
+};
 #[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
     signatures::first_announcement,
-};
-#[cfg(not(feature = "confidential"))]
-pub(crate) use self::{
-    forms::private_keys,
-    opener::{Fetched, Opener, Pages, Verified},
 };
 
 #[doc(hidden)]
