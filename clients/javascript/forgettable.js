@@ -94,7 +94,9 @@ export async function download(ledger, attempt) {
   try {
     return await members.any(attempt);
   } catch (error) {
-    if (needed === 1 || !isRefusal(error) || !GONE.includes(error.code)) throw error;
+    // A member that lacks the value may be the only one that has not heard of its erasure.
+    const isDisputable = isRefusal(error) && [...GONE, "not_found"].includes(error.code);
+    if (needed === 1 || !isDisputable) throw error;
   }
 
   /** @param {import("./members.js").Ask} ask @returns {Promise<T | LedgerError>} */
@@ -110,7 +112,8 @@ export async function download(ledger, attempt) {
     refusals.push(answer);
   }
 
-  for (const refusal of refusals) {
+  // An erasure is final, so it counts before the answers of members that merely lack the value.
+  for (const refusal of [...refusals.filter(({ code }) => GONE.includes(code)), ...refusals]) {
     if (refusals.filter(({ code }) => code === refusal.code).length >= needed) throw refusal;
   }
   const message = `no member has sent the value, but fewer than ${needed} say that it is gone`;

@@ -174,7 +174,8 @@ test("one member cannot call a value forgotten", async (t) => {
   assert.deepEqual(await contents(), ["unreadable", "unreadable"]);
   await assert.rejects(misled.write(names[1], "Ann", { id: names[1] }), { code: "undelivered" });
 
-  answerDownloads(fronts[1], 410, "forgotten");
+  // The client need not wait for a slow member, so two of any three must confirm the erasure.
+  for (const each of fronts.slice(1, 3)) answerDownloads(each, 410, "forgotten");
   assert.deepEqual(await contents(), ["forgotten", "forgotten"]);
 });
 
