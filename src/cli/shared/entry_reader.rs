@@ -205,7 +205,7 @@ impl EntryReader<'_> {
             return Ok(value);
         }
 
-        // Nobody has asked to decrypt, and before format 3 a plain value can look like ciphertext.
+        // No reader was named, and before format 3 a plain value can look like ciphertext.
         if entry.content == Content::Unreadable(Unreadable::NoReader) {
             return Ok(stored);
         }

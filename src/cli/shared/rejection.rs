@@ -1,4 +1,4 @@
-//! Gives advice for a transaction that was recorded but rejected.
+//! Suggests a next step for a transaction that was recorded but rejected.
 
 use std::path::Path;
 

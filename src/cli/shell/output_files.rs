@@ -160,7 +160,7 @@ fn names_a_stream(path: &Path) -> bool {
     streams.iter().any(|stream| path.starts_with(stream))
 }
 
-/// Where a path leads.
+/// The file that a path refers to.
 #[derive(PartialEq, Eq)]
 struct Location {
     device: u64,

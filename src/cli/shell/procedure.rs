@@ -1,4 +1,4 @@
-//! What the commands share that run a procedure of `consortium_procedures`.
+//! Shared code for the commands that run a procedure of `consortium_procedures`.
 
 use consortium_procedures::RunError;
 use consortium_procedures::setup::SettingsError;

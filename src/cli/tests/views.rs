@@ -197,7 +197,7 @@ async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let secret = crate::crypto::SecretKey::from_seed([5; 32]);
     let client = Client::new(apis, rules.clone(), &genesis.parameters, secret, options);
 
-    // Nobody orders it, because the only member with a seat does not run.
+    // The transaction is never ordered, because the only member with a seat does not run.
     let submitted = client.submit(b"x".as_slice().into(), api::Wait::Durable);
     let learned = consortium_testing::until_async("the newest view", async || {
         let newest = rules.proved()?.newest().view.id();

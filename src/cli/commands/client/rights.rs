@@ -136,7 +136,7 @@ impl RightsArgs {
         Ok(self.scopes()?.or_else(within_limit))
     }
 
-    /// Gives the client `name` of `member` the limit that the options ask for, if any.
+    /// Sets the write limit of the client `name` of `member`, if the options specify one.
     pub(super) async fn apply_limit(
         &self,
         targets: &Targets,

@@ -42,7 +42,7 @@ pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, 
     Ok(scopes::of(targets, name).await?)
 }
 
-/// Gives `may` to the `client` of the member with `identity`, and says which members lack them.
+/// Grants the scopes `may` to a member's `client`, and reports which members lack the grant.
 pub(crate) async fn grant(
     targets: &Targets,
     identity: &SecretKey,

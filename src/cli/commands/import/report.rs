@@ -35,7 +35,7 @@ pub(super) struct Report<'a> {
     targets: &'a Targets,
     /// Set after a signal, or after `own_failure`.
     is_cancelled: &'a Cell<bool>,
-    /// Why the report cannot go on, for example because its output was closed.
+    /// The error that has stopped the report, for example because its output was closed.
     own_failure: Option<Failure>,
     signals: Option<Signals>,
     meter: Option<Meter>,

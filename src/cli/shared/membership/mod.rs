@@ -82,7 +82,7 @@ pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &Othe
     ));
 }
 
-/// What a command that replaces a key must say. The ledger remembers an id under the key that
+/// The warning to print after a key is replaced. The ledger remembers an id under the key that
 /// signed it, so only the client's own lookups protect a retry with the new key.
 pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
     that the old key used is recognised, but it can execute twice if its first attempt is still in \

@@ -62,7 +62,7 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) closed_books: Option<u64>,
     pub(crate) faults: Vec<Found>,
-    /// What a proof file proves, in words.
+    /// A description of the statement that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) statement: Option<String>,
     /// The value that the proof's attachment discloses, and how it is written.
