@@ -53,6 +53,12 @@ pub enum Feature {
     SignedReaders,
     /// New business rules use the second revision of their language.
     ExtendedRules,
+    /// A closing needs the other writers' consent, and can be cancelled until dropping begins.
+    AgreedClosings,
+    /// Rules about erasure see when a closed key was written, instead of when it was closed.
+    LastingWriteTimes,
+    /// An id protects a retry after a change of keys, a restore, or a block with a slow clock.
+    StableIds,
 }
 
 impl Feature {
@@ -81,6 +87,7 @@ impl Feature {
             | Self::ErasableSecrets
             | Self::SignedReaders
             | Self::ExtendedRules => 4,
+            Self::AgreedClosings | Self::LastingWriteTimes | Self::StableIds => 5,
         }
     }
 }

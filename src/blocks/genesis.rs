@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::body::Body;
 use super::checkpoint_rules::CheckpointRules;
+use super::genesis_file::{GenesisFile, split_format};
 use super::header::{Header, Link, ReceiptRoot};
 use super::predecessor::Predecessor;
 use super::proposal::FORMAT_VERSION;
@@ -25,11 +26,12 @@ use super::view_rules::{ViewRules, ViewRulesError};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
 /// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. Version 4
-/// adds closed books and lifetimes that are measured in time. All versions use [`FORMAT_VERSION`]
-/// for headers and frames.
+/// adds closed books and lifetimes that are measured in time. Version 5 adds closings that need the
+/// writers' consent and can be cancelled. All versions use [`FORMAT_VERSION`] for headers and
+/// frames.
 ///
 /// Versions 1 to 4 are frozen, so a change to what a ledger computes must raise this number.
-pub const GENESIS_VERSION: u8 = 4;
+pub const GENESIS_VERSION: u8 = 5;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
 /// the next certified block in a single catch-up response. The limit is low enough that those
@@ -270,9 +272,10 @@ pub struct Founder {
 
 /// The contents of `genesis.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(try_from = "GenesisFile", into = "GenesisFile")]
 pub struct Genesis {
-    /// The format with which the ledger was founded, from 1 to [`GENESIS_VERSION`].
+    /// The format with which the ledger was founded, from 1 to [`GENESIS_VERSION`]. In JSON, a
+    /// format above 4 is written in front of the committee engine, so that older clients accept it.
     pub version: u8,
     /// The ledger's human-readable name. It is part of the chain ID, so the same founders can
     /// create distinct ledgers.
@@ -280,13 +283,11 @@ pub struct Genesis {
     /// The founding time, in microseconds since the Unix epoch.
     pub founded_us: u64,
     /// The parameters that all members share.
-    #[serde(default)]
     pub parameters: Parameters,
     /// The members of view 0, in committee order.
     pub founders: Vec<Founder>,
     /// The old ledger whose state this ledger inherits. It is set only if this ledger replaces one
     /// that permanently lost its quorum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor_of: Option<Predecessor>,
 }
 
@@ -395,11 +396,11 @@ impl Genesis {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
 
         let mut bytes = SignBytes::new(Tag::Genesis, &Digest::ZERO)
-            .u8(self.version)
+            .u8(self.written_version())
             .bytes(self.name.as_bytes())
             .u64(self.founded_us)
             .bytes(parameters.application.as_bytes())
-            .bytes(parameters.committee_engine.as_bytes())
+            .bytes(self.written_committee_engine().as_bytes())
             .bytes(parameters.group_engine.as_bytes())
             .u32(parameters.transaction_bytes_max)
             .u32(parameters.batch_bytes_max)
@@ -514,6 +515,14 @@ impl Genesis {
 
     /// Rejects the parameters that the document's format does not support.
     fn check_format(&self) -> Result<(), GenesisError> {
+        let is_ambiguous =
+            self.version == 4 && split_format(&self.parameters.committee_engine).is_some();
+        if is_ambiguous || !is_name(&self.written_committee_engine()) {
+            return Err(GenesisError::Parameter {
+                field: "committee_engine",
+                why: "the name of an engine, which has at most 64 bytes with the format in front",
+            });
+        }
         if self.version >= 3 {
             return Ok(());
         }

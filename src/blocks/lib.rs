@@ -20,6 +20,7 @@ pub mod evidence;
 mod feature;
 #[doc(hidden)]
 pub mod genesis;
+mod genesis_file;
 mod header;
 #[doc(hidden)]
 pub mod json;
