@@ -12,6 +12,7 @@
 //!   Enforced by `fetched`.
 
 mod anchor;
+pub mod locations;
 mod pack;
 mod values;
 
