@@ -56,6 +56,20 @@ pub(crate) fn resume(place: &Place) -> (Dev, Value) {
     (dev, expected)
 }
 
+/// Repeats the `expected` reads once the members agree, and returns each with its exit code and
+/// output.
+pub(crate) fn read_all(place: &Place, expected: &Value) -> Vec<(String, i32, Vec<u8>)> {
+    place.agree(&["--dir", "ledger"], founders(place).len());
+
+    let mut results = Vec::new();
+    for read in expected["reads"].as_array().expect("a list") {
+        let command = read["command"].as_str().expect("a command");
+        let output = place.run(&words(&format!("{command} --dir ledger")));
+        results.push((command.to_owned(), code(&output), output.stdout));
+    }
+    results
+}
+
 /// Stops the members once they agree, and replays the old and the new blocks of one of them.
 pub(crate) fn stop(place: &Place, dev: Dev) {
     place.agree(&["--dir", "ledger"], founders(place).len());

@@ -93,7 +93,7 @@ pub(crate) struct SimulateArgs {
     /// The number of machines that follow without being members; by default the seed chooses 0 or 1
     #[arg(long, value_name = "N", conflicts_with = "twins")]
     observers: Option<u32>,
-    /// Upgrade the ledger to a made-up format 5 and a new application revision during the run
+    /// Upgrade the ledger to a made-up format and a new application revision during the run
     #[arg(long)]
     upgrade: bool,
     /// Instead of a seed, run every scenario in which two machines act as one of four members

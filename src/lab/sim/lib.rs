@@ -84,8 +84,8 @@ pub struct Options {
     /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
     /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// If true, the ledger uses format 4 and runs the `records` application, which has access
-    /// control and voting. If false, it uses format 1 and runs the `kv` application.
+    /// If true, the ledger uses the newest format and runs the `records` application, which has
+    /// access control and voting. If false, it uses format 1 and runs the `kv` application.
     pub records: bool,
     /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
     /// machines in turn, and an empty list selects the default.

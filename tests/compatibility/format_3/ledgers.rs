@@ -10,7 +10,9 @@ use consortium::application::records::code_name;
 use serde_json::{Value, json};
 
 use crate::fixture::{founders, told, unpack};
-use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, words};
+use crate::recorded::{
+    fails, kind, read_all, replays_identically, resume, row_keys, run, stop, words,
+};
 use crate::support::{Place, code};
 
 const FOUNDED: &str = "format-3.tar.xz";
@@ -67,18 +69,10 @@ fn a_ledger_of_format_3_moves_to_format_4_with_everything_intact() {
     let (dev, expected) = resume(&place);
     // The first new block expires old history in any format, so the comparison starts after it.
     run(&place, "submit --as bob put bob/today 1");
-    let read_all = || -> Vec<_> {
-        place.agree(&["--dir", "ledger"], founders(&place).len());
-        let reads = expected["reads"].as_array().expect("a list").iter();
-        let commands = reads.map(|read| read["command"].as_str().expect("a command"));
-        let outputs = commands.map(|it| (it, place.run(&words(&format!("{it} --dir ledger")))));
-        let texts = outputs.map(|(it, output)| (it, code(&output), output.stdout));
-        texts.collect()
-    };
-    let before = read_all();
+    let before = read_all(&place, &expected);
     let status = place.json(&words("upgrade consent --format 4 --dir ledger"));
     assert_eq!(status["rules"], json!({"format": 4, "revision": 0}));
-    assert_eq!(read_all(), before);
+    assert_eq!(read_all(&place, &expected), before);
     goes_on(&place, &expected);
     stop(&place, dev);
 }

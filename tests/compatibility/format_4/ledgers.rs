@@ -9,7 +9,9 @@ use consortium::application::records::code_name;
 use serde_json::json;
 
 use crate::fixture::{founders, unpack, verify};
-use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, words};
+use crate::recorded::{
+    fails, kind, read_all, replays_identically, resume, row_keys, run, stop, words,
+};
 use crate::support::{Place, code};
 
 const FOUNDED: &str = "format-4.tar.xz";
@@ -94,6 +96,29 @@ fn a_ledger_that_was_upgraded_to_format_4_resumes_with_rules_of_both_revisions()
     let fraction = "a number is not a 64-bit integer";
     fails(&place, "submit --as alice put first/9 1.5", fraction);
     run(&place, "submit --as alice put second/9 1.5");
+    stop(&place, dev);
+}
+
+#[test]
+fn a_ledger_of_format_4_moves_to_format_5_with_everything_intact() {
+    let place = unpack(FOUNDED);
+    let (dev, expected) = resume(&place);
+    // The first new block expires old history in any format, so the comparison starts after it.
+    run(&place, "submit --as bob put bob/today 1");
+    let before = read_all(&place, &expected);
+
+    let status = place.json(&words("upgrade consent --format 5 --dir ledger"));
+    assert_eq!(status["rules"], json!({"format": 5, "revision": 0}));
+    assert_eq!(read_all(&place, &expected), before);
+
+    fails(&place, "submit --as alice put ledgers/2024/9 x", "closed");
+    fails(&place, "submit --key clerk put outside 1", "limited");
+    run(&place, "submit --key clerk put desk/today 1");
+
+    // The member's `archive` job takes over the book that release 0.4.0 has written.
+    place.done(&words("archive books --dir ledger/alice"));
+    let get = "get ledgers/2024/1 --archive books --genesis ledger/genesis.json";
+    assert_eq!(place.done(&words(get)), "paid\n");
     stop(&place, dev);
 }
 

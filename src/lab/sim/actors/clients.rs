@@ -7,7 +7,7 @@
 //! commit.
 //!
 //! A transaction whose expiry happens to mark it as having an id is signed again after it has
-//! expired, if the ledger was founded with format 4. It must still execute at most once.
+//! expired, if the ledger was founded with format 4 or later. It must still execute at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Runs in which the ledger moves to a made-up format 5 and a new revision of its application.
+//! Runs in which the ledger moves to a made-up format and a new revision of its application.
 
 use super::*;
 use crate::actors::upgrades::NEWEST;

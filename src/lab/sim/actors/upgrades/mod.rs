@@ -1,7 +1,7 @@
-//! Upgrades the simulated ledger to a made-up format 5, and then to revision 1 of its application.
+//! Upgrades the simulated ledger to a made-up format, and then to revision 1 of its application.
 //!
 //! Most operators install the new program early in the run and consent at once. Up to f founders
-//! and some other machines are *late*. They keep a program that ends at format 4, so they pause at
+//! and some other machines are *late*. They keep a program without that format, so they pause at
 //! the switch, or cannot start from a later snapshot. They get the new program some time
 //! afterwards, and must continue from the same disk. Members often lose power around a switch.
 

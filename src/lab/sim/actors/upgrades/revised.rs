@@ -13,8 +13,8 @@ use consortium_crypto::Digest;
 /// The maximum length of a result that is changed. Longer ones share their buffers.
 const CHANGED_BYTES_MAX: usize = 16;
 
-/// Appends the rules in effect to the short results of another application, from format 5. Members
-/// that disagree on the rules of a block thus get different headers.
+/// Appends the rules in effect to the short results of another application, in the made-up format.
+/// Members that disagree on the rules of a block thus get different headers.
 pub(crate) struct Revised(pub(crate) Box<dyn Application>);
 
 impl Application for Revised {
