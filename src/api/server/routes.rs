@@ -58,6 +58,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/agreement", SomeKeys, || records("agreement")),
     route("/v1/agreements", SomeKeys, || records("agreements")),
     route("/v1/closings", Read, || records("closings")),
+    route("/v1/closing-requests", Read, || records("closing-requests")),
     route("/v1/erasures", Read, || records("erasures")),
     route("/v1/book", Read, || records("book")),
     route("/v1/forgettable", SomeKeys, || get(forgettable::get)),

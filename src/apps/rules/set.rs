@@ -214,6 +214,12 @@ impl RuleSet {
         &self.rules
     }
 
+    /// Returns whether a rule about erasure mentions `written`, the time of a key's last change.
+    pub fn erasure_reads_written(&self) -> bool {
+        let mut rules = self.rules.iter();
+        rules.any(|rule| rule.root.mentions(&[Input::Written]))
+    }
+
     /// Returns whether this set has every rule of `earlier`, unchanged. If it does not, replacing
     /// `earlier` with it counts as weakening the rules, whatever the expressions mean.
     pub fn includes(&self, earlier: &Self) -> bool {

@@ -49,6 +49,7 @@ pub use self::encoding::agreement::{
 pub use self::encoding::closing::{
     CLOSING_WAIT_SECONDS, Closing, Confirmation, Consent, Erasure, LOCATION_BYTES_MAX, Phase,
 };
+pub use self::encoding::closing_request::ClosingRequest;
 pub use self::encoding::code::{Code, code_name};
 #[doc(hidden)]
 pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};

@@ -58,6 +58,9 @@ impl Step<'_, '_> {
                 content,
                 location,
             } => self.confirm_closing(&prefix, content, location)?,
+            Operation::AgreeToClosing(_) | Operation::CancelClosing(_) => {
+                return Err(bare_outcome(kv::Code::Malformed));
+            }
             Operation::RemoveAccount(account) => self.remove_account(&account)?,
             Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
             Operation::SetRules {

@@ -26,7 +26,7 @@ pub const CLOSING_WAIT_SECONDS: u64 = 14 * 86_400;
 pub(crate) const CONFIRMATIONS_MAX: usize = 384;
 /// The charge in `key_bytes` for the record and for each pinned range, in addition to twice the
 /// length of the prefix. It covers the nodes and bounds that stay in memory.
-const RANGE_BYTES: u64 = 1024;
+pub(super) const RANGE_BYTES: u64 = 1024;
 
 const CURSOR: Bound = Bound {
     field: "cursor",
@@ -292,7 +292,7 @@ impl Closing {
     }
 }
 
-fn read_list<T>(
+pub(super) fn read_list<T>(
     cursor: &mut Cursor<'_>,
     read: impl Fn(&mut Cursor<'_>) -> Result<T, FormError>,
 ) -> Result<Vec<T>, FormError> {

@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::agreement::{Agreement, Proposal};
 use super::closing::{Closing, Erasure};
+use super::closing_request::ClosingRequest;
 use super::code::code_name;
 use super::json_terms::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
 use super::json_transaction::TransactForm;
@@ -28,7 +29,7 @@ use crate::kv::json::{Encoding, check_error};
 use crate::{CheckError, Outcome};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 17] = [
     "transact",
     "create_space",
     "change_space",
@@ -37,6 +38,8 @@ const NAMES: [&str; 15] = [
     "clear_space",
     "close",
     "confirm_closing",
+    "agree_to_closing",
+    "cancel_closing",
     "remove_account",
     "set_rules",
     "announce_reading_key",
@@ -107,6 +110,16 @@ enum Form {
         content: Digest,
         #[serde(skip_serializing_if = "Option::is_none")]
         location: Option<String>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    AgreeToClosing {
+        prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    CancelClosing {
+        prefix: String,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -185,6 +198,14 @@ pub(crate) fn operation(operation: &Operation) -> Value {
                 location,
                 encoding,
             }
+        }
+        Operation::AgreeToClosing(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::AgreeToClosing { prefix, encoding }
+        }
+        Operation::CancelClosing(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::CancelClosing { prefix, encoding }
         }
         Operation::RemoveAccount(account) => Form::RemoveAccount { account },
         Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
@@ -359,6 +380,12 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             content,
             location,
         },
+        Form::AgreeToClosing { prefix, encoding } => {
+            Operation::AgreeToClosing(bytes(encoding, prefix)?)
+        }
+        Form::CancelClosing { prefix, encoding } => {
+            Operation::CancelClosing(bytes(encoding, prefix)?)
+        }
         Form::RemoveAccount { account } => Operation::RemoveAccount(account),
         Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
         Form::SetRules {
@@ -435,6 +462,10 @@ impl Answer {
             Query::Closings(_) => {
                 let closings = self.closings.iter().map(Closing::to_json);
                 ("closings", closings.collect())
+            }
+            Query::ClosingRequests(_) => {
+                let requests = self.closing_requests.iter().map(ClosingRequest::to_json);
+                ("closing_requests", requests.collect())
             }
             Query::Erasures(_) => {
                 let erasures = self.erasures.iter().map(Erasure::to_json);

@@ -31,6 +31,8 @@ impl Operation {
             | Self::RemoveSpace(prefix)
             | Self::ClearSpace(prefix)
             | Self::Close(prefix)
+            | Self::AgreeToClosing(prefix)
+            | Self::CancelClosing(prefix)
             | Self::ConfirmClosing { prefix, .. }
             | Self::ChangeReaders(prefix, _) => of_management(prefix, None),
             // Rules can reject an erasure, and so reveal as much as when they reject a write.

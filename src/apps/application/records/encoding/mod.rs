@@ -3,6 +3,7 @@
 
 pub(super) mod agreement;
 pub(super) mod closing;
+pub(super) mod closing_request;
 pub(super) mod code;
 pub(super) mod erasable;
 pub(super) mod forgettable;

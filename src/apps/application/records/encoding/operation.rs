@@ -35,6 +35,8 @@ const ACCEPT: u8 = 0x1d;
 const REJECT: u8 = 0x1e;
 const CLOSE: u8 = 0x30;
 const CONFIRM_CLOSING: u8 = 0x31;
+const AGREE_TO_CLOSING: u8 = 0x32;
+const CANCEL_CLOSING: u8 = 0x33;
 const ANNOUNCE_SIGNED_KEY: u8 = 0x36;
 const CREATE_SIGNED_SPACE: u8 = 0x37;
 const CHANGE_SIGNED_READERS: u8 = 0x38;
@@ -104,6 +106,9 @@ pub enum Operation {
     Reject(Digest),
     /// Freezes a space, or a prefix inside one, for ever. Its entries leave the members' state once
     /// the members have confirmed their copies. It requires the owner and format 4.
+    ///
+    /// From format 5, if other members have written under the prefix, it only stores a
+    /// [request](super::closing_request::ClosingRequest), and its result is `waiting for a,b`.
     Close(Bytes),
     /// Agrees to a closing, in place of the member's earlier confirmation. The signer must be a
     /// voting member's identity key. It requires format 4.
@@ -115,6 +120,15 @@ pub enum Operation {
         /// Where the member has verified a copy of its own, if it has one.
         location: Option<String>,
     },
+    /// Agrees to the request to close this prefix. The agreement of the last awaited writer freezes
+    /// the prefix, and until then the result is `waiting for a,b`. If the prefix is frozen already,
+    /// it counts as a confirmation without a location, unless the member has confirmed. The signer
+    /// must be a voting member's identity key. It requires format 5.
+    AgreeToClosing(Bytes),
+    /// Ends the request to close this prefix, or its closing if dropping has not begun. The entries
+    /// stay. It requires format 5, and an owner or a vote. A writer can also end a request that
+    /// waits for it, and only a vote can end a closing that a vote began.
+    CancelClosing(Bytes),
 }
 
 /// The changes to make to a space. The default changes nothing.
@@ -169,10 +183,12 @@ impl Operation {
     }
 
     /// Returns the format that introduced the tag of `bytes`, or `None` if the application has
-    /// known that tag from the start. Format 4 has reserved more tags than it uses.
+    /// known that tag from the start. Format 4 has reserved more tags than it uses, and later
+    /// formats take theirs from those, so that its members and clients treat them as unknown.
     fn first_format(bytes: &[u8]) -> Option<u8> {
         match bytes.first() {
             Some(CLAIM_SPACE..=REJECT) => Some(3),
+            Some(AGREE_TO_CLOSING..=CANCEL_CLOSING) => Some(5),
             Some(0x30..=0x3f) => Some(4),
             _ => None,
         }
@@ -223,6 +239,8 @@ impl Operation {
             | Self::ClaimSpace(key, _)
             | Self::ClearSpace(key)
             | Self::Close(key)
+            | Self::AgreeToClosing(key)
+            | Self::CancelClosing(key)
             | Self::ConfirmClosing { prefix: key, .. }
             | Self::SetRules { prefix: key, .. }
             | Self::ChangeReaders(key, _) => vec![key.clone()],
@@ -281,6 +299,14 @@ impl Operation {
                 PREFIX.write(prefix, &mut out)?;
                 out.extend_from_slice(content.as_bytes());
                 write_location(location.as_deref(), &mut out)?;
+            }
+            Self::AgreeToClosing(prefix) => {
+                out.push(AGREE_TO_CLOSING);
+                PREFIX.write(prefix, &mut out)?;
+            }
+            Self::CancelClosing(prefix) => {
+                out.push(CANCEL_CLOSING);
+                PREFIX.write(prefix, &mut out)?;
             }
             Self::RemoveAccount(account) => {
                 out.push(REMOVE_ACCOUNT);
@@ -370,6 +396,8 @@ impl Operation {
                 content: Digest(cursor.array()?),
                 location: read_location(cursor)?,
             },
+            AGREE_TO_CLOSING => Self::AgreeToClosing(copy(cursor, PREFIX)?),
+            CANCEL_CLOSING => Self::CancelClosing(copy(cursor, PREFIX)?),
             REMOVE_ACCOUNT => match str::from_utf8(ACCOUNT.read(cursor)?) {
                 Ok(name) if name.is_empty() || consortium_blocks::is_name(name) => {
                     Self::RemoveAccount(name.to_owned())

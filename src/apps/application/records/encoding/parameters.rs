@@ -30,6 +30,9 @@ impl Query {
             Self::List(range, at) => ("list", range_parameters(range), [moment("at", at), None]),
             Self::Spaces(range) => ("spaces", range_parameters(range), [None, None]),
             Self::Closings(range) => ("closings", range_parameters(range), [None, None]),
+            Self::ClosingRequests(range) => {
+                ("closing-requests", range_parameters(range), [None, None])
+            }
             Self::Erasures(range) => ("erasures", range_parameters(range), [None, None]),
             Self::Diff(range, since, until) => {
                 let moments = [moment("since", &Some(*since)), moment("until", until)];
@@ -112,6 +115,7 @@ impl Query {
             "list" => Self::List(given.range()?, given.parsed("at")?),
             "spaces" => Self::Spaces(given.range()?),
             "closings" => Self::Closings(given.range()?),
+            "closing-requests" => Self::ClosingRequests(given.range()?),
             "erasures" => Self::Erasures(given.range()?),
             "diff" => Self::Diff(
                 given.range()?,

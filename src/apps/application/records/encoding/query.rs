@@ -11,6 +11,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::agreement::Agreement;
 use super::closing::{Closing, Erasure};
+use super::closing_request::ClosingRequest;
 use super::form::{FormError, copy, read_key, read_some, require};
 use super::reader_operations::READERS_MAX;
 use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant, StoredSignature};
@@ -39,6 +40,7 @@ const AGREEMENTS: u8 = 0x29;
 const PROVENANCE: u8 = 0x2a;
 const CLOSINGS: u8 = 0x2b;
 const ERASURES: u8 = 0x2c;
+const CLOSING_REQUESTS: u8 = 0x2d;
 const SIGNATURES: u8 = 0x2f;
 
 const PREFIX: Bound = Bound {
@@ -161,6 +163,8 @@ pub enum Query {
     Spaces(Range),
     /// The closings that overlap the prefix.
     Closings(Range),
+    /// The requests for closings that overlap the prefix. There are none below format 5.
+    ClosingRequests(Range),
     /// The frozen keys under the prefix whose values have been erased since they were frozen.
     Erasures(Range),
     /// The business rules that the space with exactly this prefix had at a point in history.
@@ -214,6 +218,7 @@ impl Query {
             Self::History { .. }
             | Self::Spaces(_)
             | Self::Closings(_)
+            | Self::ClosingRequests(_)
             | Self::Erasures(_)
             | Self::Confidential { .. }
             | Self::ReadingKeys(_)
@@ -246,7 +251,9 @@ impl Query {
             Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
                 range.limit = most
             }
-            Self::Closings(range) | Self::Erasures(range) => range.limit = most,
+            Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range) => {
+                range.limit = most
+            }
             Self::History { limit, .. }
             | Self::Confidential { limit, .. }
             | Self::Agreements { limit, .. } => *limit = most,
@@ -272,7 +279,10 @@ impl Query {
             ) => {
                 range.from = key;
             }
-            (Self::Closings(range) | Self::Erasures(range), Next::Key(key)) => range.from = key,
+            (
+                Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range),
+                Next::Key(key),
+            ) => range.from = key,
             (Self::Confidential { from, .. }, Next::Version(epoch)) => {
                 *from = epoch.try_into().ok()?;
             }
@@ -324,6 +334,10 @@ impl Query {
             }
             Self::Closings(range) => {
                 out.push(CLOSINGS);
+                range.write(&mut out)?;
+            }
+            Self::ClosingRequests(range) => {
+                out.push(CLOSING_REQUESTS);
                 range.write(&mut out)?;
             }
             Self::Erasures(range) => {
@@ -403,6 +417,7 @@ impl Query {
             ),
             SPACES => Self::Spaces(Range::read(cursor)?),
             CLOSINGS => Self::Closings(Range::read(cursor)?),
+            CLOSING_REQUESTS => Self::ClosingRequests(Range::read(cursor)?),
             ERASURES => Self::Erasures(Range::read(cursor)?),
             RULES => Self::Rules(copy(cursor, space::PREFIX)?, read_moment(cursor)?),
             CONFIDENTIAL => Self::Confidential {
@@ -489,6 +504,8 @@ pub struct Answer {
     pub spaces: Vec<Space>,
     /// The results of a query for closings.
     pub closings: Vec<Closing>,
+    /// The results of a query for closing requests.
+    pub closing_requests: Vec<ClosingRequest>,
     /// The results of a query for erasures.
     pub erasures: Vec<Erasure>,
     /// The rule set that a rules or provenance query has found.

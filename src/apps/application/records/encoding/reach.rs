@@ -27,6 +27,8 @@ impl Operation {
             | Self::Forget(prefix) => Reach::Keys(vec![prefix]),
             Self::AnnounceReadingKey(_) | Self::AnnounceSignedKey(..) => Reach::Nothing,
             Self::RemoveAccount(_) | Self::ConfirmClosing { .. } => Reach::Unknown,
+            // The answer cannot depend on the format, and below format 5 these are unknown bytes.
+            Self::AgreeToClosing(_) | Self::CancelClosing(_) => Reach::Unknown,
         }
     }
 }

@@ -24,6 +24,8 @@ pub(crate) const PAYER: u8 = b'c';
 pub(crate) const ERASED: u8 = b'f';
 /// The first byte of the row for a closing. Its prefix follows.
 pub(crate) const CLOSING: u8 = b'z';
+/// The first byte of the row for a closing that waits for the other writers. Its prefix follows.
+pub(crate) const CLOSING_REQUEST: u8 = b'b';
 /// The first byte of the paid row that erases the values of a frozen key. The key follows.
 pub(crate) const ERASURE: u8 = b'q';
 /// The first byte of the row for a removal in progress. See `removals`.

@@ -11,12 +11,13 @@ use super::answer_terms as terms;
 use super::scan::{each_row, head, read_head};
 use crate::read::cursor_over;
 use crate::records::encoding::closing::{Closing, Erasure};
+use crate::records::encoding::closing_request::ClosingRequest;
 use crate::records::encoding::forgettable::MARK;
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::Stamp;
 use crate::records::encoding::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
 use crate::records::encoding::rows::{
-    self, CLOSING, ENTRY, ERASURE, Head, SPACE, SUCCEEDED, Version,
+    self, CLOSING, CLOSING_REQUEST, ENTRY, ERASURE, Head, SPACE, SUCCEEDED, Version,
 };
 use crate::records::encoding::space::Space;
 use crate::tree::{Missing, Walk};
@@ -64,6 +65,10 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         }
         Query::Closings(range) => {
             overlapping(walk, CLOSING, range, Closing::read, &mut page.closings)?
+        }
+        Query::ClosingRequests(range) => {
+            let found = &mut page.closing_requests;
+            overlapping(walk, CLOSING_REQUEST, range, ClosingRequest::read, found)?
         }
         Query::Erasures(range) => each_row(walk, ERASURE, range, |key, body| {
             page.erasures
@@ -125,7 +130,7 @@ fn may_differ(before: Option<&Entry>, after: Option<&Entry>) -> bool {
     before != after || before.is_some_and(|entry| entry.version.is_none())
 }
 
-/// Lists the spaces or the closings that overlap the prefix of `range`.
+/// Lists the spaces, the closings or the closing requests that overlap the prefix of `range`.
 fn overlapping<T>(
     walk: &Walk,
     kind: u8,

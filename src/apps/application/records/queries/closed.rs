@@ -22,12 +22,14 @@ use super::answer::answer;
 use super::proof::{self, PAGES_BYTES, PART, refused};
 use crate::read::{cursor_over, unknown};
 use crate::records::encoding::closing::{Closing, Phase, closed_range};
+use crate::records::encoding::closing_request::ClosingRequest;
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::query::{Answer, Entry, Query};
 use crate::records::encoding::reader_rows::ConfidentialSpace;
 use crate::records::encoding::rows::{
-    self, CLOSING, CONFIDENTIAL, EARLIER, ENTRY, GRANT, Head, SPACE, SUCCEEDED, Version,
+    self, CLOSING, CLOSING_REQUEST, CONFIDENTIAL, EARLIER, ENTRY, GRANT, Head, SPACE, SUCCEEDED,
+    Version,
 };
 use crate::records::state::closings::Closings;
 use crate::records::state::draft::State;
@@ -201,6 +203,28 @@ impl Source {
         let all = self.index().into_iter();
         let all = all.flat_map(|index| index.unfinished().values());
         all.map(|closing| Closing::clone(closing)).collect()
+    }
+
+    /// Returns all closings in the order of their prefixes, if this is a member's state.
+    pub fn closings(&self) -> Vec<Closing> {
+        self.all_rows(CLOSING, Closing::read)
+    }
+
+    /// Returns the requests for closings that had not expired at the time of this state, in the
+    /// order of their prefixes, if this is a member's state.
+    pub fn requests(&self) -> Vec<ClosingRequest> {
+        self.all_rows(CLOSING_REQUEST, ClosingRequest::read)
+    }
+
+    fn all_rows<T>(&self, kind: u8, read: fn(&[u8], &[u8]) -> Result<T, FormError>) -> Vec<T> {
+        let mut all = Vec::new();
+        if let Origin::Member { state, .. } = &self.0 {
+            state.tree.scan(&[kind], |row, body| {
+                all.extend(read(&row[1..], &body).ok());
+                true
+            });
+        }
+        all
     }
 
     /// Returns the proof for `query`. A result that has reached a missing page ends there.
