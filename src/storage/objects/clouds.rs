@@ -16,6 +16,7 @@ use object_store::{ClientConfigKey, Error, ObjectStore, RetryConfig};
 
 use super::credentials::ExplainedProvider;
 use super::environment::Environment;
+use super::location;
 use super::profile::Profile;
 use super::refusal::StoreRefusal;
 use super::signing::Signing;
@@ -36,12 +37,14 @@ const GOOGLE_SOURCES: &str = "a file named by GOOGLE_SERVICE_ACCOUNT or \
     GOOGLE_APPLICATION_CREDENTIALS; the credentials from 'gcloud auth application-default login'; \
     the service account of this machine";
 
+/// A client for a store, and the description of the place that it was configured to reach.
+pub(super) struct Cloud {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) location: String,
+}
+
 /// Creates a client for the store at `address`.
-pub(super) fn open(
-    scheme: &str,
-    address: &str,
-    environment: &Environment,
-) -> Result<Arc<dyn ObjectStore>, Error> {
+pub(super) fn open(scheme: &str, address: &str, environment: &Environment) -> Result<Cloud, Error> {
     match scheme {
         "gs" => google(address, environment),
         "s3" | "s3a" => s3(address, environment),
@@ -64,7 +67,7 @@ fn config_error(refusal: StoreRefusal) -> Error {
     }
 }
 
-fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
+fn s3(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let permission = "AWS_ALLOW_HTTP";
     let profile = Profile::read(environment);
     let ignores_endpoints = profile.ignores_endpoints(environment);
@@ -105,7 +108,10 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
     };
     let builder = builder.with_credentials(credentials);
     let transport = Transport::new(permission, peer);
-    Ok(Arc::new(builder.with_http_connector(transport).build()?))
+    Ok(Cloud {
+        location: location::of_s3(address, &builder),
+        store: Arc::new(builder.with_http_connector(transport).build()?),
+    })
 }
 
 /// Adds the credentials from the AWS profile, unless the environment provides some.
@@ -169,7 +175,7 @@ fn places(profile: &Profile) -> String {
     )
 }
 
-fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
+fn azure(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let permission = "AZURE_ALLOW_HTTP";
     let mut builder = MicrosoftAzureBuilder::new()
         .with_url(address)
@@ -213,7 +219,10 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
 
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);
-    Ok(Arc::new(builder.with_http_connector(transport).build()?))
+    Ok(Cloud {
+        location: location::of_azure(address, &builder, environment),
+        store: Arc::new(builder.with_http_connector(transport).build()?),
+    })
 }
 
 /// Parses an Azure connection string into settings.
@@ -246,7 +255,7 @@ fn parse_connection_string(connection: &str) -> Vec<(Azure, String)> {
         .collect()
 }
 
-fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
+fn google(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let permission = "GOOGLE_ALLOW_HTTP";
 
     // Override the default of `object_store`, which allows plain HTTP for this store and so could
@@ -272,5 +281,8 @@ fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStor
 
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);
-    Ok(Arc::new(builder.with_http_connector(transport).build()?))
+    Ok(Cloud {
+        location: location::of_google(address, &builder),
+        store: Arc::new(builder.with_http_connector(transport).build()?),
+    })
 }

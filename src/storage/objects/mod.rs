@@ -21,6 +21,8 @@ mod address;
 mod clouds;
 mod credentials;
 mod environment;
+mod location;
+mod parallel;
 mod profile;
 mod proxy;
 mod refusal;
@@ -33,6 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::parallel::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
 pub use self::proxy::Connector as ProxyConnector;
 use bytes::Bytes;
 pub use consortium_util::without_secrets;
@@ -79,6 +82,7 @@ pub struct Objects {
     prefix: Key,
     /// The local directory, if the store is one. Lock files in it emulate conditional writes.
     folder: Option<PathBuf>,
+    location: String,
     runtime: Runtime,
     /// Called before each operation, so that a test can simulate a concurrent writer.
     #[cfg(any(test, feature = "testing"))]
@@ -182,8 +186,8 @@ impl Objects {
             Location::Cloud(scheme, prefix) => (scheme, prefix),
         };
 
-        let store = clouds::open(&scheme, address, environment);
-        let store = store.map_err(|error| {
+        let cloud = clouds::open(&scheme, address, environment);
+        let cloud = cloud.map_err(|error| {
             let next = "check the address, and the settings in docs/operate/archive.md";
             let refusal = StoreRefusal::of(&error);
             let refusal =
@@ -196,7 +200,30 @@ impl Objects {
             }
         })?;
 
-        Self::of(store, prefix)
+        Ok(Self {
+            location: cloud.location,
+            ..Self::of(cloud.store, prefix)?
+        })
+    }
+
+    /// Returns the local directory that `address` names, or `None` for a cloud store or an invalid
+    /// address. Nothing is opened.
+    #[doc(hidden)]
+    pub fn directory_of(address: &str) -> Option<PathBuf> {
+        match parse_address(address).ok()? {
+            Location::Folder(path) => Some(path),
+            Location::Cloud(..) => None,
+        }
+    }
+
+    /// Describes where the objects really are, without any secret. The text is meant for people and
+    /// for comparisons, and cannot be opened.
+    ///
+    /// A directory is `HOST:/CANONICAL/PATH`. A cloud store is `s3://BUCKET/PREFIX`,
+    /// `gs://BUCKET/PREFIX` or `az://CONTAINER@ACCOUNT/PREFIX`. A custom server adds ` at URL`, and
+    /// a server on this machine also adds ` on HOST`.
+    pub fn location(&self) -> String {
+        self.location.clone()
     }
 
     fn folder(path: &Path, access: Access) -> Result<Self, ObjectsError> {
@@ -219,6 +246,7 @@ impl Objects {
         let opened = Self::of(Arc::new(store.with_fsync(true)), Key::default())?;
         Ok(Self {
             folder: Some(path.into()),
+            location: location::of_directory(&path.canonicalize().map_err(failed)?),
             ..opened
         })
     }
@@ -238,6 +266,7 @@ impl Objects {
             store,
             prefix,
             folder: None,
+            location: "memory".into(),
             runtime,
             #[cfg(any(test, feature = "testing"))]
             before: None,
@@ -256,6 +285,13 @@ impl Objects {
     #[cfg(any(test, feature = "testing"))]
     pub fn tell_before(&mut self, hook: impl Fn(&'static str, &str) + Send + Sync + 'static) {
         self.before = Some(Box::new(hook));
+    }
+
+    /// Returns the number of operations, in any store, for which this thread has waited one after
+    /// another. Operations that run in parallel count once.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn round_trips() -> u64 {
+        parallel::ROUND_TRIPS.get()
     }
 
     /// Lists the objects under `folder` recursively, sorted by name.
@@ -575,6 +611,8 @@ impl Objects {
         if let Some(before) = &self.before {
             before(act, name);
         }
+        #[cfg(any(test, feature = "testing"))]
+        parallel::ROUND_TRIPS.set(Self::round_trips() + 1);
 
         let failed = |what: String| ObjectsError::Failed {
             act,
