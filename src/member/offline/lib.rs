@@ -20,6 +20,7 @@ pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 #[doc(hidden)]
 pub use self::archive::{Contents, MissingBlocks};
 pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
+pub use self::entries::{Rebuilt, rebuild_book};
 #[doc(hidden)]
 pub use self::verify::{
     ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_gaps,

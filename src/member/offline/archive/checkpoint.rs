@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::thread;
 
 use bytes::Bytes;
 use consortium_blocks::Step;
@@ -15,14 +14,12 @@ use consortium_checkpoint::Leaf;
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_host::snapshots::StoredSnapshot;
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, PARALLEL_REQUESTS, in_parallel};
 
 use super::extent::sealed;
 use super::manifest::{self, MANIFEST_BYTES_MAX};
 use super::names::{manifest_name, segment_name, step_name};
 
-/// Segments are small, so the latency of a cloud store would dominate if they were sent one by one.
-const PARALLEL_REQUESTS: usize = 16;
 /// The size of the segments that are fetched together.
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
@@ -35,27 +32,6 @@ pub(crate) enum ReadError {
     /// An object is missing or damaged.
     #[error("{object}: {what}")]
     Invalid { object: String, what: String },
-}
-
-/// Applies `request` to all items on several threads, and returns the results in order.
-pub(super) fn in_parallel<I: Sync, T: Send, E: Send>(
-    items: &[I],
-    request: impl Fn(&I) -> Result<T, E> + Sync,
-) -> Result<Vec<T>, E> {
-    let request = &request;
-    thread::scope(|scope| {
-        let threads: Vec<_> = items
-            .chunks(items.len().div_ceil(PARALLEL_REQUESTS).max(1))
-            .map(|share| scope.spawn(move || share.iter().map(request).collect()))
-            .collect();
-
-        let mut results = Vec::new();
-        for thread in threads {
-            let share: Result<Vec<T>, E> = thread.join().expect("a request must not panic");
-            results.extend(share?);
-        }
-        Ok(results)
-    })
 }
 
 fn read<T>(

@@ -38,7 +38,7 @@ pub(super) use self::cut::Cut;
 pub(super) use self::extent::{Extent, ExtentError, extent_bytes_max};
 pub(super) use self::names::{Kind, Listing, manifest_name, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
-pub(super) use self::tails::{pieces_after, read_tails};
+pub(super) use self::tails::{pieces_after, read_pieces_ahead, read_tails};
 pub use self::writer::{Archiver, Contents, MissingBlocks, Round, Tail};
 
 /// The reason why archiving failed. The objects that were already written remain valid.

@@ -11,17 +11,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{Name, Place};
-use consortium_storage::{Listed, Objects, ObjectsError};
+use consortium_storage::{Listed, Objects, ObjectsError, ReadAhead};
 
 use super::extent::EXTENT_BLOCKS_MAX;
 use super::forgettable;
 
 const CHECKPOINTS: &str = "checkpoints";
 const GAPS: &str = "gaps";
-const TAILS: &str = "tails";
+pub(super) const TAILS: &str = "tails";
 pub(super) const SEGMENTS: &str = "segments";
 pub(super) const STAMPS: &str = "stamps";
 pub(super) const VIEWS: &str = "views";
+
+/// The room that is set aside for a proof when reading ahead. Few proofs are larger.
+const PROOF_BYTES_USUAL: u64 = 64 << 10;
 
 /// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,6 +249,24 @@ impl Listing {
             .iter()
             .filter(|(_, known)| known.extent.is_some());
         stored.map(|(range, _)| *range)
+    }
+
+    /// Plans to read the extents in order, each followed by its proof.
+    pub(crate) fn read_ahead(&self, chain: &Digest) -> ReadAhead {
+        let mut plan = Vec::new();
+        for (&(first, last), known) in &self.extents {
+            let Some(extent_bytes) = known.extent else {
+                continue;
+            };
+            for (kind, bytes) in [
+                (Kind::Extent, extent_bytes),
+                (Kind::Proof, PROOF_BYTES_USUAL),
+            ] {
+                let name = name(chain, kind, first, last);
+                plan.push(Listed { name, bytes });
+            }
+        }
+        ReadAhead::new(plan)
     }
 
     /// Returns the first and last height of the newest extent.

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use consortium_blocks::codec::ENCODED_BYTES_MAX;
 use consortium_checkpoint::Leaf;
 use consortium_committee::{Height, ViewId};
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, in_parallel};
 
-use super::checkpoint::{decode_step, in_parallel, views_of};
+use super::checkpoint::{decode_step, views_of};
 use super::names::{segment_name, step_name};
 use super::upload::Upload;
 

@@ -14,14 +14,19 @@
 use bytes::Bytes;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, ReadAhead, in_parallel};
 
 use super::ArchiveError;
-use super::checkpoint::in_parallel;
 use super::extent::{EXTENT_BLOCKS_MAX, Opening};
 use super::names::{self, Kind};
 use super::proof::{TAIL_OPENING_BYTES, decode_tail, split_tail, tail_opening};
 use super::upload::create;
+
+/// The number of pieces that are read one by one. Reading ahead costs a listing, and may download
+/// obsolete pieces, so it pays only for a longer tail.
+const SINGLE_READS: usize = 2;
+/// Larger pieces are not read ahead, because an obsolete one would waste more than a round trip.
+const READ_AHEAD_BYTES_MAX: u64 = 256 << 10;
 
 /// Returns the name of the piece that continues the tail from `first` to `last`, unless it is full.
 fn next_name(chain: &Digest, first: Height, last: Height) -> Option<String> {
@@ -38,6 +43,17 @@ fn optional(read: Result<Bytes, ObjectsError>) -> Result<Option<Bytes>, ObjectsE
     }
 }
 
+/// Plans to read the small pieces in order. Only a piece itself tells the name of the next one, so
+/// the plan includes the obsolete pieces.
+pub(crate) fn read_pieces_ahead(
+    objects: &Objects,
+    chain: &Digest,
+) -> Result<ReadAhead, ObjectsError> {
+    let mut pieces = objects.list(&names::subfolder(chain, names::TAILS))?;
+    pieces.retain(|piece| piece.bytes <= READ_AHEAD_BYTES_MAX);
+    Ok(ReadAhead::new(pieces))
+}
+
 /// Returns the names and the unverified contents of the tail's pieces, in order.
 ///
 /// Call this before listing the extents. A piece is replaced only after its blocks have been
@@ -51,9 +67,10 @@ pub(crate) fn read_tails(
     let mut bytes_left = 2 * bytes_max;
     let mut next = Some(names::tail(chain));
     let mut heights: Option<(Height, Height)> = None;
+    let mut ahead = ReadAhead::default();
 
     while let Some(name) = next.take()
-        && let Some(bytes) = optional(objects.get(&name, bytes_max.min(bytes_left)))?
+        && let Some(bytes) = optional(ahead.get(objects, &name, bytes_max.min(bytes_left)))?
     {
         if let Some(piece) = tail_opening(&bytes)
             && piece.first <= piece.last
@@ -68,6 +85,9 @@ pub(crate) fn read_tails(
 
         bytes_left -= bytes.len() as u64;
         pieces.push((name, bytes));
+        if pieces.len() == SINGLE_READS {
+            ahead = read_pieces_ahead(objects, chain)?;
+        }
     }
     Ok(pieces)
 }
@@ -152,7 +172,11 @@ impl Tails {
             return Ok(None);
         }
 
-        match objects.get(name, self.bytes_max) {
+        self.check_read(objects.get(name, self.bytes_max))
+    }
+
+    fn check_read(&self, read: Result<Bytes, ObjectsError>) -> Result<Option<Span>, ObjectsError> {
+        match read {
             Err(ObjectsError::TooLong { .. }) => Ok(None),
             read => Ok(optional(read)?.and_then(|bytes| self.check(&bytes))),
         }
@@ -167,12 +191,24 @@ impl Tails {
             self.opening = opening;
         }
 
+        let mut count = 0;
+        let mut ahead: Option<ReadAhead> = None;
         while let Some(Span { first, last, .. }) = self.span
             && let Some(name) = next_name(&self.chain, first, last)
-            && let Some(piece) = self.piece(objects, &name, last.next())?
-            && piece.first == last.next()
         {
+            let piece = match &mut ahead {
+                Some(ahead) => self.check_read(ahead.get(objects, &name, self.bytes_max))?,
+                None => self.piece(objects, &name, last.next())?,
+            };
+            let Some(piece) = piece.filter(|piece| piece.first == last.next()) else {
+                break;
+            };
             self.span = Some(Span { first, ..piece });
+
+            count += 1;
+            if count == SINGLE_READS {
+                ahead = Some(read_pieces_ahead(objects, &self.chain)?);
+            }
         }
         Ok(self.span)
     }

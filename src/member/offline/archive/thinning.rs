@@ -22,10 +22,10 @@ use std::num::NonZeroUsize;
 
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_storage::Objects;
+use consortium_storage::{Objects, in_parallel};
 
 use super::ArchiveError;
-use super::checkpoint::{ReadError, in_parallel, read_checkpoint};
+use super::checkpoint::{ReadError, read_checkpoint};
 use super::names::{Listing, complete_name, manifest_name, segment_name};
 use super::upload::lacking;
 

@@ -14,9 +14,9 @@ use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_datadir::store::snapshot_store::SnapshotStore;
 use consortium_host::snapshots::{Catalog, Stock, StoredSnapshot};
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, in_parallel};
 
-use super::checkpoint::{count_within, in_parallel, read_checkpoint, views_of};
+use super::checkpoint::{count_within, read_checkpoint, views_of};
 use super::extent::seal;
 use super::names::{self, Listing, SEGMENTS, VIEWS};
 use super::{ArchiveError, manifest};

@@ -7,6 +7,7 @@
 mod archive;
 mod book;
 mod error;
+mod rebuild;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use consortium_datadir::member_dir::read_genesis;
 pub use self::archive::Archive;
 pub use self::book::{Book, StandIn, batch_bytes};
 pub use self::error::ArchiveQueryError;
+pub use self::rebuild::{Rebuilt, rebuild_book};
 
 /// Returns the entries in the archive at `url`, verified against the genesis file `genesis_file`.
 ///

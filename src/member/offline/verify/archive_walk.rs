@@ -12,7 +12,7 @@ use consortium_committee::{Ballot, Height, Opening, View};
 use consortium_crypto::Digest;
 use consortium_datadir::Tip;
 use consortium_replica::Block;
-use consortium_storage::{ObjectsError, Position};
+use consortium_storage::{ObjectsError, Position, ReadAhead};
 
 use super::archive::OpenArchive;
 use super::archived_checkpoints::{self, Checkpoints};
@@ -33,6 +33,7 @@ use crate::archive::{
 pub(super) struct Walk<'a> {
     source: &'a OpenArchive<'a>,
     on_bytes: OnBytes<'a>,
+    read_ahead: ReadAhead,
     archived: Checkpoints<'a>,
     /// The digests of the blocks after which the archive's checkpoints were taken.
     taken: BTreeMap<Height, Digest>,
@@ -71,6 +72,7 @@ impl<'a> Walk<'a> {
         Ok(Self {
             source,
             on_bytes,
+            read_ahead: source.listing.read_ahead(context.founders.chain()),
             archived: Checkpoints::new(source.objects, context)?,
             taken: BTreeMap::new(),
             start: Height(0),
@@ -223,6 +225,9 @@ impl<'a> Walk<'a> {
         if !checks_all {
             unused = archive::pieces_after(objects, &unused, self.last.header.height)?;
         }
+        if unused.len() > 1 {
+            self.read_ahead = archive::read_pieces_ahead(objects, self.chain())?;
+        }
 
         let mut beyond = BTreeMap::new();
         for name in unused {
@@ -280,7 +285,7 @@ impl<'a> Walk<'a> {
         height: Height,
         bytes_max: u64,
     ) -> Result<Option<Bytes>, ObjectsError> {
-        match self.source.objects.get(name, bytes_max) {
+        match self.read_ahead.get(self.source.objects, name, bytes_max) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error @ (ObjectsError::Missing { .. } | ObjectsError::TooLong { .. })) => {
                 self.wrong(name, height, error.to_string());

@@ -1,13 +1,13 @@
 //! Checks the erasable (forgettable) values of a member or an archive against their digests.
 //!
-//! Values are read one at a time. It is not a fault if one is erased during the check.
+//! Only a few values are in memory at once. It is not a fault if one is erased during the check.
 
 use std::io;
 use std::path::Path;
 
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, in_parallel};
 
 use super::VerifyError;
 use super::findings::Findings;
@@ -15,6 +15,8 @@ use super::findings::Place::Tip;
 use crate::archive::forgettable::{fetch, object};
 
 const FOREIGN: &str = "unexpected file";
+/// The number of an archive's values whose results are collected together.
+const VALUES_AT_ONCE: usize = 4096;
 
 /// Checks the values in the data directory `data`.
 pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyError> {
@@ -74,11 +76,18 @@ pub(super) fn objects(
     listed: &[(Place, Name)],
     findings: &mut Findings,
 ) -> Result<(), ObjectsError> {
-    for (place, name) in listed {
-        if let Name::Value(number, digest) = *name
-            && let Err(what) = fetch(objects, chain, place, number, digest)?
-        {
-            findings.add(object(chain, place, *name), Tip, what);
+    for part in listed.chunks(VALUES_AT_ONCE) {
+        let faults = in_parallel(part, |(place, name)| match *name {
+            Name::Value(number, digest) => {
+                fetch(objects, chain, place, number, digest).map(Result::err)
+            }
+            Name::Floor(_) | Name::Work => Ok(None),
+        })?;
+
+        for ((place, name), fault) in part.iter().zip(faults) {
+            if let Some(what) = fault {
+                findings.add(object(chain, place, *name), Tip, what);
+            }
         }
     }
     Ok(())

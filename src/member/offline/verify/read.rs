@@ -9,9 +9,9 @@
 //!   `accept`, which alone queues blocks.
 //! - A block's transactions are returned only if executing it gave the certified header. Enforced
 //!   by `advance`.
-//! - Only one extent and the tail are in memory, besides the application's keys and the index of
-//!   its pages. The pages and the remembered transactions are in temporary files. Enforced by
-//!   `fetch`.
+//! - Only one extent, those that are read ahead and the tail are in memory, besides the
+//!   application's keys and the index of its pages. The pages and the remembered transactions are
+//!   in temporary files. Enforced by `fetch`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::Path;
@@ -29,7 +29,7 @@ use consortium_crypto::{Digest, Verifier};
 use consortium_datadir::forgettable::files::{Name, Place, Salted};
 use consortium_membership::register::Register;
 use consortium_replica::{Applied, Block, Verdict};
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, ReadAhead};
 
 use super::VerifyError;
 use super::archived_checkpoints::{self, Checkpoints};
@@ -126,6 +126,9 @@ pub struct ArchiveReader {
     extents: VecDeque<(Height, Height, u64)>,
     tails: VecDeque<(String, Bytes)>,
     listing: Listing,
+    read_ahead: ReadAhead,
+    /// The first and last height of each run of blocks that the archive lacks.
+    missing: Vec<(Height, Height)>,
     warnings: Vec<String>,
     /// The last height that the archive claims to have.
     end: Height,
@@ -186,6 +189,8 @@ impl ArchiveReader {
             objects,
             context,
             tails: tails.into(),
+            read_ahead: listing.read_ahead(&chain),
+            missing: listing.missing(),
             listing,
             warnings: Vec::new(),
             object: String::new(),
@@ -232,14 +237,54 @@ impl ArchiveReader {
 
     /// Returns whether the checkpoint at `height` claims to precede the transaction `sequence`.
     fn is_before(&self, height: Height, sequence: u64) -> bool {
-        let snapshot = archive::read_checkpoint(&self.objects, self.views.chain(), height);
-        let mut headers = snapshot
-            .iter()
-            .flat_map(|snapshot| &snapshot.proof)
-            .flat_map(|proof| &proof.headers);
-        headers
-            .next()
+        self.claimed_header(height)
             .is_some_and(|header| sequence > 0 && header.receipts.size <= sequence)
+    }
+
+    /// Returns the unverified header of the block that records the checkpoint at `height`.
+    fn claimed_header(&self, height: Height) -> Option<Header> {
+        let snapshot = archive::read_checkpoint(&self.objects, self.views.chain(), height).ok()?;
+        snapshot.proof?.headers.into_iter().next()
+    }
+
+    /// Returns the heights at which a reader can start, beginning with 0 for genesis, and the index
+    /// of the newest one that claims to be from before `time_us`.
+    pub(crate) fn starts_around(&self, time_us: u64) -> (Vec<Height>, usize) {
+        let mut starts = Vec::from_iter(self.listing.checkpoints.iter().copied());
+        let index = starts.partition_point(|height| {
+            let header = self.claimed_header(*height);
+            header.is_some_and(|header| header.timestamp_us < time_us)
+        });
+
+        starts.insert(0, Height(0));
+        (starts, index)
+    }
+
+    /// Gives a new reader the state of the checkpoint at `height`, or the initial state for 0.
+    pub(crate) fn start_at(
+        &mut self,
+        height: Height,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<()> {
+        if height > Height(0) {
+            return self.load(height, progress);
+        }
+
+        let meter = Meter::new(self.context.carried_bytes(height), progress);
+        let on_bytes = |bytes| meter.add(bytes);
+        Ok(self.replay.inherit(&self.context, &on_bytes)?)
+    }
+
+    /// If the archive lacks the next block, returns the last height of that gap.
+    pub(crate) fn next_gap(&self) -> Option<Height> {
+        let next = self.header().height.next();
+        let mut missing = self.missing.iter();
+        let gap = missing.find(|(first, last)| (*first..=*last).contains(&next));
+        gap.map(|(_, last)| *last)
+    }
+
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.objects
     }
 
     /// Continues from the checkpoint after block `height`.
@@ -559,9 +604,7 @@ impl ArchiveReader {
         }
 
         if self.memory.is_none() {
-            let meter = Meter::new(self.context.carried_bytes(Height(0)), progress);
-            self.replay
-                .inherit(&self.context, &|bytes| meter.add(bytes))?;
+            self.start_at(Height(0), progress)?;
 
             // The file has no name, so the directory can be removed at once.
             let memory = DiskMemory::new(&Scratch::new()?.folder("")).map_err(temporary_failed)?;
@@ -575,9 +618,9 @@ impl ArchiveReader {
     fn next_object(&mut self) -> Result<Option<(Extent, archive::Proof, String)>> {
         let chain = *self.views.chain();
         if let Some((first, last, bytes)) = self.extents.pop_front() {
-            let get = |name: &str, bytes_max| {
-                self.objects
-                    .get(name, bytes_max)
+            let mut get = |name: &str, bytes_max| {
+                self.read_ahead
+                    .get(&self.objects, name, bytes_max)
                     .map_err(|error| unfetched(name, error))
             };
             let name = archive::name(&chain, Kind::Extent, first, last);

@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use consortium_blocks::{Genesis, Link, time};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::{Objects, ObjectsError, in_parallel};
 
 use super::blocks::{Blocks, Summary};
 use super::statement::{Range, Renewal, Span, StampId};
 use super::stored::{Stamp, Stamps};
 use super::timely::{Timely, Walk};
 use super::{Policy, renewal};
-use crate::archive::checkpoint::in_parallel;
 use crate::{FAULTS_MAX, Fault};
 
 /// The number of stamps that are in memory at once.
