@@ -21,7 +21,8 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
-        "dry-run" => command == "space change",
+        // A variable for `submit` must not make a script skip its vote or its closing.
+        "dry-run" => !matches!(command, "submit" | "import"),
         "spaces" => command == "apply",
         "revision" => command.starts_with("rules"),
         // In these commands it is the member's own name, like the setting.

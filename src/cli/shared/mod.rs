@@ -5,6 +5,7 @@ pub(crate) mod agreements;
 pub(crate) mod closing;
 pub(crate) mod confidential;
 pub(crate) mod document_report;
+pub(crate) mod effects;
 pub(crate) mod engines;
 pub(crate) mod entry_advice;
 pub(crate) mod entry_reader;

@@ -31,7 +31,7 @@
 //! | The whole ledger | [`upgrade`], [`restore`] |
 //!
 //! They reach the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit
-//! operations.
+//! operations. [`effects`] tells what a permanent step would do, before anybody agrees to it.
 
 #![expect(missing_docs, reason = "only the command line uses this crate")]
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
@@ -44,6 +44,7 @@ pub mod clients;
 pub mod closing;
 pub mod consent;
 pub mod documents;
+pub mod effects;
 pub mod founders;
 pub mod handover;
 pub mod home;

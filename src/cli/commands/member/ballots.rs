@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::cli::commands::member::{departure, show};
+use crate::cli::shared::membership::application_ballot::Preview;
 use crate::cli::shared::membership::submit_operation::{self, submit_operation};
 use crate::cli::shared::membership::{application_ballot, ballots, folders, lookup, membership};
 use crate::cli::shell::failure::Failure;
@@ -16,9 +17,9 @@ pub(crate) enum BallotCommand {
     /// List the open ballots with their votes.
     #[command(after_help = "Example:  consortium ballot list --dir ledger")]
     List,
-    /// Vote for a ballot.
+    /// Vote for a ballot, after seeing what it removes.
     #[command(after_help = "Example:  consortium ballot approve ID --dir ledger")]
-    Approve(VoteArgs),
+    Approve(ApproveArgs),
     /// Vote against a ballot.
     #[command(after_help = "Example:  consortium ballot reject ID --dir ledger/member-0")]
     Reject(VoteArgs),
@@ -28,6 +29,14 @@ pub(crate) enum BallotCommand {
 pub(crate) struct VoteArgs {
     /// The ballot's id or its first digits, or the member that it is about.
     id: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ApproveArgs {
+    #[command(flatten)]
+    vote: VoteArgs,
+    #[command(flatten)]
+    preview: Preview,
 }
 
 pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), Failure> {
@@ -47,11 +56,14 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
 pub(crate) async fn approve(
     common: &Common,
     targets: &Targets,
-    args: &VoteArgs,
+    args: &ApproveArgs,
 ) -> Result<(), Failure> {
-    let ballot = lookup::ballot(targets, &args.id).await?;
+    let ballot = lookup::ballot(targets, &args.vote.id).await?;
     if ballot.kind == "application" {
-        return application_ballot::approve(common, targets, ballot.id).await;
+        return application_ballot::approve(common, targets, &ballot, args.preview).await;
+    }
+    if args.preview.dry_run {
+        return application_ballot::print_effect(common, None);
     }
 
     let approval = Operation::Approve(ballot.id);

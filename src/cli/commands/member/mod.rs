@@ -75,7 +75,7 @@ pub(crate) enum MemberCommand {
     CaughtUp,
     /// The earlier name of `ballot approve`.
     #[command(hide = true)]
-    Approve(ballots::VoteArgs),
+    Approve(ballots::ApproveArgs),
     /// The earlier name of `ballot reject`.
     #[command(hide = true)]
     Reject(ballots::VoteArgs),

@@ -187,7 +187,7 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                 reason,
             } => proved::note_stale(self.targets, height, age, reason),
             Event::Voted { name, decision } => {
-                self.vote = Some(print_vote(self.common, name, decision));
+                self.vote = Some(print_vote(self.common, name, decision, None));
             }
             Event::Progress {
                 task,

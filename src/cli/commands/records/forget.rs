@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::api::Wait;
 use crate::cli::shared::error_probability;
-use crate::cli::shared::membership::application_ballot::move_application;
+use crate::cli::shared::membership::application_ballot::{Preview, move_application};
 use crate::cli::shared::outcome::{Kind, describe, table_with};
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::writer::Writer;
@@ -28,6 +28,9 @@ pub(crate) struct ForgetArgs {
     /// Put the erasure to a vote of the members, which the space's rules cannot forbid.
     #[arg(long)]
     vote: bool,
+    /// With --vote, only show what would be erased.
+    #[arg(long, requires = "vote")]
+    dry_run: bool,
     #[command(flatten)]
     signing: Signing,
     #[command(flatten)]
@@ -68,7 +71,11 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     let operation = checked.operation();
     if args.vote {
         warn_if_unchecked();
-        return move_application(&args.signing.of_member(common)?, operation.clone()).await;
+        let preview = Preview {
+            dry_run: args.dry_run,
+        };
+        return move_application(&args.signing.of_member(common)?, operation.clone(), preview)
+            .await;
     }
 
     let submitted = writer.submit(&checked, None, Wait::Durable).await?;

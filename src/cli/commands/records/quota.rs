@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use crate::api::Usage;
 use crate::application::records::Operation;
 use crate::blocks::quota::{Resource, UNNAMED};
-use crate::cli::shared::membership::application_ballot::{move_application, move_shares};
+use crate::cli::shared::membership::application_ballot::{Preview, move_application, move_shares};
 use crate::cli::shared::quota::{UNITS, amount, finish, read, share_effects};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
@@ -53,6 +53,8 @@ pub(crate) enum QuotaCommand {
     RemoveData {
         #[command(flatten)]
         account: Account,
+        #[command(flatten)]
+        preview: Preview,
         #[command(flatten)]
         signing: Signing,
     },
@@ -131,11 +133,17 @@ pub(crate) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Resu
             share_effects::note(&usage, &change);
             move_shares(&common, change).await
         }
-        Some(QuotaCommand::RemoveData { account, signing }) => {
+        Some(QuotaCommand::RemoveData {
+            account,
+            preview,
+            signing,
+        }) => {
             let operation = Operation::RemoveAccount(account.known_in(&usage)?).to_bytes();
             let operation = operation.map_err(|why| Failure::usage(why, "check the name"))?;
-            move_application(&signing.of_member(common)?, operation.into()).await?;
-            note_finish();
+            move_application(&signing.of_member(common)?, operation.into(), *preview).await?;
+            if !preview.dry_run {
+                note_finish();
+            }
             Ok(())
         }
         Some(QuotaCommand::Finish { signing }) => {

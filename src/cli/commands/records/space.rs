@@ -20,7 +20,7 @@ use crate::blocks::NAME_BYTES_MAX;
 use crate::cli::commands::records::close::{self, CloseArgs};
 use crate::cli::commands::records::readers::{self, NewReaders, ReaderChanges, ReadersCommand};
 use crate::cli::commands::records::{Reading, quota, space_rules};
-use crate::cli::shared::membership::application_ballot::move_application;
+use crate::cli::shared::membership::application_ballot::{Preview, move_application};
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shared::rejection::rejection;
@@ -113,8 +113,8 @@ pub(crate) enum SpaceCommand {
         /// Put the change to a vote of the members.
         #[arg(long)]
         vote: bool,
-        /// With --rules, only report the existing entries that the rules would freeze.
-        #[arg(long, requires = "rules")]
+        /// Only report the entries that --rules would freeze, or whose history --vote would cut.
+        #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         readers: ReaderChanges,
@@ -132,6 +132,9 @@ pub(crate) enum SpaceCommand {
         /// Also remove the entries of the space, with their history.
         #[arg(long, requires = "vote")]
         entries: bool,
+        /// With --vote, only show what would be removed.
+        #[arg(long, requires = "vote")]
+        dry_run: bool,
         /// Read PREFIX as hexadecimal.
         #[arg(long)]
         hex: bool,
@@ -277,6 +280,12 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 keep_seconds: terms.keep_for,
             };
 
+            let preview = Preview { dry_run: *dry_run };
+            if *dry_run && terms.rules.is_none() && (!*vote || readers.is_given()) {
+                let what = "--dry-run needs --rules or --vote, and cannot try a change of readers";
+                return Err(Failure::usage(what, "run the command without --dry-run"));
+            }
+
             if let Some(path) = &terms.rules {
                 if change != SpaceChange::default() || readers.is_given() {
                     let what = "--rules cannot be combined with other changes";
@@ -288,7 +297,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                     return Ok(());
                 };
                 return if *vote {
-                    decide(common, prefix, operation, &terms.signing, true).await
+                    propose(common, prefix, operation, &terms.signing, preview).await
                 } else {
                     submit(common, prefix, &operation, &terms.signing, Some(path)).await
                 };
@@ -312,12 +321,16 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
 
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::ChangeSpace(prefix.clone(), change);
-            decide(common, prefix, operation, &terms.signing, *vote).await
+            if *vote {
+                return propose(common, prefix, operation, &terms.signing, preview).await;
+            }
+            submit(common, prefix, &operation, &terms.signing, None).await
         }
         SpaceCommand::Remove {
             prefix,
             vote,
             entries,
+            dry_run,
             hex,
             signing,
         } => {
@@ -327,8 +340,14 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             } else {
                 Operation::RemoveSpace
             };
-            decide(common, prefix.clone(), remove(prefix), signing, *vote).await?;
-            if *entries {
+            let operation = remove(prefix.clone());
+            if !*vote {
+                return submit(common, prefix, &operation, signing, None).await;
+            }
+
+            let preview = Preview { dry_run: *dry_run };
+            propose(common, prefix, operation, signing, preview).await?;
+            if *entries && !*dry_run {
                 quota::note_finish();
             }
             Ok(())
@@ -485,19 +504,14 @@ fn no_space() -> Failure {
     Failure::refused("no space has this prefix", next)
 }
 
-/// Submits an operation on the space (registered key prefix) at `prefix`. If the `is_voted` flag is
-/// set, asks the members to vote on the operation instead.
-async fn decide(
+/// Asks the members to vote on an operation on the space (registered key prefix) at `prefix`.
+async fn propose(
     common: &Common,
     prefix: Bytes,
     operation: Operation,
     signing: &Signing,
-    is_voted: bool,
+    preview: Preview,
 ) -> Result<(), Failure> {
-    if !is_voted {
-        return submit(common, prefix, &operation, signing, None).await;
-    }
-
     let encoded = bytes_of(&operation)?;
 
     // Validate the prefix before opening the ballot. The operation executes only with the last
@@ -517,7 +531,7 @@ async fn decide(
 
     note_unknown_names(&reader, &encoded).await;
     warn_of_removal(&operation, &found.answer.spaces);
-    move_application(&signing.of_member(common)?, encoded).await
+    move_application(&signing.of_member(common)?, encoded, preview).await
 }
 
 /// Prints a warning if `operation` removes one of `spaces` that is forgettable.

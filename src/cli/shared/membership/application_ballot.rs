@@ -1,9 +1,20 @@
 //! Opens and approves ballots on application operations, such as relaxing the rules of a space (a
 //! key prefix with its own access rules).
+//!
+//! If the operation removes or freezes data, the voter first sees its effect. A vote never fails
+//! because that effect is unknown, or a member could block the removal of its own data.
+
+use std::fmt::Display;
 
 use bytes::Bytes;
+use clap::Args;
+use consortium_procedures::effects::{Effect, Subject, of_act, of_ballot};
 use consortium_procedures::votes::{self, Decision};
+use serde::Serialize;
+use serde_json::{Value, json};
 
+use crate::api::BallotEntry;
+use crate::cli::shared::effects;
 use crate::cli::shared::membership::folders;
 use crate::cli::shared::membership::submit_operation::OperationResult;
 use crate::cli::shared::quota::share_effects;
@@ -11,16 +22,43 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
-use crate::crypto::Digest;
 use crate::membership::register::{Act, Done, Operation, ShareChange};
+
+/// The option that shows the effect of a permanent step instead of taking it.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct Preview {
+    /// Only show what would be removed or frozen, without agreeing to it.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// The output of a vote on an application operation.
+#[derive(Serialize)]
+struct Vote {
+    #[serde(flatten)]
+    result: OperationResult,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effect: Option<Value>,
+}
 
 /// Opens a ballot on `operation` as the member in `--dir`. In a `dev` ledger, all members vote in
 /// turn.
-pub(crate) async fn move_application(common: &Common, operation: Bytes) -> Result<(), Failure> {
+pub(crate) async fn move_application(
+    common: &Common,
+    operation: Bytes,
+    preview: Preview,
+) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let act = votes::application_motion(&targets, operation)?;
+
+    let effect = of_act(&targets, &act).await;
+    if preview.dry_run {
+        return print_effect(common, effect?.as_ref());
+    }
+    let effect = review(effect)?;
+
     let decision = votes::move_act(&targets, &folders(common)?, &act).await?;
-    print_vote(common, act.name(), decision)
+    print_vote(common, act.name(), decision, effect.as_ref())
 }
 
 /// Opens a ballot on an account's shares, in the same way as [`move_application`].
@@ -28,24 +66,77 @@ pub(crate) async fn move_shares(common: &Common, change: ShareChange) -> Result<
     let targets = Targets::find(common)?;
     let act = Act::MoveShares(change);
     let decision = votes::move_act(&targets, &folders(common)?, &act).await?;
-    print_vote(common, act.name(), decision)
+    print_vote(common, act.name(), decision, None)
 }
 
-/// Approves the application ballot `id`.
-pub(crate) async fn approve(common: &Common, targets: &Targets, id: Digest) -> Result<(), Failure> {
-    share_effects::note_ballot(targets, id).await;
-    let decision = votes::approve_application(targets, &folders(common)?, id).await?;
-    print_vote(common, Operation::Approve(id).name(), decision)
+/// Approves the application `ballot`.
+pub(crate) async fn approve(
+    common: &Common,
+    targets: &Targets,
+    ballot: &BallotEntry,
+    preview: Preview,
+) -> Result<(), Failure> {
+    share_effects::note_ballot(targets, ballot.id).await;
+
+    let effect = of_ballot(targets, ballot).await;
+    if preview.dry_run {
+        let next = "try again, or list more members with --api";
+        let effect = effect.map_err(|error| Failure::refused(error, next))?;
+        return print_effect(common, effect.as_ref());
+    }
+    let effect = review(effect)?;
+
+    let decision = votes::approve_application(targets, &folders(common)?, ballot.id).await?;
+    let name = Operation::Approve(ballot.id).name();
+    print_vote(common, name, decision, effect.as_ref())?;
+
+    if effect.is_some_and(|effect| matches!(effect.subject, Subject::Closing(_))) {
+        say(
+            "next: once the ballot has passed, each member runs `consortium space close PREFIX`, \
+             so that its copy is made",
+        );
+    }
+    Ok(())
 }
 
-/// Prints the result of the vote called `name`.
+/// Shows the effect of a vote, and fails only if a person then declines to cast it.
+fn review(effect: Result<Option<Effect>, impl Display>) -> Result<Option<Effect>, Failure> {
+    match &effect {
+        Ok(None) => return Ok(None),
+        Ok(Some(effect)) => effects::show(effect),
+        Err(error) => say(format!(
+            "warning: it is unknown what this vote removes: {error}"
+        )),
+    }
+
+    if !effects::confirm("Vote for this?") {
+        let next = "repeat the command and answer y to cast the vote";
+        return Err(Failure::refused("no vote was cast", next));
+    }
+    Ok(effect.unwrap_or_default())
+}
+
+/// Prints the result of `--dry-run`.
+pub(crate) fn print_effect(common: &Common, effect: Option<&Effect>) -> Result<(), Failure> {
+    let document = json!({"effect": effect.map(effects::to_json)});
+    Output::new(common).document(&document, |_| match effect {
+        Some(effect) => effects::describe(effect),
+        None => "effect: this removes and freezes no entries".into(),
+    })
+}
+
+/// Prints the result of the vote called `name`, with the `effect` that the voter has seen.
 pub(crate) fn print_vote(
     common: &Common,
     name: &'static str,
     decision: Decision,
+    effect: Option<&Effect>,
 ) -> Result<(), Failure> {
-    let result = OperationResult::of(name, decision);
-    Output::new(common).document(&result, OperationResult::table)?;
+    let vote = Vote {
+        result: OperationResult::of(name, decision),
+        effect: effect.map(effects::to_json),
+    };
+    Output::new(common).document(&vote, |vote| vote.result.table())?;
 
     if let Done::Open { ballot, .. } = decision.done {
         say(format!(

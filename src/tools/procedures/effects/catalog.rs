@@ -1,0 +1,175 @@
+//! Reads the spaces and closings around a step, and decides which of them it removes or erases.
+//!
+//! The decisions mirror those of `records`, which `docs/operate/quotas.md` describes.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+use bytes::Bytes;
+use consortium_application::records::{
+    Keep, LIMIT_MAX, Operation, Phase, Query, Range, Space, SpaceChange,
+};
+
+use super::{Effect, ErasedBook, Reason, Subject, check_room};
+use crate::ledger::Scan;
+
+/// The spaces and closings that overlap a prefix.
+#[derive(Default)]
+pub(super) struct Catalog {
+    /// The ledger bounds their number.
+    spaces: BTreeMap<Bytes, Space>,
+    pub(super) closings: Vec<Closed>,
+    pub(super) is_complete: bool,
+}
+
+/// The facts about a closing that matter here. Its whole record can be far larger.
+pub(super) struct Closed {
+    pub(super) prefix: Bytes,
+    /// Whether dropping has begun, so that the closing can no longer be cancelled.
+    pub(super) is_final: bool,
+    account: String,
+    dropped_keys: u64,
+}
+
+/// Returns the prefix within which `operation` can remove or freeze data, if it can.
+pub(super) fn scope_of(operation: &Operation) -> Option<Bytes> {
+    if let Operation::Close(prefix)
+    | Operation::RemoveSpace(prefix)
+    | Operation::ClearSpace(prefix)
+    | Operation::Forget(prefix) = operation
+    {
+        return Some(prefix.clone());
+    }
+    if let Operation::ChangeSpace(prefix, change) = operation
+        && shortens(change, Keep::default())
+    {
+        return Some(prefix.clone());
+    }
+    matches!(operation, Operation::RemoveAccount(_)).then(Bytes::new)
+}
+
+/// Returns whether `change` retains less than `keep`. A limit of 0 stands for no limit.
+pub(super) fn shortens(change: &SpaceChange, keep: Keep) -> bool {
+    let is_lower = |new: Option<u32>, old: u32| match new {
+        None | Some(0) => false,
+        Some(new) => old == 0 || new < old,
+    };
+    is_lower(change.keep_versions, keep.versions) || is_lower(change.keep_seconds, keep.seconds)
+}
+
+impl Catalog {
+    pub(super) async fn read(&mut self, scan: &Scan<'_>, scope: &Bytes) -> Result<(), Reason> {
+        let range = Range::of(scope.clone());
+        let spaces = Query::Spaces(range.clone()).limited(LIMIT_MAX);
+        scan.each_page(spaces, |page| {
+            for space in &page.answer.spaces {
+                self.spaces.insert(space.prefix.clone(), space.clone());
+            }
+        })
+        .await?;
+
+        let closings = Query::Closings(range).limited(LIMIT_MAX);
+        let mut next = scan.first(closings).await?;
+        while let Some(page) = next {
+            for closing in &page.answer.closings {
+                check_room(self.closings.len())?;
+                self.closings.push(Closed {
+                    prefix: Bytes::copy_from_slice(&closing.prefix),
+                    is_final: closing.phase >= Phase::Dropping,
+                    account: closing.account.clone(),
+                    dropped_keys: closing.dropped_keys,
+                });
+            }
+            next = scan.next(&page).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the space that contains `key`.
+    pub(super) fn space_of(&self, key: &[u8]) -> Option<&Space> {
+        let mut earlier = self.spaces.range::<[u8], _>((Unbounded, Included(key)));
+        let (prefix, space) = earlier.next_back()?;
+        key.starts_with(prefix).then_some(space)
+    }
+
+    /// Returns what `operation` removes or freezes. If its space could not be read, this assumes
+    /// the worse case.
+    pub(super) fn subject_of(&self, operation: &Operation) -> Option<Subject> {
+        if let Operation::Close(prefix) = operation {
+            return Some(Subject::Closing(prefix.clone()));
+        }
+        if let Operation::RemoveAccount(account) = operation {
+            return Some(Subject::Account(account.clone()));
+        }
+        if let Operation::Forget(key) = operation {
+            return Some(Subject::Values(key.clone()));
+        }
+
+        let prefix = scope_of(operation)?;
+        let space = self.spaces.get(&prefix);
+        if space.is_none() && self.is_complete {
+            return None;
+        }
+
+        if let Operation::ChangeSpace(_, change) = operation {
+            let keep = space.map(|space| space.rules.keep).unwrap_or_default();
+            return shortens(change, keep).then_some(Subject::History(prefix));
+        }
+
+        let is_plain = space.is_some_and(|space| !space.rules.is_forgettable);
+        if is_plain && matches!(operation, Operation::RemoveSpace(_)) {
+            return Some(Subject::Space(prefix));
+        }
+        Some(Subject::SpaceWithEntries(prefix))
+    }
+
+    /// Returns the part of an effect that follows from the spaces and closings alone.
+    pub(super) fn outline(&self, subject: Subject) -> Effect {
+        let mut effect = Effect::new(subject);
+        let subject = &effect.subject;
+        let spaces = self.spaces.values();
+        let removed = spaces.filter(|space| removes(subject, space));
+        effect.spaces = removed.map(|space| space.prefix.clone()).collect();
+
+        for closing in &self.closings {
+            let space = self.space_of(&closing.prefix);
+            let is_cleared = space.is_some_and(|space| clears(subject, space));
+            let is_own = matches!(subject, Subject::Account(name) if *name == closing.account);
+            if !closing.is_final && (is_cleared || is_own) {
+                effect.cancelled_closings.push(closing.prefix.clone());
+                continue;
+            }
+
+            let has_key =
+                matches!(subject, Subject::Values(key) if key.starts_with(&closing.prefix));
+            if let Some(space) = space
+                && space.rules.is_forgettable
+                && (is_cleared || has_key)
+            {
+                effect.erased_books.push(ErasedBook {
+                    prefix: closing.prefix.clone(),
+                    entries: None,
+                    dropped_keys: closing.dropped_keys,
+                    writers: space.rules.writers.clone(),
+                });
+            }
+        }
+        effect
+    }
+}
+
+fn removes(subject: &Subject, space: &Space) -> bool {
+    match subject {
+        Subject::SpaceWithEntries(prefix) | Subject::Space(prefix) => space.prefix == *prefix,
+        // A joint space stays with its other owners, because their names differ from `account`.
+        Subject::Account(account) => space.owner.member() == Some(account.as_str()),
+        Subject::Closing(_) | Subject::History(_) | Subject::Values(_) => false,
+    }
+}
+
+/// Returns whether `subject` removes `space` together with the entries of all its writers.
+pub(super) fn clears(subject: &Subject, space: &Space) -> bool {
+    let takes_entries =
+        space.rules.is_forgettable || matches!(subject, Subject::SpaceWithEntries(_));
+    takes_entries && removes(subject, space)
+}
