@@ -33,6 +33,7 @@ mod import;
 mod javascript;
 mod ledger;
 mod life;
+mod lost_books;
 mod monitoring;
 mod observers;
 mod operations;

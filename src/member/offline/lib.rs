@@ -21,10 +21,11 @@ pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 pub use self::archive::{Contents, MissingBlocks};
 pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
 pub use self::entries::{Rebuilt, rebuild_book};
+pub use self::verify::{Absence, AbsentBook, ArchiveAudit, ReplayedClosings, audit_archive};
 #[doc(hidden)]
 pub use self::verify::{
-    ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_gaps,
-    archive_group, newest_legacy, process_on, verify_group,
+    ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_group,
+    newest_legacy, process_on, verify_group,
 };
 pub use self::verify::{BookVerdict, verify_book};
 pub use self::verify::{

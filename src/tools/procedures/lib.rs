@@ -39,6 +39,7 @@
 pub mod accept;
 pub mod address;
 pub mod agreements;
+pub mod book_copies;
 pub mod client_rights;
 pub mod clients;
 pub mod closing;

@@ -70,7 +70,7 @@ pub(crate) async fn approve(
     if ballot.kind == "exclude"
         && let Some(id) = ballot.member
     {
-        departure::warn_of_removal(targets, &membership(targets, false).await?, id).await;
+        departure::warn_of_removal(targets, &membership(targets, false).await?, id).await?;
         let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
         return departure::wait(targets, id, result).await.print(common);
     }

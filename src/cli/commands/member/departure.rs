@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consortium_datadir::keys;
+use consortium_procedures::book_copies::short_without;
 use consortium_procedures::members::{entry, has_vote, obstacle};
 use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};
@@ -10,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::api::Membership;
 use crate::cli::commands::member::gone;
 use crate::cli::shared::confidential::blocked::warn_of_departure;
+use crate::cli::shared::effects::confirm;
 use crate::cli::shared::membership::submit_operation::{OperationResult, submit};
 use crate::cli::shared::membership::{ballots, folders, lookup, membership, own_folder, small};
 use crate::cli::shell::failure::Failure;
@@ -24,6 +26,8 @@ use crate::membership::register::{Deed, Motion, Operation};
 
 /// The pause between two looks at the list. A view change takes a few times as long.
 const POLL_EVERY: Duration = Duration::from_millis(100);
+/// The number of closed books that a warning names.
+const NAMED_BOOKS_MAX: usize = 10;
 
 pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
     let dir = own_folder(common)?;
@@ -51,6 +55,7 @@ pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Fail
 
         warn_of_size(&list, me);
         warn_of_departure(targets, me).await;
+        warn_of_books(targets, me).await?;
         submit(targets, &[dir], &Operation::Leave).await?
     };
 
@@ -89,7 +94,7 @@ pub(super) async fn remove(
         warn_of_departure(targets, id).await;
         OperationResult::in_effect(operation.name(), list.height)
     } else {
-        warn_of_removal(targets, &list, id).await;
+        warn_of_removal(targets, &list, id).await?;
         if is_gone {
             gone::remove(common, targets, id).await?
         } else {
@@ -120,7 +125,11 @@ fn is_former(list: &Membership, id: MemberId) -> bool {
 }
 
 /// Tells a voter what the removal of the member `id` needs, and what it leaves behind.
-pub(super) async fn warn_of_removal(targets: &Targets, list: &Membership, id: MemberId) {
+pub(super) async fn warn_of_removal(
+    targets: &Targets,
+    list: &Membership,
+    id: MemberId,
+) -> Result<(), Failure> {
     if list.votes_needed == list.voters && entry(list, id).is_some_and(has_vote) {
         say(
             "warning: this ballot needs every vote, including that of the member to be removed. If \
@@ -137,6 +146,55 @@ pub(super) async fn warn_of_removal(targets: &Targets, list: &Membership, id: Me
 
     warn_of_size(list, id);
     warn_of_departure(targets, id).await;
+    warn_of_books(targets, id).await
+}
+
+/// Names the closed books that would have too few copies without the member `id`, and fails if a
+/// person at the terminal then stops. A check that fails is only noted, because a faulty member
+/// must not be able to prevent its own removal.
+async fn warn_of_books(targets: &Targets, id: MemberId) -> Result<(), Failure> {
+    let short = match timeout(targets.limit, short_without(targets, id)).await {
+        Ok(short) => short.map_err(|error| Failure::from(error).what),
+        Err(_) => Err("the members did not answer in time".into()),
+    };
+    let short = match short {
+        Ok(short) if short.is_empty() => return Ok(()),
+        Ok(short) => short,
+        Err(what) => {
+            say(format!("note: cannot check the closed books: {what}"));
+            return Ok(());
+        }
+    };
+
+    for book in short.iter().take(NAMED_BOOKS_MAX) {
+        let copies = match book.copies {
+            0 => "no copy".to_owned(),
+            count => format!("only {count} of the {} needed copies", book.copies_needed),
+        };
+        say(format!(
+            "warning: without this member, the closed book of {} will have {copies}",
+            terminal::bytes(&book.prefix)
+        ));
+    }
+    if short.len() > NAMED_BOOKS_MAX {
+        let count = short.len();
+        say(format!(
+            "warning: {count} books in all will have too few copies"
+        ));
+    }
+
+    say(
+        "note: other members should first make their copies with `consortium archive URL --dir \
+         MEMBER_DIR`. Until they have, keep the departing member's archive, because they may need \
+         its directory `books`",
+    );
+    if confirm("Continue without those copies?") {
+        return Ok(());
+    }
+    Err(Failure::refused(
+        "nothing was changed",
+        "repeat this command when the other members have made their copies",
+    ))
 }
 
 fn warn_of_size(list: &Membership, id: MemberId) {

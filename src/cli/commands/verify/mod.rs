@@ -94,17 +94,31 @@ fn of_archive(
     genesis: &Genesis,
     genesis_file: &Path,
 ) -> Result<Report, Failure> {
-    let (books, faults) = books::verify_books(common, url, genesis)?;
-    let mut report = if books > 0 && !stored::has_blocks(url, genesis)? {
+    let books = books::verify_books(common, url, genesis)?;
+    let mut report = if books.count > 0 && !stored::has_blocks(url, genesis)? {
         say("note: this archive has closed books, but no blocks");
         of_genesis(genesis)
     } else {
         StoredLedger::Archive { url, genesis_file }.verify(common, genesis)?
     };
 
-    report.ok &= faults.is_empty();
-    report.faults.extend(faults);
-    report.closed_books = Some(books).filter(|books| *books > 0);
+    if let Some(count) = report.missing_values {
+        say(format!(
+            "warning: the archive lacks {count} of the forgettable values that have not been \
+             erased. If a member has them, run `archive` there to add them"
+        ));
+    }
+    if books.missing_values > 0 {
+        *report.missing_values.get_or_insert(0) += books.missing_values;
+    }
+
+    report.faults.extend(books.faults);
+    if let Some(closings) = report.closings.take() {
+        books::report_absent(url, genesis, &closings, &mut report)?;
+    }
+
+    report.ok &= report.faults.is_empty();
+    report.closed_books = Some(books.count).filter(|count| *count > 0);
     Ok(report)
 }
 

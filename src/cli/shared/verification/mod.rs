@@ -12,7 +12,7 @@ mod terms;
 
 use std::path::Path;
 
-use consortium_offline::MissingBlocks;
+use consortium_offline::{MissingBlocks, ReplayedClosings};
 use serde::Serialize;
 
 use self::comparison::ComparisonReport;
@@ -64,6 +64,15 @@ pub(crate) struct Report {
     /// The number of closed prefixes in an archive, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) closed_books: Option<u64>,
+    /// The closings after an archive's last block.
+    #[serde(skip)]
+    pub(crate) closings: Option<ReplayedClosings>,
+    /// The books that an archive lacks, although that is not a fault.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) absent_books: Vec<BookElsewhere>,
+    /// The number of forgettable values that an archive lacks, and that have not been erased.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) missing_values: Option<u64>,
     /// By when a proof's block existed, if the proof was checked against an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time_stamp: Option<stamps::ProofStamp>,
@@ -97,6 +106,21 @@ pub(crate) struct Report {
     /// The earlier ledger that this one was restored from, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) successor_of: Option<Link>,
+}
+
+/// A closed prefix whose book must be read from another archive.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct BookElsewhere {
+    pub(crate) prefix: String,
+    pub(crate) encoding: Encoding,
+    pub(crate) keepers: Vec<Keeper>,
+}
+
+/// A member that has confirmed a copy of a book.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Keeper {
+    pub(crate) member: String,
+    pub(crate) location: String,
 }
 
 /// Identifies the earlier ledger and block that this ledger was restored from, and says how
@@ -224,6 +248,12 @@ impl Report {
             self.closed_books
                 .map(|count| ("closed_books", count.to_string())),
         );
+        if !self.absent_books.is_empty() {
+            rows.push(("absent_books", self.absent_books.len().to_string()));
+        }
+        if let Some(count) = self.missing_values {
+            rows.push(("missing_values", count.to_string()));
+        }
         rows.push(("views", self.views.to_string()));
         rows.push(("signatures", self.signatures.to_string()));
         if let Some(rounds) = self.finished_rounds {

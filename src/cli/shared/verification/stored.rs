@@ -9,7 +9,7 @@ use std::path::Path;
 use consortium_datadir::member_dir::folder_access::{self, Purpose};
 use consortium_datadir::{Config, member_dir};
 use consortium_offline::{
-    Legacy, VerifyArchive, VerifyDir, VerifyError, archive_gaps, newest_legacy,
+    Legacy, VerifyArchive, VerifyDir, VerifyError, audit_archive, newest_legacy,
 };
 
 use crate::blocks::Genesis;
@@ -41,24 +41,29 @@ pub(crate) enum StoredLedger<'a> {
 impl StoredLedger<'_> {
     /// Verifies all stored data against `genesis`.
     pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
-        let (verdict, group, gaps) = match self {
+        let advice = self.advice(genesis);
+        let (verified, group) = match self {
             Self::Member(dir) => {
                 let (verdict, group) =
                     check_dir(common, LOG, dir, genesis, consortium_offline::verify_group)?;
-                (verdict, group, None)
+                (report(verdict, &advice), group)
             }
             Self::Archive { url, genesis_file } => {
-                let (verdict, group, gaps) =
-                    check_archive(common, url, genesis, genesis_file, archive_gaps)?;
-                (verdict, group, Some(gaps))
+                let audit = check_archive(common, url, genesis, genesis_file, audit_archive)?;
+                let verified = Report {
+                    gaps: Some(audit.gaps),
+                    missing_values: Some(audit.missing_values).filter(|count| *count > 0),
+                    closings: audit.closings,
+                    ..report(audit.verdict, &advice)
+                };
+                (verified, audit.group)
             }
         };
 
         Ok(Report {
-            gaps,
             members: Some(group.members),
             finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
-            ..report(verdict, &self.advice(genesis))
+            ..verified
         })
     }
 

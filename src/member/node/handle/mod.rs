@@ -4,6 +4,7 @@
 //! replica's thread. Everything else reads shared state or the disk. `http` builds the HTTP API on
 //! top of it.
 
+pub(crate) mod book_copies;
 pub(crate) mod held_states;
 pub(crate) mod served_books;
 
@@ -25,6 +26,7 @@ use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
+use self::book_copies::BookCopies;
 use self::held_states::HeldStates;
 use self::served_books::ServedBooks;
 use super::current::CurrentReads;
@@ -93,8 +95,8 @@ pub(crate) struct Parts {
     pub(crate) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
-    /// `None` if the member has no archive of closed books.
-    pub(crate) books: Option<ServedBooks>,
+    pub(crate) books: ServedBooks,
+    pub(crate) book_copies: BookCopies,
     pub(crate) directory: Arc<Directory>,
     pub(crate) current_reads: Arc<CurrentReads>,
     pub(crate) counts: Counts,

@@ -1,8 +1,12 @@
 //! Serves the keys of closed prefixes, and the pages from which members make their copies.
 //!
 //! A member that has dropped a key reads its pages from the archive in the setting `closed_books`.
-//! If that is not possible, it reports the request as malformed, as the application does. The
-//! server then asks [`problem`] for the response, because [`Refusal`] has no variant for it.
+//! For a caller that copies a book, it also looks in its own archives. If it has no usable copy, it
+//! reports the request as malformed, as the application does. The server then asks [`problem`] for
+//! the response, because [`Refusal`] has no variant for it.
+//!
+//! The warnings at the end name no prefixes, because a caller may read the status without being
+//! allowed to list the spaces.
 
 use bytes::Bytes;
 use consortium_api::{self as api, Problem, RecordsQuery, Refusal, first_key};
@@ -20,9 +24,19 @@ use serde_json::Map;
 use crate::forgettable::Found;
 use crate::handle::Parts;
 use crate::handle::held_states::State;
+use crate::jobs;
 
 /// The number of copies that a response names.
 const LOCATIONS_MAX: usize = 8;
+
+/// The archives that a request may use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Archives {
+    /// Only the one in the setting `closed_books`.
+    Configured,
+    /// Also the member's own directories.
+    All,
+}
 
 /// A closing whose rows are leaving or have left a state.
 pub(super) struct Dropped {
@@ -45,19 +59,23 @@ impl Dropped {
 
     /// Returns the proof of `query`.
     pub(super) fn prove(&self, parts: &Parts, query: &Query) -> Result<Vec<u8>, Refusal> {
-        self.read(parts, |fetch| self.source.prove(query, fetch))
+        self.read(parts, Archives::Configured, |fetch| {
+            self.source.prove(query, fetch)
+        })
     }
 
     /// Returns the value of `key`.
     pub(super) fn value(&self, parts: &Parts, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
-        let mut answer = self.read(parts, |fetch| self.source.answer(&query, fetch))?;
+        let mut answer = self.read(parts, Archives::Configured, |fetch| {
+            self.source.answer(&query, fetch)
+        })?;
         let value = answer.entries.pop().and_then(|entry| entry.version?.value);
         Ok(value.map(Vec::from))
     }
 
     /// Returns a forgettable value. The state decides what is forgotten, because the archive may
-    /// not have been told yet.
+    /// not have been told yet. The caller knows the digest, so it already has the key's page.
     pub(super) fn forgettable(
         &self,
         parts: &Parts,
@@ -78,7 +96,7 @@ impl Dropped {
         let value = |books: &Books, content: &Digest| {
             books.value(content, key, digest)?.ok_or(BookError::Absent)
         };
-        let value = self.in_archive(parts, value)?;
+        let value = self.in_archive(parts, Archives::All, value)?;
         value
             .map(Found::Held)
             .ok_or_else(|| malformed("this key is closed"))
@@ -88,9 +106,11 @@ impl Dropped {
     fn read<T>(
         &self,
         parts: &Parts,
+        archives: Archives,
         read: impl Fn(Fetch<'_>) -> Result<T, ClosedError>,
     ) -> Result<T, Refusal> {
-        let found = self.in_archive(parts, |books, content| books.read(content, &read))?;
+        let found =
+            self.in_archive(parts, archives, |books, content| books.read(content, &read))?;
         found.map_or_else(|| read(&|_| None).map_err(malformed), Ok)
     }
 
@@ -98,18 +118,21 @@ impl Dropped {
     fn in_archive<T>(
         &self,
         parts: &Parts,
-        read: impl FnOnce(&Books, &Digest) -> Result<T, BookError>,
+        archives: Archives,
+        read: impl Fn(&Books, &Digest) -> Result<T, BookError>,
     ) -> Result<Option<T>, Refusal> {
-        let Some((served, content)) = parts.books.as_ref().zip(self.closing.content) else {
+        let Some(content) = &self.closing.content else {
             return Ok(None);
         };
+        if archives == Archives::Configured && !parts.books.is_configured() {
+            return Ok(None);
+        }
 
         let busy = || Refusal::NotReady {
             state: "waiting for its archive of closed books".into(),
         };
-        let found = served
-            .read(|books| read(books, &content))
-            .ok_or_else(busy)?;
+        let turn = parts.books.turn().ok_or_else(busy)?;
+        let found = turn.read_configured(|books| read(books, content));
 
         let findings = &parts.shared_status.findings;
         match &found {
@@ -122,6 +145,10 @@ impl Dropped {
                 );
                 findings.set("closed_books", Some(warning));
             }
+        }
+
+        if found.is_err() && archives == Archives::All {
+            return Ok(turn.read_own(|books| read(books, content)));
         }
         Ok(found.ok())
     }
@@ -176,7 +203,7 @@ pub(super) fn book(
     if let Some(from) = from {
         let pages = |fetch: Fetch<'_>| source.pages(&prefix, &from, BATCH_BYTES, fetch);
         let batch = match Dropped::at(&*state.reader, &prefix) {
-            Some(dropped) => dropped.read(parts, pages)?,
+            Some(dropped) => dropped.read(parts, Archives::All, pages)?,
             None => pages(&|_| None).map_err(malformed)?,
         };
         let pages = batch
@@ -198,14 +225,18 @@ pub(super) fn book(
     })
 }
 
-/// Returns a warning if closings wait for this member. It has no prefixes, because a caller may
-/// read the status without being allowed to list the spaces.
+/// Returns the name under which this member confirms closings, unless it is only an observer.
+fn own_name(parts: &Parts) -> Option<String> {
+    let (height, register) = parts.shared_status.register();
+    let own = register.get(&parts.who.me)?;
+    let signer = register.signer(&own.identity, height.next());
+    signer.member().map(str::to_owned)
+}
+
+/// Returns a warning if closings wait for this member.
 pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     let unfinished = Source::of(&*parts.latest.get()).map(|source| source.unfinished());
-    let (height, register) = parts.shared_status.register();
-    let own = register.get(&parts.who.me);
-    let own = own.map(|member| register.signer(&member.identity, height.next()));
-    let Some(member) = own.as_ref().and_then(|signer| signer.member()) else {
+    let Some(member) = own_name(parts) else {
         return Vec::new();
     };
 
@@ -229,5 +260,91 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
         "{prefixes} for this member's copy, and may be dropped without it after 14 days. Find \
          the prefix with `consortium space show`, and run: consortium space close PREFIX \
          --archive URL --dir MEMBER_DIR"
+    )]
+}
+
+/// Returns a warning if requests for closings wait for this member's agreement.
+pub(super) fn awaited_agreements(parts: &Parts) -> Vec<String> {
+    let Some((source, member)) = Source::of(&*parts.latest.get()).zip(own_name(parts)) else {
+        return Vec::new();
+    };
+
+    let mut requests = source.requests();
+    requests.retain(|request| request.awaited.contains(&member));
+    let requests = match requests.len() {
+        0 => return Vec::new(),
+        1 => "1 request to close a prefix waits".to_owned(),
+        count => format!("{count} requests to close a prefix wait"),
+    };
+    vec![format!(
+        "{requests} for this member's agreement, because it has entries there. See how to agree \
+         or refuse with: consortium member pending --dir MEMBER_DIR"
+    )]
+}
+
+/// Returns a warning if closings lack copies, and this member has agreed but will never make one.
+pub(super) fn needed_copies(parts: &Parts) -> Vec<String> {
+    let Some((source, member)) = Source::of(&*parts.latest.get()).zip(own_name(parts)) else {
+        return Vec::new();
+    };
+
+    let mut closings = source.unfinished();
+    closings.retain(|closing| {
+        let mut confirmations = closing.confirmations.iter();
+        closing.phase == Phase::Copying
+            && confirmations.any(|copy| copy.member == member && copy.location.is_none())
+    });
+
+    // A job that has stopped or cannot make its copy has a warning of its own.
+    if closings.is_empty() || jobs::archives(&parts.dir).next().is_some() {
+        return Vec::new();
+    }
+
+    let voters = parts.shared_status.register().1.voters_names();
+    let consents = closings.iter().map(|closing| closing.consent(&voters));
+    let lacking = consents.filter(|consent| consent.copies < consent.copies_needed);
+    let closings = match lacking.count() {
+        0 => return Vec::new(),
+        1 => "1 closing to which this member has agreed needs".to_owned(),
+        count => format!("{count} closings to which this member has agreed need"),
+    };
+    vec![format!(
+        "{closings} more copies, but this member has no archive job. Start one with: consortium \
+         archive URL --follow --dir MEMBER_DIR"
+    )]
+}
+
+/// Returns a warning if fewer than f + 1 current members hold a book that the members have begun
+/// to drop.
+pub(super) fn short_books(parts: &Parts) -> Vec<String> {
+    let voters = parts.shared_status.register().1.voters_names();
+    let Some(member) = own_name(parts).filter(|name| voters.contains(name.as_str())) else {
+        return Vec::new();
+    };
+
+    let state = parts.latest.get();
+    let shortage = parts.book_copies.shortage(&*state, voters, &member);
+    let books = match shortage.books {
+        0 => return Vec::new(),
+        1 => "1 closed book has".to_owned(),
+        count => format!("{count} closed books have"),
+    };
+
+    let needed = shortage.copies_needed;
+    let what = match shortage.without_copy {
+        0 => format!("{books} fewer than {needed} copies among the current members"),
+        lost if lost == shortage.books => format!("{books} no copy among the current members"),
+        lost => format!(
+            "{books} fewer than {needed} copies among the current members, and {lost} of them none"
+        ),
+    };
+    let next = if shortage.not_held > 0 {
+        "Make this member's copy with `consortium archive URL --dir MEMBER_DIR`"
+    } else {
+        "This member has its copy, so ask the others to run `consortium archive`"
+    };
+    vec![format!(
+        "{what}. {next}. If the remaining copies are in buckets, one of their keepers must first \
+         set closed_books. `consortium space show` lists the keepers"
     )]
 }

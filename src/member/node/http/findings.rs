@@ -23,6 +23,9 @@ const SOURCES: &[(&str, ProblemCheck)] = &[
     ("job", super::jobs::warnings),
     ("blocked_space", super::blocked_spaces::warnings),
     ("closing", super::closed::warnings),
+    ("closing", super::closed::awaited_agreements),
+    ("closing", super::closed::needed_copies),
+    ("book_copies", super::closed::short_books),
     ("unarchived", super::retention::unarchived),
     ("quota", |parts| usage::usage(parts).warnings),
 ];

@@ -127,7 +127,8 @@ impl Shared {
     ) -> Handle {
         let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
         Handle::new(Parts {
-            books: ServedBooks::new(closed_books, &self.dir),
+            books: ServedBooks::new(closed_books, &self.dir, self.who.genesis.chain()),
+            book_copies: Default::default(),
             who: self.who,
             data: self.data,
             dir: self.dir,

@@ -8,10 +8,12 @@ use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_application::records::closed::Source as ClosedSource;
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
 use consortium_storage::Objects;
 
+use super::absent_books::ReplayedClosings;
 use super::archive_walk::Walk;
 use super::context::Context;
 use super::findings::{Findings, Place};
@@ -71,12 +73,45 @@ pub fn archive_legacy(options: VerifyArchive<'_>) -> Result<(Verdict, Legacy), V
     Ok((verdict, legacy(&genesis, walked)))
 }
 
-/// Like [`archive_group`], but also returns the archive's gaps.
+/// The result of [`audit_archive`].
+pub struct ArchiveAudit {
+    /// The verdict on the objects that the archive has.
+    pub verdict: Verdict,
+    /// The statistics of the group engine.
+    pub group: GroupSeen,
+    /// The recorded gaps.
+    pub gaps: Vec<MissingBlocks>,
+    /// The number of forgettable values of open keys that are neither there nor erased.
+    pub missing_values: u64,
+    /// The closings in the final state, unless a fault has stopped the replay.
+    pub closings: Option<ReplayedClosings>,
+}
+
+/// Like [`archive_group`], but also finds out what the archive lacks.
 #[doc(hidden)]
-pub fn archive_gaps(
-    options: VerifyArchive<'_>,
-) -> Result<(Verdict, GroupSeen, Vec<MissingBlocks>), VerifyError> {
-    look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group, walked.gaps))
+pub fn audit_archive(options: VerifyArchive<'_>) -> Result<ArchiveAudit, VerifyError> {
+    let objects = options.objects;
+    let chain = options.genesis.chain();
+    let (verdict, walked) = look(options, Cut::FORMAT)?;
+
+    let mut audit = ArchiveAudit {
+        verdict,
+        group: walked.group,
+        gaps: walked.gaps,
+        missing_values: 0,
+        closings: None,
+    };
+    if walked.replay.is_stopped() {
+        return Ok(audit);
+    }
+
+    let state = walked.replay.application().reader();
+    if let Some(source) = ClosedSource::of(&*state) {
+        let voters = walked.replay.ledger().register().voters_names();
+        audit.closings = Some(ReplayedClosings { source, voters });
+        audit.missing_values = super::forgettable::count_missing(objects, &chain, &*state)?;
+    }
+    Ok(audit)
 }
 
 /// Like [`archive_legacy`], but starts at the newest intact checkpoint.

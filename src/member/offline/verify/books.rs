@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::Genesis;
 use consortium_datadir::books::{BookError, Books};
+use consortium_storage::in_parallel;
 
 use crate::entries::{ArchiveQueryError, Book};
 
@@ -75,13 +76,15 @@ fn count_missing_values(book: &Book) -> Result<u64, BookError> {
     let mut next = book.closing.is_forgettable.then(Bytes::new);
     while let Some(from) = next {
         let batch = book.batch(&from)?;
-        for stand_in in Book::stand_ins(&batch) {
+        let settled = in_parallel(&Book::stand_ins(&batch), |stand_in| {
             let value = books.value(content, &stand_in.key, &stand_in.digest)?;
             let is_settled = value.is_some()
                 || books.is_erased(content, &stand_in.key)?
-                || book.is_forgotten(&stand_in)?;
-            missing += u64::from(!is_settled);
-        }
+                || book.is_forgotten(stand_in)?;
+            Ok::<_, BookError>(is_settled)
+        })?;
+
+        missing += settled.iter().filter(|is_settled| !**is_settled).count() as u64;
         next = batch.next;
     }
 

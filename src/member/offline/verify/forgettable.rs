@@ -5,6 +5,8 @@
 use std::io;
 use std::path::Path;
 
+use consortium_application::Reader;
+use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place};
 use consortium_storage::{Objects, ObjectsError, in_parallel};
@@ -12,7 +14,7 @@ use consortium_storage::{Objects, ObjectsError, in_parallel};
 use super::VerifyError;
 use super::findings::Findings;
 use super::findings::Place::Tip;
-use crate::archive::forgettable::{fetch, object};
+use crate::archive::forgettable::{fetch, listed, object};
 
 const FOREIGN: &str = "unexpected file";
 /// The number of an archive's values whose results are collected together.
@@ -91,4 +93,36 @@ pub(super) fn objects(
         }
     }
     Ok(())
+}
+
+/// Counts the values that `state` retains, and that an archive neither has nor marks as erased.
+/// Those of dropped keys are not counted, because they belong to the books.
+pub(super) fn count_missing(
+    objects: &Objects,
+    chain: &Digest,
+    state: &dyn Reader,
+) -> Result<u64, ObjectsError> {
+    let prefixes = Prefixes::of(state);
+    let mut keys = prefixes.keys(state, &[]);
+    if keys.is_empty() {
+        return Ok(0);
+    }
+
+    let held = listed(objects, chain)?;
+    let mut missing = 0;
+    while let Some(last) = keys.last() {
+        for key in &keys {
+            let Some(stand_ins) = StandIns::of(state, key) else {
+                continue;
+            };
+
+            let names = held.get(&Place::of(key)).map_or(&[][..], Vec::as_slice);
+            let floor = stand_ins.floor().max(Name::floor(names));
+            for (number, digest) in stand_ins.digests(floor..=stand_ins.newest()) {
+                missing += u64::from(names.binary_search(&Name::Value(number, digest)).is_err());
+            }
+        }
+        keys = prefixes.keys(state, &[last, &[0][..]].concat());
+    }
+    Ok(missing)
 }

@@ -12,6 +12,7 @@
 //!   bounded caches, and a few dozen bytes per batch and certificate. The values of `records` are
 //!   in a temporary file, if one can be created. Enforced by `Batches` and `Context`.
 
+mod absent_books;
 mod archive;
 mod archive_walk;
 mod archived_checkpoints;
@@ -55,9 +56,10 @@ use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
-pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
+pub use self::absent_books::{Absence, AbsentBook, ReplayedClosings};
 #[doc(hidden)]
-pub use self::archive::{archive_gaps, archive_group, newest_legacy};
+pub use self::archive::{ArchiveAudit, archive_group, audit_archive, newest_legacy};
+pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
 pub use self::books::{BookVerdict, verify_book};
 use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};

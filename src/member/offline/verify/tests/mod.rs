@@ -2,6 +2,7 @@
 
 mod archive;
 mod pruned;
+mod round_trips;
 mod views;
 
 use std::collections::BTreeMap;

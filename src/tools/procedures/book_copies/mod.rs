@@ -1,0 +1,72 @@
+//! Finds the closed books that would have too few copies without one member.
+//!
+//! Once the members have dropped a prefix, its books are the only copies. The ledger demands f + 1
+//! of them only before it drops anything, so a later departure can take the last one away.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_application::records::{Closing, LIMIT_MAX, Phase, Query, Range};
+use consortium_committee::MemberId;
+
+use crate::ledger::{Ledger, RequestError, Scan};
+use crate::members::has_vote;
+
+/// A book of which fewer than f + 1 of the remaining members hold a copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShortBook {
+    pub prefix: Bytes,
+    pub copies: usize,
+    /// The number of copies that the remaining members need.
+    pub copies_needed: usize,
+}
+
+/// Returns the books that would be short of copies without the member `leaving`. Those with the
+/// fewest copies come first.
+pub async fn short_without(
+    ledger: &Ledger,
+    leaving: MemberId,
+) -> Result<Vec<ShortBook>, RequestError> {
+    let mut closings = Vec::new();
+    let query = Query::Closings(Range::of("")).limited(LIMIT_MAX);
+    let scan = Scan::start(ledger).await?;
+    scan.each_page(query, |page| {
+        closings.extend_from_slice(&page.answer.closings)
+    })
+    .await?;
+    if closings.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut staying = ledger.membership(false).await?.members;
+    staying.retain(|member| has_vote(member) && member.id != leaving);
+    let keys = BTreeSet::from_iter(staying.iter().map(|member| member.identity));
+
+    // Confirmations have the names under which members sign, which the list may show differently.
+    let signers = ledger.signers().await?.signers.into_iter();
+    let voters = signers.filter(|signer| keys.contains(&signer.key));
+    let voters = voters.map(|signer| signer.member.into()).collect();
+    Ok(short_among(&closings, &voters))
+}
+
+fn short_among(closings: &[Closing], voters: &BTreeSet<Arc<str>>) -> Vec<ShortBook> {
+    let mut short = Vec::new();
+    for closing in closings {
+        // Before dropping begins, the ledger itself waits until there are enough copies again.
+        let consent = closing.consent(voters);
+        if closing.phase >= Phase::Dropping && consent.copies < consent.copies_needed {
+            short.push(ShortBook {
+                prefix: closing.prefix.clone(),
+                copies: consent.copies,
+                copies_needed: consent.copies_needed,
+            });
+        }
+    }
+
+    short.sort_by_key(|book| book.copies);
+    short
+}
+
+#[cfg(test)]
+mod tests;
