@@ -108,10 +108,10 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: consortium_pool_transactions{instance="alice:7200", job="consortium"}
-        values: 5x9 0x9 5x20
-      - series: consortium_certified_height{instance="alice:7200", job="consortium"}
-        values: 0+1x9 9x30
+      - series: >-
+          consortium_problems{
+          instance="alice:7200", job="consortium", kind="not_committing", level="critical"}
+        values: 0x22 1x10
     alert_rule_test:
       - {alertname: ConsortiumNotCommitting, eval_time: 22m}
       - alertname: ConsortiumNotCommitting
@@ -153,17 +153,9 @@ tests:
   - interval: 1m
     input_series:
       - series: >-
-          consortium_commit_latency_seconds_bucket{
-          instance="alice:7200", job="consortium", le="2.0"}
-        values: 0+100x19 1950+50x30
-      - series: >-
-          consortium_commit_latency_seconds_bucket{
-          instance="alice:7200", job="consortium", le="5.0"}
-        values: 0+100x50
-      - series: >-
-          consortium_commit_latency_seconds_bucket{
-          instance="alice:7200", job="consortium", le="+Inf"}
-        values: 0+100x50
+          consortium_problems{
+          instance="alice:7200", job="consortium", kind="slow_commits", level="warning"}
+        values: 0x19 1x30
     alert_rule_test:
       - {alertname: ConsortiumSlowCommits, eval_time: 19m}
       - alertname: ConsortiumSlowCommits
@@ -178,8 +170,9 @@ tests:
     input_series:
       - series: consortium_disk_free_bytes{instance="alice:7200", job="consortium"}
         values: 21474836480x9 5368709120x30
-      - series: consortium_disk_size_bytes{instance="alice:7200", job="consortium"}
-        values: 107374182400x40
+      - series: >-
+          consortium_problems{instance="alice:7200", job="consortium", kind="disk", level="warning"}
+        values: 0x9 1x30
     alert_rule_test:
       - {alertname: ConsortiumDiskLow, eval_time: 14m}
       - alertname: ConsortiumDiskLow
@@ -229,9 +222,9 @@ tests:
           instance="alice:7200", job="consortium", member="4c71"}
         values: 1x9 -90x30
       - series: >-
-          consortium_member_info{
+          consortium_member_clock_off{
           instance="alice:7200", job="consortium", member="4c71", name="dave"}
-        values: 1x40
+        values: 0x9 1x30
     alert_rule_test:
       - {alertname: ConsortiumClockOffset, eval_time: 14m}
       - alertname: ConsortiumClockOffset
@@ -471,6 +464,8 @@ tests:
         values: 1x9
       - series: consortium_warnings{instance="bob:7200", kind="quota"}
         values: 0x9
+      - series: consortium_warnings{instance="bob:7200", kind="disk"}
+        values: 1x9
     alert_rule_test:
       - {alertname: ConsortiumNeedsAttention, eval_time: 4m}
       - alertname: ConsortiumNeedsAttention

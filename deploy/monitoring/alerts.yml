@@ -1,5 +1,8 @@
 # Prometheus alert rules for one or more members, which must be scraped under the job "consortium".
 # docs/operate/alerts.md says what to do about each alert.
+#
+# A member judges its own problems, so `consortium status --check` shows the same ones. These rules
+# add how long a problem must last, and what only a history of scrapes can show.
 groups:
   - name: consortium
     rules:
@@ -85,8 +88,7 @@ groups:
           runbook: docs/operate/alerts.md#consortiumnoquorum
 
       - alert: ConsortiumNotCommitting
-        expr: consortium_pool_transactions > 0 and changes(consortium_certified_height[2m]) == 0
-        for: 3m
+        expr: sum without (kind, level) (consortium_problems{kind="not_committing"}) > 0
         labels: {severity: critical}
         annotations:
           summary: Transactions are waiting at {{ $labels.instance }}, but no block is certified.
@@ -108,8 +110,7 @@ groups:
           runbook: docs/operate/alerts.md#consortiumnotready
 
       - alert: ConsortiumSlowCommits
-        expr: histogram_quantile(0.99, rate(consortium_commit_latency_seconds_bucket[5m])) > 2
-        for: 10m
+        expr: sum without (kind, level) (consortium_problems{kind="slow_commits"}) > 0
         labels: {severity: warning}
         annotations:
           summary: >-
@@ -118,8 +119,8 @@ groups:
 
       - alert: ConsortiumDiskLow
         expr: >-
-          consortium_disk_free_bytes < 1024 ^ 3
-          or consortium_disk_free_bytes < 0.1 * consortium_disk_size_bytes
+          consortium_disk_free_bytes
+          and ignoring (kind, level) consortium_problems{kind="disk"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -147,7 +148,7 @@ groups:
       - alert: ConsortiumClockOffset
         expr: >-
           abs(consortium_clock_ahead_seconds) * on (job, instance, member) group_left (name)
-          consortium_member_info > 60
+          (consortium_member_clock_off == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -219,8 +220,9 @@ groups:
           summary: The job {{ $labels.id }} of {{ $labels.instance }} has paused a partner.
           runbook: docs/operate/alerts.md#consortiumcopiespaused
 
+      # The kinds that are left out have alerts of their own.
       - alert: ConsortiumNeedsAttention
-        expr: consortium_warnings{kind!="job"} > 0
+        expr: consortium_warnings{kind!~"certificate|disk|job|token"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -19,6 +19,10 @@ pub struct Health {
     pub level: HealthLevel,
     /// One sentence for each problem.
     pub problems: Vec<String>,
+    /// The same problems with their kinds and next steps, the most serious first. Release 0.4.0 and
+    /// earlier ones do not send them.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Whether the member passes all checks of `/readyz`.
     pub ready: bool,
     /// The newest height for which the member has verified a certificate. Lags are measured against
@@ -43,6 +47,7 @@ impl Health {
             time,
             level: HealthLevel::Ok,
             problems: Vec::new(),
+            findings: Vec::new(),
             ready: false,
             certified_height: Height(0),
             committee: CommitteeHealth::default(),
@@ -56,6 +61,41 @@ impl Health {
     pub fn add_problem(&mut self, level: HealthLevel, problem: String) {
         self.level = self.level.max(level);
         self.problems.push(problem);
+    }
+}
+
+/// A problem that a member has found. `docs/operate/alerts.md` lists the kinds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The kind of problem, such as `disk`. Later releases may add kinds.
+    pub kind: String,
+    /// How urgently the operator must act.
+    pub level: HealthLevel,
+    /// What is wrong, in one sentence.
+    pub summary: String,
+    /// What the operator should do. `MEMBER_DIR` stands for the member's directory.
+    pub next_step: String,
+    /// The check of `/readyz` that fails because of this problem, if it makes the member unready.
+    pub failed_check: Option<String>,
+}
+
+impl Finding {
+    /// Creates a problem that leaves the member ready.
+    pub fn new(kind: String, level: HealthLevel, summary: String, next_step: String) -> Self {
+        Self {
+            kind,
+            level,
+            summary,
+            next_step,
+            failed_check: None,
+        }
+    }
+}
+
+impl std::fmt::Display for Finding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}. {}", self.summary, self.next_step)
     }
 }
 

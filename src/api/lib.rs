@@ -62,7 +62,7 @@ pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
 #[doc(hidden)]
 pub use self::former_keys::{FormerKey, FormerKeys};
 pub use self::health::{
-    CommitteeHealth, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
+    CommitteeHealth, Finding, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,
 };
 #[doc(hidden)]

@@ -535,7 +535,8 @@ test("among a hundred members, those that need attention come first", async () =
     Object.assign(members[90], { state: "unreachable", unreachable_since: health.time });
     Object.assign(members[90], { since_is_exact: false, height: null, lag: null });
     const committee = { ...health.committee, seats: 100, failed: 2, failures_survivable: 31 };
-    return JSON.stringify({ ...health, members, committee, problems: [HOSTILE] });
+    const findings = [{ kind: "job", level: "warning", summary: HOSTILE, next_step: HOSTILE }];
+    return JSON.stringify({ ...health, members, committee, findings });
   });
   const text = await visit("", /member-90 is down.*can survive 31 more failures.*98 of 100/s);
   assert.match(text, /member-90\s+down since [^\n]* or earlier.*behind\s+\d+\s+250 blocks/s);

@@ -64,12 +64,20 @@ function committeeOf(/** @type {any} */ status, /** @type {any} */ health) {
   };
 }
 
+/**
+ * Returns the member's problems. Without the scope `monitor`, only those in the status are known.
+ * @param {any} status @param {any} health @returns {string[]}
+ */
+function problemsOf(status, health) {
+  if (!health) return [status.views.reason, status.note].filter(Boolean);
+  return health.findings.map((/** @type {any} */ it) => `${it.summary}. ${it.next_step}`);
+}
+
 /** Says whether the ledger works, and what is wrong. @param {any} status @param {any} health */
 export function summary(status, health, problemsShown = PROBLEMS_SHOWN) {
   const committee = committeeOf(status, health);
   const { seats, failed, unobserved, failures_survivable: spare } = committee;
-  const said = [status.views.reason, status.note, ...(status.warnings ?? [])];
-  const problems = [...new Set([...(health?.problems ?? []), ...said])].filter(Boolean);
+  const problems = problemsOf(status, health);
   const down = health ? sorted(health).filter((it) => it.state === "unreachable") : [];
   const who =
     down.length > NAMES_SHOWN ? count(down.length, "member") : listed(down.map(({ name }) => name));

@@ -153,6 +153,13 @@ pub trait Host: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns whether [`Host::health`] and [`Host::warnings`] are complete. Otherwise the server
+    /// adds the warnings to the health report, and the problems of its own gate to both.
+    #[doc(hidden)]
+    fn lists_all_problems(&self) -> bool {
+        false
+    }
+
     /// Returns the error for a `client` that may not submit, with advice that fits that key.
     #[doc(hidden)]
     fn not_listed(&self, _client: &PublicKey) -> crate::Problem {

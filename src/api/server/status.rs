@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, NoQuery, switch};
+use super::host::Host;
 use super::state::{AppState, Member, Phase};
-use crate::{Clocks, Health, HealthLevel, Problem, ReadyCheck, Status};
+use crate::{Clocks, Finding, Health, HealthLevel, Problem, ReadyCheck, Status};
 
 /// The content type of the OpenMetrics text format.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -46,6 +47,8 @@ pub(super) struct ReadyQuery {
 struct Readiness<'a> {
     ready: bool,
     checks: &'a [ReadyCheck],
+    /// All problems, including those that leave the member ready.
+    findings: &'a [Finding],
     #[serde(flatten)]
     problem: Option<&'a Problem>,
 }
@@ -61,7 +64,7 @@ pub(super) async fn status(
     };
 
     let warnings = if pass.require(Need::Monitor).is_ok() {
-        [host.warnings(), state.switch.gate.warnings()].concat()
+        warnings(&state, &**host)
     } else {
         Vec::new()
     };
@@ -76,10 +79,21 @@ pub(super) async fn status(
 
 pub(super) async fn health(member: Member, _: Ask<NoQuery>) -> Result<Json<Health>, Problem> {
     let mut health = member.state.read(member.host.health()).await?;
-    for warning in [member.host.warnings(), member.state.switch.gate.warnings()].concat() {
-        health.add_problem(HealthLevel::Warning, warning);
+    if !member.host.lists_all_problems() {
+        for warning in warnings(&member.state, &*member.host) {
+            health.add_problem(HealthLevel::Warning, warning);
+        }
     }
     Ok(Json(health))
+}
+
+fn warnings(state: &AppState, host: &dyn Host) -> Vec<String> {
+    let mut warnings = host.warnings();
+    if !host.lists_all_problems() {
+        let of_gate = state.switch.gate.warnings_by_kind();
+        warnings.extend(of_gate.into_iter().map(|(_, warning)| warning));
+    }
+    warnings
 }
 
 pub(super) async fn live() -> &'static str {
@@ -110,9 +124,17 @@ pub(super) async fn ready(
     let help = "Retry later, or check GET /readyz?verbose and the member's log output.";
     let problem = Problem::new(503, "not_ready", message, help).retry_after(1_000);
 
+    // Only the verbose form needs credentials, so the plain one must stay cheap.
+    let health = match state.switch.phase() {
+        Phase::Running(host) if query.verbose => state.read(host.health()).await.ok(),
+        Phase::Running(_) | Phase::Starting(_) => None,
+    };
+    let findings = &health.map(|health| health.findings).unwrap_or_default();
+
     let readiness = |problem| Readiness {
         ready,
         checks,
+        findings,
         problem,
     };
     match (ready, query.verbose) {

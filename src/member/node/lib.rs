@@ -60,6 +60,8 @@ pub use self::handle::Handle;
 #[doc(hidden)]
 pub use self::http::audit_log::AuditLog;
 #[doc(hidden)]
+pub use self::http::problems::problems_in_directory;
+#[doc(hidden)]
 pub use self::http::process_metrics::encode_with_process;
 #[doc(hidden)]
 pub use self::http::server::HttpServer;

@@ -69,7 +69,8 @@ pub struct Gate {
     /// `None` while no credentials are required.
     grants: watch::Sender<Option<Grants>>,
     tls: watch::Sender<Option<Arc<Tls>>>,
-    warnings: Mutex<Vec<String>>,
+    /// The problems with certificates and tokens, each with its kind.
+    warnings: Mutex<Vec<(&'static str, String)>>,
     keys: Mutex<KeyState>,
     audit: Audit,
 }
@@ -120,7 +121,20 @@ impl Gate {
 
     /// Sets the problems with certificates and tokens that `GET /v1/status` reports.
     pub fn set_warnings(&self, warnings: Vec<String>) {
+        let of_kind = warnings.into_iter().map(|warning| ("access", warning));
+        self.set_warnings_by_kind(of_kind.collect());
+    }
+
+    /// Like [`Gate::set_warnings`], with the kind of each problem.
+    #[doc(hidden)]
+    pub fn set_warnings_by_kind(&self, warnings: Vec<(&'static str, String)>) {
         *lock(&self.warnings) = warnings;
+    }
+
+    /// Returns the problems with certificates and tokens, each with its kind.
+    #[doc(hidden)]
+    pub fn warnings_by_kind(&self) -> Vec<(&'static str, String)> {
+        lock(&self.warnings).clone()
     }
 
     /// Logs the writes since the previous call. Call it several times per second.
@@ -130,10 +144,6 @@ impl Gate {
 
     pub(super) fn requires_credentials(&self) -> bool {
         self.grants.borrow().is_some()
-    }
-
-    pub(super) fn warnings(&self) -> Vec<String> {
-        lock(&self.warnings).clone()
     }
 
     pub(super) fn tls(&self) -> Option<Arc<Tls>> {

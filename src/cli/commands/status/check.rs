@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::api::{Health, HealthLevel, Standing};
+use crate::api::{Finding, Health, HealthLevel, Standing};
 use crate::cli::commands::status;
 use crate::cli::commands::status::ledger_health::{margin, representative};
 use crate::cli::shell::failure::Failure;
@@ -22,6 +22,9 @@ use crate::client::AskError;
 struct Verdict {
     level: HealthLevel,
     problems: Vec<String>,
+    /// The problems with their kinds and next steps, from the report and from the directories of
+    /// the members that have sent none.
+    findings: Vec<Finding>,
     /// The report on which the result is based, if a member has sent one.
     health: Option<Health>,
 }
@@ -30,14 +33,20 @@ struct Verdict {
 struct NoReport {
     level: HealthLevel,
     problem: String,
+    /// What the member's directory shows, such as a full disk.
+    findings: Vec<Finding>,
 }
 
 pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let answers = match Targets::find(common) {
-        Ok(targets) => join_all(targets.members.iter().map(|target| ask(&targets, target))).await,
+        Ok(targets) => {
+            let members = targets.members.iter();
+            join_all(members.map(|target| ask(common, &targets, target))).await
+        }
         Err(failure) => vec![Err(NoReport {
             level: HealthLevel::Unknown,
             problem: format!("{}; {}", failure.what, failure.next),
+            findings: Vec::new(),
         })],
     };
 
@@ -49,7 +58,7 @@ pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     }
 }
 
-async fn ask(targets: &Targets, target: &Target) -> Result<Health, NoReport> {
+async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Health, NoReport> {
     let limit = targets.limit.min(status::CHECK_LIMIT);
     let (standing, health) =
         tokio::join!(targets.standing(target, limit), target.api.health(limit));
@@ -64,8 +73,11 @@ async fn ask(targets: &Targets, target: &Target) -> Result<Health, NoReport> {
         (Err(error), _) => (HealthLevel::Critical, format!("does not respond: {error}")),
     };
 
-    let problem = format!("the member at {} {what}", target.api.base());
-    Err(NoReport { level, problem })
+    Err(NoReport {
+        level,
+        problem: format!("the member at {} {what}", target.api.base()),
+        findings: status::problems::in_directory(target.dir(common)),
+    })
 }
 
 /// Explains why a running member has sent no report. The text follows the member's name.
@@ -95,11 +107,22 @@ impl Verdict {
             (None, mildest) => mildest.unwrap_or(HealthLevel::Unknown),
         };
 
-        let reported = health.iter().flat_map(|health| health.problems.clone());
-        let problems = reported.chain(missing.into_iter().map(|no_report| no_report.problem));
+        let mut problems = Vec::new();
+        let mut findings = Vec::new();
+        if let Some(health) = &health {
+            problems.clone_from(&health.problems);
+            findings.clone_from(&health.findings);
+        }
+        for no_report in missing {
+            problems.push(no_report.problem);
+            problems.extend(no_report.findings.iter().map(|one| one.summary.clone()));
+            findings.extend(no_report.findings);
+        }
+
         Self {
             level,
-            problems: problems.collect(),
+            problems,
+            findings,
             health,
         }
     }
@@ -129,8 +152,11 @@ mod tests {
     }
 
     fn fails(level: HealthLevel) -> Result<Health, NoReport> {
-        let problem = String::new();
-        Err(NoReport { level, problem })
+        Err(NoReport {
+            level,
+            problem: String::new(),
+            findings: Vec::new(),
+        })
     }
 
     #[test]

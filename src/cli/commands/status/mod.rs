@@ -10,6 +10,7 @@
 
 mod check;
 mod ledger_health;
+mod problems;
 mod startup;
 
 use std::path::Path;
@@ -23,7 +24,8 @@ use tokio::time::Instant;
 
 use self::startup::{mebibytes, progress};
 use crate::api::{
-    Bootstrap, Clocks, Condition, Health, Role, SeatEntry, Standing, Starting, Status, ViewStatus,
+    Bootstrap, Clocks, Condition, Finding, Health, Role, SeatEntry, Standing, Starting, Status,
+    ViewStatus,
 };
 use crate::cli::shared::error_probability;
 use crate::cli::shared::job::{self, standing};
@@ -171,6 +173,10 @@ struct Participation {
     /// Problems that the member's operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// All problems that the member reports, if it was asked for them. If it is not running, these
+    /// are the problems that its directory shows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<Finding>,
     /// How the member's clock compares with the other members' clocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     clocks: Option<Clocks>,
@@ -241,6 +247,9 @@ async fn show(common: &Common) -> Result<(), Failure> {
             Ok(details) if row.reachable => details,
             _ => StatusDetails::default(),
         };
+        if !row.reachable {
+            row.part.findings = problems::in_directory(member.dir(common));
+        }
         row.part.add_surroundings(member.dir(common), details);
         row.part.databases = member.dir(common).map(standing::read).unwrap_or_default();
     }
@@ -351,6 +360,9 @@ impl Participation {
         let fill = |text: &String| fill_member_note(dir, text);
         self.warnings = surroundings.warnings.iter().map(fill).collect();
         self.note = self.note.as_ref().map(fill);
+        for finding in &mut self.findings {
+            finding.next_step = fill(&finding.next_step);
+        }
     }
 }
 
@@ -415,6 +427,7 @@ impl Report {
                         .height
                         .map(|height| certified.0.saturating_sub(height.0));
                     position.lag = position.lag.max(lag);
+                    row.part.findings.clone_from(&health.findings);
                     reports.push(health);
                 }
                 Some(Err(error)) => {
@@ -511,7 +524,7 @@ impl Report {
         }
 
         for row in &self.members {
-            let notes = row.part.note.iter().chain(&row.part.warnings).cloned();
+            let notes = problems::lines(self, row).into_iter();
             let databases = row.part.databases.iter().map(ToString::to_string);
             let access_error = if row.is_access_denied {
                 row.error.clone()

@@ -158,6 +158,31 @@ fn a_successor_is_spoken_of_where_more_do_not_answer_than_may_be_gone() {
 }
 
 #[test]
+fn problems_are_shown_once_whether_or_not_a_member_sends_findings() {
+    let mut report = report(&[says(0, Condition::Live)]);
+    let id = report.members[0].id.expect("an id");
+    report.members[0].part.note = Some("it has halted".into());
+    report.members[0].part.warnings = vec!["the disk is full".into()];
+
+    let mut health = Health::new(id, "member-0".into(), String::new());
+    let mut old = serde_json::to_value(&health).expect("JSON");
+    old.as_object_mut().expect("an object").remove("findings");
+    let old = serde_json::from_value(old).expect("the report of release 0.4.0");
+    report.add_health(vec![Some(Ok(old))]);
+    let lines = problems::lines(&report, &report.members[0]);
+    assert_eq!(lines, ["it has halted", "the disk is full"]);
+
+    for summary in ["it has halted", "the disk is full"] {
+        let level = crate::api::HealthLevel::Warning;
+        let finding = Finding::new("kind".into(), level, summary.into(), "Act".into());
+        health.findings.push(finding);
+    }
+    report.add_health(vec![Some(Ok(health))]);
+    let lines = problems::lines(&report, &report.members[0]);
+    assert_eq!(lines, ["it has halted", "the disk is full. Act"]);
+}
+
+#[test]
 fn a_reported_certified_height_changes_only_the_lag_of_its_sender() {
     let mut report = report(&[0, 1, 2, 3].map(|number| says(number, Condition::Live)));
     let mut health = Health::new(MemberId(Digest::ZERO), "member-2".into(), String::new());

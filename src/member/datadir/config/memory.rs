@@ -19,9 +19,18 @@ pub(super) fn default_cache_bytes() -> u64 {
 
 /// Like [`default_cache_bytes`], with `/proc` and `/sys` below `root`.
 fn cache_bytes_under(root: &Path) -> u64 {
-    let limits = group_limits(root).into_iter().chain(machine_bytes(root));
-    let share = limits.min().unwrap_or(u64::MAX) / MEMORY_PARTS;
+    let share = limit_under(root).unwrap_or(u64::MAX) / MEMORY_PARTS;
     share.clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
+}
+
+/// Returns the memory that this process may use, if that is known.
+pub fn memory_limit_bytes() -> Option<u64> {
+    limit_under(Path::new("/"))
+}
+
+fn limit_under(root: &Path) -> Option<u64> {
+    let limits = group_limits(root).into_iter().chain(machine_bytes(root));
+    limits.min()
 }
 
 fn machine_bytes(root: &Path) -> Option<u64> {

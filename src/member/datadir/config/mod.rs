@@ -25,6 +25,7 @@ use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
 pub use self::engine_name::is_engine_name;
+pub use self::memory::memory_limit_bytes;
 pub use self::settings::{Settings, is_host_name, load_beside_config, state_cache_bytes};
 pub(crate) use self::text::explain;
 

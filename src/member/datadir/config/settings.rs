@@ -21,7 +21,7 @@ const KEY_ROTATION_HOURS_MAX: u32 = 10 * 365 * 24;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 17] = [
+const RARELY_SET: [&str; 18] = [
     "api_ledger_keys",
     "api_url",
     "api_proxy_certificate",
@@ -33,6 +33,7 @@ const RARELY_SET: [&str; 17] = [
     "closed_books",
     "datagrams",
     "datagram_loss_percent",
+    "disk_free_min_mib",
     "keep_hours",
     "keep_log_mib",
     "key_rotation_hours",
@@ -85,6 +86,9 @@ pub struct Settings {
     pub datagrams: bool,
     /// The percentage of outgoing datagrams to drop deliberately, for testing.
     pub datagram_loss_percent: u8,
+    /// The member warns if less than this many MiB are free on the disk of its data. Raise it if
+    /// other programs can fill that disk quickly, and lower it if the disk is meant to be small.
+    pub disk_free_min_mib: u32,
     /// With the overlays `hyparview`, `brahms` and `basalt`, a member that has more peers than this
     /// keeps links to only about half as many, and to the committee while it has a seat. Raise it
     /// above the number of members and observers to keep links to all of them.
@@ -133,6 +137,7 @@ impl From<Config> for Settings {
             closed_books: String::new(),
             datagrams: true,
             datagram_loss_percent: 0,
+            disk_free_min_mib: 1 << 10,
             links_target: 25,
             statistics_seconds: 60,
             keep_hours: 7 * 24,
@@ -348,6 +353,7 @@ mod tests {
             closed_books: "s3://books".into(),
             datagrams: false,
             datagram_loss_percent: 100,
+            disk_free_min_mib: 4,
             links_target: 8,
             statistics_seconds: 0,
             keep_hours: 1,

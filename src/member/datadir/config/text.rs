@@ -12,7 +12,7 @@ use super::engine_name::is_engine_name;
 use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 20] = [
+const MEANINGS: [(&str, &str); 21] = [
     (
         "api_ledger_keys",
         "Whether the keys of members and their named clients may use the API.",
@@ -75,6 +75,10 @@ const MEANINGS: [(&str, &str); 20] = [
     (
         "keep_blocks",
         "the number of blocks to retain below the oldest retained checkpoint",
+    ),
+    (
+        "disk_free_min_mib",
+        "the free disk space below which the member always warns",
     ),
     (
         "keep_hours",

@@ -110,14 +110,14 @@ struct Watcher {
     /// The problems that did not prevent the tokens from being loaded.
     token_warnings: Vec<String>,
     /// All problems that have been logged and still exist.
-    warnings: Vec<String>,
+    warnings: Vec<(&'static str, String)>,
 }
 
 impl Watcher {
     fn check(&mut self, gate: &Gate) {
         let failed = |kept: &str, result: Result<(), AccessError>| {
             let warning = |error: AccessError| format!("{error}; {}. {kept} in force", error.help);
-            result.err().map(warning)
+            result.err().map(|error| ("access", warning(error)))
         };
 
         let mut warnings = Vec::new();
@@ -142,20 +142,25 @@ impl Watcher {
             loaded.try_lock_shared().ok();
         }
 
-        warnings.extend(gate.expiry_warnings(SystemTime::now()));
-        warnings.extend(self.token_warnings.iter().cloned());
+        let now = SystemTime::now();
+        for warning in gate.expiry_warnings(now) {
+            warnings.push(("token", warning));
+        }
+        for warning in &self.token_warnings {
+            warnings.push(("access", warning.clone()));
+        }
         if let Some((files, info)) = self.tls_files.as_ref().zip(self.certificate.as_ref()) {
-            warnings.extend(files.warning(info));
+            let is_due = info.renewal_time() <= now;
+            let kind = if is_due { "certificate" } else { "access" };
+            warnings.extend(files.warning(info).map(|warning| (kind, warning)));
         }
 
         if warnings != self.warnings {
-            for warning in warnings
-                .iter()
-                .filter(|warning| !self.warnings.contains(warning))
-            {
+            let new = warnings.iter().filter(|one| !self.warnings.contains(one));
+            for (_, warning) in new {
                 warn!("{warning}");
             }
-            gate.set_warnings(warnings.clone());
+            gate.set_warnings_by_kind(warnings.clone());
             self.warnings = warnings;
         }
     }

@@ -80,6 +80,8 @@ pub(crate) struct Parts {
     pub(crate) data: PathBuf,
     /// The member's directory.
     pub(crate) dir: PathBuf,
+    /// The setting `disk_free_min_mib`.
+    pub(crate) disk_free_min_mib: u32,
     pub(crate) submission_queue: SubmissionQueue,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) index: Arc<Index>,

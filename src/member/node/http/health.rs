@@ -1,26 +1,22 @@
-//! Builds the response to `GET /v1/health` from the network's observations and the shared status.
+//! Describes the members and the waiting decisions for `GET /v1/health`, from the network's
+//! observations and the shared status. The problems are added by `problems`.
 
 use std::time::Instant;
 
-use consortium_api::HealthLevel::{Critical, Warning};
-use consortium_api::{Condition, Health, MemberHealth, PendingDecisions, ReadyCheck};
+use consortium_api::{Health, MemberHealth, PendingDecisions};
 use consortium_blocks::{LedgerRules, time};
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use consortium_net::{Presence, Reach};
 
-use super::peer_warnings::OFF_MS;
 use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::peers::removal::is_member;
 use crate::status::heights::KnownHeights;
 use crate::status::members::{self, Sanctions};
 
-/// The readiness checks that keep failing until the operator acts.
-const CRITICAL_CHECKS: [&str; 3] = ["membership", "halted", "log"];
-
-/// Returns the health of the ledger. `checks` are the results of the readiness checks.
-pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
+/// Returns the health of the ledger, without its problems and this member's readiness.
+pub(super) fn observed(parts: &Parts) -> Health {
     let status = &parts.shared_status;
     let now = Instant::now();
     // After a restart, the newest certificate comes from the disk and not from a peer.
@@ -33,7 +29,6 @@ pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
 
     let time = time::write(Clock::wall().0);
     let mut health = Health::new(parts.who.me, parts.who.name.clone(), time);
-    health.ready = checks.iter().all(|check| check.ok);
     health.certified_height = heights.certified;
     health.members = all_members(parts, &heights);
     health.committee = members::committee(&health.members, status.view().sizes());
@@ -42,7 +37,6 @@ pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
     health.counters.transactions = tip.receipts.size;
     health.counters.commit_latency = parts.counts.commit_latency.read();
     health.waiting = waiting(parts, 0);
-    add_problems(&mut health, status.condition(), checks);
     health
 }
 
@@ -90,54 +84,6 @@ fn all_members(parts: &Parts, heights: &KnownHeights) -> Vec<MemberHealth> {
     let mut all: Vec<MemberHealth> = listed.chain(observer).map(entry).collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all
-}
-
-/// Adds the problems to `health`, the most serious first.
-fn add_problems(
-    health: &mut Health,
-    (condition, reason): (Condition, Option<String>),
-    checks: &[ReadyCheck],
-) {
-    let mut problems = Vec::new();
-    if condition == Condition::Dead {
-        problems.extend(reason.map(|reason| (Critical, reason)));
-    } else if condition == Condition::Stalled || !health.committee.has_quorum {
-        let quorum = health.committee.quorum;
-        let name = &health.name;
-        let text = format!("{name} reaches no quorum of {quorum} members that can vote");
-        problems.push((Critical, text));
-    }
-
-    let failures = health.members.iter().filter_map(members::problem);
-    problems.extend(failures.map(|text| (Warning, text)));
-
-    // The lack of a quorum, which the check `view` reports, has been added above.
-    for check in checks
-        .iter()
-        .filter(|check| !check.ok && check.name != "view")
-    {
-        let is_critical = CRITICAL_CHECKS.contains(&check.name.as_str());
-        let text = format!(
-            "{} is not ready ({}): {}",
-            health.name, check.name, check.detail
-        );
-        problems.push((if is_critical { Critical } else { Warning }, text));
-    }
-
-    for member in &health.members {
-        if let Some(ahead_ms) = member.clock_ahead_ms.filter(|ms| ms.abs() >= OFF_MS) {
-            let theirs = &member.name;
-            let ours = &health.name;
-            let seconds = ahead_ms.abs() / 1_000;
-            let text = format!("the clocks of {theirs} and {ours} differ by {seconds} s");
-            problems.push((Warning, text));
-        }
-    }
-
-    problems.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
-    for (level, text) in problems {
-        health.add_problem(level, text);
-    }
 }
 
 /// An open ballot, or an upgrade to which a member has consented.

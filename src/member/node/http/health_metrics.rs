@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::metrics::{Labels, gauge};
-use super::{health, readiness};
+use super::{health, problems};
 use crate::handle::{Handle, Parts};
 
 type Gauges = Family<Labels, Gauge<u64, AtomicU64>>;
@@ -34,16 +34,8 @@ pub(super) fn register_basics(registry: &mut Registry, is_ready: bool) {
 /// Registers the metrics of a running member.
 pub(super) fn register(handle: &Handle, registry: &mut Registry) {
     let parts = &handle.parts;
-    let checks = readiness::ready(handle);
-    let health = health::health(parts, &checks);
+    let health = problems::register_metrics(parts, registry);
     register_basics(registry, health.ready);
-
-    let passed = Gauges::default();
-    for check in checks {
-        let labels = vec![("check", check.name)];
-        passed.get_or_create(&labels).set(check.ok.into());
-    }
-    registry.register("ready_check", "1 if the readiness check passes", passed);
 
     for (name, help, value) in [
         (
@@ -98,12 +90,15 @@ fn members(health: &Health, registry: &mut Registry) {
     let state = Gauges::default();
     let since = Gauges::default();
     let lag = Gauges::default();
+    let clock_off = Gauges::default();
     for member in &health.members {
         let mut labels = vec![
             ("member", member.id.to_string()),
             ("name", member.name.clone()),
         ];
         info.get_or_create(&labels).set(1);
+        let is_off = problems::clock_difference_seconds(member).is_some();
+        clock_off.get_or_create(&labels).set(is_off.into());
         if let Some(since_us) = member.unreachable_since.as_deref().and_then(time::read) {
             since.get_or_create(&labels).set(since_us / 1_000_000);
         }
@@ -125,6 +120,11 @@ fn members(health: &Health, registry: &mut Registry) {
             since,
         ),
         (
+            "member_clock_off",
+            "1 if the member's clock differs too much from ours",
+            clock_off,
+        ),
+        (
             "member_lag_blocks",
             "how far the height that the member claims is below the newest certified height",
             lag,
@@ -135,16 +135,15 @@ fn members(health: &Health, registry: &mut Registry) {
 }
 
 fn disk(parts: &Parts, registry: &mut Registry) {
-    let disk = match rustix::fs::statvfs(&parts.data) {
+    let disk = match problems::Disk::measure(&parts.data) {
         Ok(disk) => disk,
         Err(error) => return tracing::warn!(%error, "cannot measure the free disk space"),
     };
 
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let help = "space that this member can still use on the file system of its data";
-    gauge(registry, "disk_free_bytes", help, bytes(disk.f_bavail));
+    gauge(registry, "disk_free_bytes", help, disk.free_bytes);
     let help = "size of the file system of this member's data";
-    gauge(registry, "disk_size_bytes", help, bytes(disk.f_blocks));
+    gauge(registry, "disk_size_bytes", help, disk.size_bytes);
 }
 
 /// Presents the API's histogram as a metric.

@@ -22,7 +22,7 @@ use tokio::task::JoinError;
 use super::answers::{answers, has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
 use super::group_proof::Origin;
-use super::readiness::{behind, ready, refuse_if_removed, status};
+use super::readiness::{behind, refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
@@ -119,7 +119,7 @@ impl api::Host for Handle {
     }
 
     fn health(&self) -> Answer<'_, api::Health> {
-        Box::pin(async move { Ok(super::health::health(&self.parts, &ready(self))) })
+        Box::pin(async move { Ok(super::problems::health(&self.parts)) })
     }
 
     fn clocks(&self) -> Option<api::Clocks> {
@@ -140,7 +140,11 @@ impl api::Host for Handle {
     }
 
     fn warnings(&self) -> Vec<String> {
-        super::findings::warnings(&self.parts)
+        super::problems::warnings(&self.parts)
+    }
+
+    fn lists_all_problems(&self) -> bool {
+        true
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
@@ -359,7 +363,7 @@ impl api::Host for Handle {
     }
 
     fn ready(&self) -> Answer<'_, Vec<api::ReadyCheck>> {
-        let checks = ready(self);
+        let checks = super::problems::ready_checks(&self.parts);
         Box::pin(async move { Ok(checks) })
     }
 }

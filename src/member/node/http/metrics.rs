@@ -27,7 +27,6 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     chain(handle, &mut registry);
     kept(handle, &mut registry);
     super::usage::register_metrics(&handle.parts, &mut registry);
-    super::findings::register_metrics(&handle.parts, &mut registry);
     super::jobs::register_metrics(&handle.parts, &mut registry);
     misbehaviour(handle, &mut registry);
     counted(handle, &mut registry);

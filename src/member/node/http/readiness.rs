@@ -1,21 +1,18 @@
-//! Reports the member's status and runs the checks of `/readyz`.
+//! Reports the member's status, and whether it can serve a request.
 //!
 //! Nothing here waits for the replica thread. All values come from the shared status, so the routes
-//! respond even if the replica is busy. The checks are described in `docs/operate/monitor.md`.
+//! respond even if the replica is busy.
 
 use consortium_api as api;
-use consortium_committee::MemberId;
 
-use super::view_status;
-use crate::handle::{Handle, Parts};
-use crate::status::of_removal;
+use super::{problems, view_status};
+use crate::handle::Parts;
 
 /// Returns the member's current status.
 pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
     let (overview, _) = parts.shared_status.overview();
     let tip = parts.shared_status.tip();
     let view = parts.shared_status.view();
-    let (_, register) = parts.shared_status.register();
     let sizes = view.sizes();
     let removal = parts.shared_status.removal();
     let state = match tip.header.state {
@@ -56,12 +53,7 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
         retained,
         faults_seen: overview.faults.values().sum(),
         views: view_status::status(parts),
-        note: removal
-            .as_ref()
-            .map(of_removal)
-            .or_else(|| parts.shared_status.lapsed())
-            .or_else(|| parts.shared_status.halted())
-            .or_else(|| view_status::vacancy(&overview, &register, &parts.who.me)),
+        note: problems::note(parts),
         version: env!("CARGO_PKG_VERSION").into(),
     }
 }
@@ -79,86 +71,4 @@ pub(crate) fn refuse_if_removed(parts: &Parts) -> Result<(), api::Refusal> {
 
     let state = removal.to_string();
     Err(api::Refusal::NotReady { state })
-}
-
-/// Runs every readiness check and returns the results.
-pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
-    let parts = &handle.parts;
-    let view = parts.shared_status.view();
-    let sizes = view.sizes();
-    let net = parts.net.upgrade();
-
-    // Only committee members count towards the quorum.
-    let mut connected: Vec<MemberId> = net.map_or_else(Vec::new, |net| {
-        net.connected().into_iter().map(MemberId).collect()
-    });
-    connected.push(parts.who.me);
-    let up = view.seats().iter();
-    let up = up.filter(|seat| connected.contains(&seat.member)).count();
-    let (overview, held) = parts.shared_status.overview();
-    // A member outside the committee may have closed its links to a quorum that it can reach.
-    let up = up.max(overview.losses.reachable);
-
-    let lapsed = parts.shared_status.lapsed().or_else(|| {
-        view_status::vacancy(&overview, &parts.shared_status.register().1, &parts.who.me)
-    });
-    let (condition, reason) = parts.shared_status.condition();
-
-    let check = |name: &str, ok: bool, detail: String| api::ReadyCheck {
-        name: name.into(),
-        ok,
-        detail,
-    };
-    let halted = parts.shared_status.halted();
-    let behind = behind(parts);
-    let damage = parts.index.tables().damage();
-    let removal = parts.shared_status.removal();
-
-    vec![
-        check(
-            "membership",
-            removal.is_none(),
-            removal
-                .as_ref()
-                .map_or_else(|| "not removed".into(), of_removal),
-        ),
-        check(
-            "halted",
-            halted.is_none(),
-            halted.unwrap_or_else(|| "no".into()),
-        ),
-        check(
-            "log",
-            lapsed.is_none(),
-            lapsed
-                .unwrap_or_else(|| format!("{held} messages are waiting for the log to be synced")),
-        ),
-        check(
-            "tables",
-            damage.is_none(),
-            damage.unwrap_or_else(|| "no damage found".into()),
-        ),
-        check(
-            "level",
-            behind.is_none(),
-            behind.unwrap_or_else(|| {
-                format!("at height {}", parts.shared_status.tip().header.height)
-            }),
-        ),
-        check(
-            "connected",
-            up >= sizes.q,
-            format!("{up} of {} members, {} needed", sizes.n, sizes.q),
-        ),
-        check(
-            "view",
-            condition == api::Condition::Live,
-            reason.unwrap_or_else(|| format!("{} {}", view.id(), overview.view_state)),
-        ),
-        check(
-            "ordering",
-            overview.role != "observer" || overview.state == "observer",
-            format!("{} {}", overview.role, overview.state),
-        ),
-    ]
 }

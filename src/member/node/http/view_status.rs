@@ -2,8 +2,6 @@
 
 use consortium_api::{SeatEntry, ViewStatus};
 use consortium_committee::MemberId;
-use consortium_membership::register::Register;
-use consortium_replica::Overview;
 
 use crate::handle::Parts;
 
@@ -38,33 +36,4 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
         condition,
         reason,
     }
-}
-
-/// Returns a note for the operator if this member is on the committee but does not have the key
-/// with which it must vote.
-pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -> Option<String> {
-    // Return no note if the log was rolled back or the state has diverged. These two cases are
-    // reported separately, as `wiped` and `failed`.
-    if !overview.losses.is_vacant || matches!(overview.state, "wiped" | "failed") {
-        return None;
-    }
-
-    let view = overview.view;
-    let mut seats = register.seats().iter();
-    let seat = seats.find(|seat| seat.member == *me);
-    let certified = register.get(me).and_then(|own| own.consensus());
-    let waits = certified.is_some() && seat.is_some_and(|seat| seat.key != certified);
-
-    Some(if waits {
-        format!(
-            "seated without a key: this member does not vote in view {view}. It is on the \
-             committee, but its new key only takes effect in the next view"
-        )
-    } else {
-        format!(
-            "seated without a key: this member does not vote in view {view}. It is on the \
-             committee, but has no usable consensus key. To register a new key, stop the \
-             member and run: consortium rejoin --dir MEMBER_DIR --api URL --start"
-        )
-    })
 }

@@ -24,8 +24,8 @@ pub(crate) struct RecentBlocks {
 
 /// Returns how many bytes recent blocks may take, if they now take `kept`.
 ///
-/// They leave a tenth of the disk free, because less raises an alert. They use only half of the
-/// rest, which leaves room for their indexes and for growth between two measurements. If other
+/// They leave a tenth of the disk free, because less can raise an alert. They use only half of
+/// the rest, which leaves room for their indexes and for growth between two measurements. If other
 /// files have filled a large disk beyond that, they may still take a hundredth of what is usable,
 /// because pruning so little would cause a gap in the archive without relieving the disk.
 fn room(kept: u64, free: u64, disk: u64, snapshot: u64) -> u64 {

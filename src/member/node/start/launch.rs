@@ -40,6 +40,7 @@ const STACK_BYTES: usize = 8 << 20;
 pub struct Launch {
     progress: Arc<Progress>,
     host_switch: Arc<HostSwitch>,
+    gate: Arc<Gate>,
     admission: Option<Admission>,
 }
 
@@ -80,6 +81,7 @@ impl Launch {
                 gate: Arc::clone(&gate),
                 settings,
             }),
+            gate: Arc::clone(&gate),
             host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
             progress,
         })
@@ -141,6 +143,7 @@ impl Launch {
             }
             Ok(node) => {
                 node.handle.parts.directory.attach(self.admission.clone());
+                node.shared_status.findings.watch(&self.gate);
                 self.host_switch.open(Arc::new(node.handle()));
                 Ok(Some(node))
             }

@@ -124,6 +124,7 @@ impl Shared {
         senders: &Senders,
         counts: Counts,
         closed_books: &str,
+        disk_free_min_mib: u32,
     ) -> Handle {
         let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
         Handle::new(Parts {
@@ -132,6 +133,7 @@ impl Shared {
             who: self.who,
             data: self.data,
             dir: self.dir,
+            disk_free_min_mib,
             submission_queue: senders.submissions.clone(),
             to_replica: senders.to_replica.clone(),
             index: self.index,

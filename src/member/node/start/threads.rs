@@ -164,7 +164,12 @@ pub(super) fn start(
 
     Ok(Node {
         shared_status: Arc::clone(&shared.status),
-        handle: shared.into_handle(&senders, counts, &settings.closed_books),
+        handle: shared.into_handle(
+            &senders,
+            counts,
+            &settings.closed_books,
+            settings.disk_free_min_mib,
+        ),
         net: senders.net,
         to_replica: senders.to_replica,
         farewell,

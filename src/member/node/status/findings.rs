@@ -1,17 +1,33 @@
 //! The problems that background threads have found and that need the operator.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
-/// At most one current problem of each kind.
+use consortium_api::access::Gate;
+
+/// The current problems, each with the name of its kind in `http::problems`.
 #[derive(Debug, Default)]
-pub(crate) struct Findings(Mutex<BTreeMap<&'static str, Option<String>>>);
+pub(crate) struct Findings {
+    /// At most one problem of each kind.
+    recorded: Mutex<BTreeMap<&'static str, String>>,
+    /// The API's gate. It has the problems with certificates and tokens, because it exists before
+    /// the member starts.
+    gate: OnceLock<Weak<Gate>>,
+}
 
 impl Findings {
+    /// Includes the problems of `gate` from now on.
+    pub(crate) fn watch(&self, gate: &Arc<Gate>) {
+        self.gate.get_or_init(|| Arc::downgrade(gate));
+    }
+
     /// Records a problem with its remedy, or with `None` that the problem is over.
     pub(crate) fn set(&self, kind: &'static str, problem: Option<String>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.insert(kind, problem);
+        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        match problem {
+            Some(problem) => recorded.insert(kind, problem),
+            None => recorded.remove(kind),
+        };
     }
 
     /// Logs and records that a background job could not `action`, or with `None` that it could.
@@ -31,8 +47,12 @@ impl Findings {
         self.set(kind, problem);
     }
 
-    pub(crate) fn read(&self) -> BTreeMap<&'static str, Option<String>> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.clone()
+    pub(crate) fn read(&self) -> Vec<(&'static str, String)> {
+        let gate = self.gate.get().and_then(Weak::upgrade);
+        let mut all = gate.map_or_else(Vec::new, |gate| gate.warnings_by_kind());
+
+        let recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        all.extend(recorded.clone());
+        all
     }
 }

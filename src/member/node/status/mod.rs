@@ -13,6 +13,7 @@ pub(crate) mod members;
 pub(crate) mod position;
 pub(crate) mod progress;
 pub(crate) mod report;
+pub(crate) mod symptoms;
 pub(crate) mod usage_history;
 pub(crate) mod view_health;
 
@@ -43,6 +44,7 @@ use self::heights::Heights;
 use self::lag::{Lag, OwnPosition};
 use self::position::Position;
 use self::report::Report;
+use self::symptoms::Symptoms;
 use self::view_health::ViewHealth;
 use crate::peers::removal::{Cause, Removal};
 
@@ -80,6 +82,7 @@ struct State {
     /// The member's directory, quoted for a shell.
     dir: Option<String>,
     health: ViewHealth,
+    symptoms: Symptoms,
     /// The applied headers that have no certificate yet.
     uncertified: BTreeMap<Height, Header>,
     /// The accounts' use of the table of remembered transactions, and the height at which it was
@@ -146,8 +149,12 @@ impl SharedStatus {
             view: view.id(),
         };
 
+        let mut health = ViewHealth::default();
+        health.set_may_be_over(overview.losses.is_vacant);
+
         Self {
             state: Mutex::new(State {
+                symptoms: Symptoms::new(&overview),
                 overview,
                 held: 0,
                 tip,
@@ -167,7 +174,7 @@ impl SharedStatus {
                 restarts: false,
                 pin: None,
                 dir: None,
-                health: ViewHealth::default(),
+                health,
                 uncertified: BTreeMap::new(),
                 remembered: Default::default(),
                 ids: BTreeMap::new(),
@@ -193,8 +200,19 @@ impl SharedStatus {
             view,
             health,
             removal,
+            symptoms,
             ..
         } = &mut *state;
+        let now = Instant::now();
+        symptoms.update(now, overview);
+
+        if overview.losses.is_dead(&view.sizes()) {
+            let is_uninformed =
+                overview.losses.is_vacant && !self.lag.has_heard_a_correct_member(now, view);
+            let is_overtaken = self.lag.is_overtaken(now, view, overview.height);
+            health.set_may_be_over(is_uninformed || is_overtaken);
+        }
+
         // A removed member cannot reach any peer. That does not mean that the committee is
         // unhealthy, so skip the health assessment.
         if removal.is_none() {
@@ -241,6 +259,17 @@ impl SharedStatus {
             is_live: self.condition().0 == Condition::Live,
         };
         self.lag.behind(Instant::now(), &position)
+    }
+
+    /// Returns whether this member knows that it lacks blocks.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        let applied = self.tip().header.height;
+        self.lag.is_overtaken(Instant::now(), &self.view(), applied)
+    }
+
+    /// Returns how long transactions have been waiting, and when a fault was last observed.
+    pub(crate) fn symptoms(&self) -> Symptoms {
+        self.state().symptoms
     }
 
     /// Sets the trusted block (the `pin` setting) against which new views are checked.
@@ -651,8 +680,9 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
     }
     format!(
         "this member was {removal}. It receives no further blocks and serves no forgettable \
-         values. Stop it. To apply again, run `consortium member join --dir MEMBER_DIR --api URL` \
-         with the URL of a current member, and then start it again"
+         values. If it has been admitted again since, keep it running until it has caught up. \
+         Otherwise stop it. To apply again, run `consortium member join --dir MEMBER_DIR --api \
+         URL` with the URL of a current member, and then start it again"
     )
 }
 

@@ -145,7 +145,7 @@ impl Ground {
         let (mut checkpointer, noted) = self.checkpointer(height);
         checkpointer.on_idle();
         let findings = checkpointer.shared_status.findings.read();
-        assert!(findings.values().all(Option::is_none), "{findings:?}");
+        assert!(findings.is_empty(), "{findings:?}");
         self.outcome(&noted)
     }
 

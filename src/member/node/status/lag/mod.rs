@@ -154,7 +154,7 @@ impl Lag {
                 "it was suspended, and is checking how far the other members have got".into(),
             );
         }
-        if let Some(why) = state.elsewhere(now, position) {
+        if let Some(why) = state.elsewhere(now, position.view, position.is_live) {
             return Some(why);
         }
 
@@ -181,6 +181,25 @@ impl Lag {
         }
 
         None
+    }
+
+    /// Returns whether the ledger is known to have moved beyond the block `applied` of `view`. What
+    /// our state says about the ledger may then have been dealt with long ago.
+    pub(crate) fn is_overtaken(&self, now: Instant, view: &View, applied: Height) -> bool {
+        let mut state = self.state();
+        state.count(now, view.sizes().f);
+        state.due > applied || state.elsewhere(now, view, true).is_some()
+    }
+
+    /// Returns whether we know the heights of more than f other members of the committee, or of all
+    /// if it has no more.
+    pub(crate) fn has_heard_a_correct_member(&self, now: Instant, view: &View) -> bool {
+        let state = self.state();
+        let seats = view.seats().iter();
+        let heard = seats.filter(|seat| state.knows_height(now, &seat.member));
+
+        let sizes = view.sizes();
+        heard.count() >= (sizes.f + 1).min(sizes.n - 1)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -241,8 +260,8 @@ impl State {
     }
 
     /// Returns the reason for rejecting reads if more than f peers are in a later view.
-    fn elsewhere(&mut self, now: Instant, position: &OwnPosition<'_>) -> Option<String> {
-        let view = position.view.id();
+    fn elsewhere(&mut self, now: Instant, ours: &View, is_live: bool) -> Option<String> {
+        let view = ours.id();
         for (member, _) in self.later.extract_if(.., |_, (theirs, _)| *theirs <= view) {
             // We could not read the peer's messages until now, so it has not been silent.
             self.linked.entry(member).and_modify(|since| *since = now);
@@ -258,11 +277,10 @@ impl State {
         // Count peers outside the committee only if too few committee members are reachable. Those
         // peers are less trustworthy: any number of them may be faulty, whereas at most f committee
         // members are.
-        let counts =
-            |member: &MemberId| !position.is_live || position.view.seat_of(member).is_some();
+        let counts = |member: &MemberId| !is_live || ours.seat_of(member).is_some();
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
-        let is_behind = later.count() > position.view.sizes().f;
+        let is_behind = later.count() > ours.sizes().f;
         is_behind.then(|| format!("the other members have moved on to a view after view {view}"))
     }
 
@@ -273,26 +291,27 @@ impl State {
     fn heard(&self, now: Instant, position: &OwnPosition<'_>) -> (usize, usize) {
         let seats = position.view.seats();
         let me = position.me;
-        let is_known = |member: &MemberId| {
-            let claim = self.said.get(member);
-            let Some(since) = self.linked.get(member) else {
-                return claim.is_some();
-            };
-
-            match claim {
-                None => now.duration_since(*since) >= SILENCE,
-                Some(Height(0)) => now.duration_since(*since) >= BACKLOG,
-                Some(_) => true,
-            }
-        };
 
         let others: BTreeSet<MemberId> = seats.iter().map(|seat| seat.member).collect();
         let is_seated = others.contains(&me);
         let heard = others
             .iter()
-            .filter(|member| **member != me && is_known(member));
+            .filter(|member| **member != me && self.knows_height(now, member));
         let needed = position.view.sizes().q - usize::from(is_seated);
         (heard.count(), needed)
+    }
+
+    fn knows_height(&self, now: Instant, member: &MemberId) -> bool {
+        let claim = self.said.get(member);
+        let Some(since) = self.linked.get(member) else {
+            return claim.is_some();
+        };
+
+        match claim {
+            None => now.duration_since(*since) >= SILENCE,
+            Some(Height(0)) => now.duration_since(*since) >= BACKLOG,
+            Some(_) => true,
+        }
     }
 }
 

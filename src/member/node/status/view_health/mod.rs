@@ -5,6 +5,10 @@
 //! are faulty. If no quorum has been reachable for [`STALLED_AFTER`], the view is only *stalled*,
 //! because the unreachable members may return.
 //!
+//! A member that replays old views after a `rejoin` has no key for any of them, so they can look
+//! dead to it although they ended long ago. It therefore counts lost keys only in a view that it
+//! knows to be the current one.
+//!
 //! A member that reaches no peer cannot tell whether it is cut off or the others are down. The
 //! `status` command finds out if it can ask several members.
 
@@ -25,6 +29,8 @@ pub(crate) struct ViewHealth {
     no_quorum_since: Option<Instant>,
     /// The number of committee members against which there is evidence from this view.
     convicted: usize,
+    /// Whether the ledger may have left this view.
+    may_be_over: bool,
     /// The condition that was last logged.
     logged: Condition,
 }
@@ -61,6 +67,11 @@ impl ViewHealth {
         self.convicted = count;
     }
 
+    /// Records whether the ledger may have left the view, as far as this member knows.
+    pub(crate) fn set_may_be_over(&mut self, may_be_over: bool) {
+        self.may_be_over = may_be_over;
+    }
+
     /// Returns the view's condition, with the reason if it is not live.
     pub(crate) fn judge(&self, overview: &Overview, view: &View) -> (Condition, Option<String>) {
         let Sizes { n, f, q } = view.sizes();
@@ -69,7 +80,7 @@ impl ViewHealth {
             return (Condition::Live, None); // The view is changing.
         }
 
-        if losses.is_dead(&view.sizes()) {
+        if losses.is_dead(&view.sizes()) && !self.may_be_over {
             let count = losses.lost.len();
             let who = names(&losses.lost);
             let why = format!(

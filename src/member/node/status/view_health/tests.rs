@@ -74,6 +74,14 @@ fn a_view_is_dead_once_its_keys_make_no_quorum() {
 }
 
 #[test]
+fn a_view_that_may_be_over_is_not_called_dead() {
+    let mut health = ViewHealth::default();
+    health.set_may_be_over(true);
+    let judged = health.judge(&overview(&[0, 1], 2), &view(0, 4));
+    assert_eq!(judged, (Condition::Live, None));
+}
+
+#[test]
 fn a_view_that_nobody_reaches_has_stalled_after_a_while_and_is_not_dead() {
     let mut health = ViewHealth::default();
     let (view, two) = (view(0, 4), overview(&[], 2));

@@ -1,0 +1,101 @@
+//! A problem appears wherever problems are shown, and advice waits until the member can judge.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{ALICE, ask, found_ledger, until_check, until_health};
+use crate::browser::has_browser;
+use crate::node::run;
+use crate::support::{Frozen, Place};
+
+const FULL: &str = "the disk of this member's data is nearly full";
+
+fn get(url: &str) -> String {
+    let mut curl = Command::new("curl");
+    let output = curl.args(["--silent", "--noproxy", "*", url]).output();
+    String::from_utf8(output.expect("curl runs").stdout).expect("text")
+}
+
+fn get_json(url: &str) -> Value {
+    serde_json::from_str(&get(url)).expect("JSON")
+}
+
+/// Returns the problem of the given kind in a response that has `findings`.
+fn finding<'a>(response: &'a Value, kind: &str) -> Option<&'a Value> {
+    let findings = response["findings"].as_array()?;
+    findings.iter().find(|finding| finding["kind"] == kind)
+}
+
+#[test]
+fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
+    let place = Place::new();
+    place.done(&["init", "--names", "alice", "--dir", "ledger"]);
+    let path = place.path(ALICE).join("member.toml");
+    let settings = fs::read_to_string(&path).expect("the settings");
+    let settings = format!("disk_free_min_mib = {}\n{settings}", u32::MAX);
+    fs::write(path, settings).expect("writable");
+
+    let member = place.start(ALICE);
+    let url = format!("http://{}", place.api_address(ALICE));
+    until_health(&place, "the member is ready", |it| it["ready"] == true);
+
+    for route in ["v1/health", "readyz?verbose"] {
+        let response = get_json(&format!("{url}/{route}"));
+        let disk = finding(&response, "disk").expect(route);
+        assert_eq!(disk["level"], "warning", "{route}");
+        assert!(disk["failed_check"].is_null(), "{disk}");
+    }
+    let status = get_json(&format!("{url}/v1/status"));
+    assert!(status["warnings"].to_string().contains(FULL), "{status}");
+
+    let metrics = get(&format!("{url}/metrics"));
+    for line in [
+        "consortium_problems{kind=\"disk\",level=\"warning\"} 1",
+        "consortium_problems{kind=\"halted\",level=\"critical\"} 0",
+        "consortium_warnings{kind=\"disk\"} 1",
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line}: {metrics}");
+    }
+
+    until_check(&place, 1, FULL);
+    place.until("the problem with its next step", || {
+        let (_, text) = ask(&place, "status");
+        (text.contains(FULL) && text.contains("are free. Free some space")).then_some(())
+    });
+
+    if has_browser("the page of a member whose disk is nearly full") {
+        let env = ["env", &format!("MEMBER_URL={url}")];
+        run(&env, "tests/browser/full-disk.mjs");
+    }
+
+    // A full disk is a likely reason for a member to have stopped.
+    member.kill();
+    until_check(&place, 2, FULL);
+}
+
+#[test]
+fn a_member_that_has_rejoined_is_not_told_to_rejoin_while_it_is_cut_off() {
+    let place = found_ledger();
+    let [alice, bob, carol, dave] =
+        ["alice", "bob", "carol", "dave"].map(|name| place.start(&format!("ledger/{name}")));
+    assert_eq!(ask(&place, "submit put greeting hello").0, 0);
+
+    alice.kill();
+    fs::remove_dir_all(place.path(ALICE).join("data")).expect("its data");
+    fs::remove_file(place.path(ALICE).join("consensus.key")).expect("its key");
+    let api = format!("http://{}", place.api_address("ledger/bob"));
+    place.done(&["rejoin", "--dir", ALICE, "--api", &api]);
+
+    let frozen = [&bob, &carol, &dave].map(|member| Frozen::new(member.0.id()));
+    let _alice = place.start(ALICE);
+    let health = until_health(&place, "Alice misses her key", |health| {
+        health["problems"].to_string().contains("without a key")
+    });
+    assert!(finding(&health, "key_awaited").is_some(), "{health}");
+    assert!(!health.to_string().contains("rejoin"), "{health}");
+
+    drop(frozen);
+    until_check(&place, 0, "OK");
+}
