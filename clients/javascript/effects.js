@@ -10,8 +10,8 @@ import { mayHide } from "./opening.js";
 /** @import { FeedChange } from "./index.js" */
 
 const CLAIM_SPACE = "15";
-/** The operations that close a prefix. They change no key. */
-const CLOSING = /^3[01]/;
+/** The operations that close a prefix or cancel that. They change no key. */
+const CLOSING = /^3[0-3]/;
 /** The first bytes of an approval, and of a proposal to vote on an operation of the application. */
 const VOTES = ["0003", "0015"];
 /** The result of a vote that leaves its ballot open. */

@@ -340,7 +340,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns one query of each kind about `key`.
-pub(crate) fn queries(key: &'static [u8]) -> [Query; 14] {
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 15] {
     [
         Query::Get(key.into(), Some(Moment::Height(1))),
         Query::List(Range::of(key), None),
@@ -352,6 +352,7 @@ pub(crate) fn queries(key: &'static [u8]) -> [Query; 14] {
         Query::Diff(Range::of(key), Moment::Time(1), None),
         Query::Spaces(Range::of("")),
         Query::Closings(Range::of(key)),
+        Query::ClosingRequests(Range::of(key)),
         Query::Erasures(Range::of(key)),
         Query::Rules(key.into(), Some(Moment::Height(1))),
         Query::Confidential {

@@ -10,8 +10,8 @@ from .event_proofs import Event
 from .opening import may_hide
 
 CLAIM_SPACE = "15"
-CLOSING = ("30", "31")
-"""The tags of the operations that close a prefix. They change no key."""
+CLOSING = ("30", "31", "32", "33")
+"""The tags of the operations that close a prefix or cancel that. They change no key."""
 VOTES = ("0003", "0015")
 """The first bytes of an approval, and of a proposal to vote on an operation of the application."""
 OPEN_BALLOT_BYTES = 41

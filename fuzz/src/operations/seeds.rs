@@ -22,6 +22,7 @@ use crate::{input, proofs};
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([agreements(), readers(false), readers(true), closing()]);
+    seeds.push(closing_request());
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -248,6 +249,24 @@ fn closing() -> Vec<u8> {
         .fold(seed, |seed, member| seed.records(member, confirm(member)))
         .records(0, Operation::Forget("f/a/1".into()))
         .queries(b"f/a/1")
+        .0
+}
+
+/// Returns an input in which a closing waits for another writer, is frozen, and is cancelled.
+fn closing_request() -> Vec<u8> {
+    let rules = Rules {
+        writers: [Who::Everybody].into(),
+        ..rules()
+    };
+    Seed::new(0)
+        .records(0, Operation::CreateSpace("s/".into(), rules))
+        .by(1, &put(b"s/a/1", b"v"))
+        .records(0, Operation::Close("s/a/".into()))
+        .records(2, Operation::AgreeToClosing("s/a/".into()))
+        .queries(b"s/a/1")
+        .records(1, Operation::AgreeToClosing("s/a/".into()))
+        .records(0, Operation::CancelClosing("s/a/".into()))
+        .by(1, &put(b"s/a/1", b"w"))
         .0
 }
 

@@ -412,6 +412,7 @@ fn pages_of_format_3() -> [(&'static str, String); 9] {
         ("/v1/agreement", format!("?id={zeros}")),
         ("/v1/agreements", "?member=member-0".into()),
         ("/v1/closings", "?prefix=s/".into()),
+        ("/v1/closing-requests", "?prefix=s/".into()),
         ("/v1/erasures", "?prefix=s/".into()),
     ]
 }

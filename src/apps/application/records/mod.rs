@@ -13,6 +13,7 @@
 //!                                 s prefix      -> space
 //!                                 x time key    -> (check this key for expiry)
 //!                                 z prefix      -> closing
+//!                                 b prefix      -> request for a closing
 //! ```
 //!
 //! The source has five layers, each of which imports only from those before it: `encoding`,
@@ -296,6 +297,9 @@ impl Application for Records {
         if rules.has(Feature::Agreements) {
             draft.expire_agreements(block.timestamp_us, count);
         }
+        // Each account has only a few requests, so all that have expired go at once.
+        let requests = &mut spaces.requests;
+        requests.remove_if(draft, |request| request.expires_us <= block.timestamp_us);
         draft.expire(
             block.timestamp_us,
             count,
@@ -417,7 +421,7 @@ impl Application for Records {
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 
-    /// The operations that formats 3 and 4 added are shown in hex. That is how older clients see
+    /// The operations that came after format 2 are shown in hex. That is how older clients see
     /// them, and they reject an event that is shown in any other way.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         match Operation::from_bytes(operation) {
@@ -431,7 +435,7 @@ impl Application for Records {
         json::parse(operation).unwrap_or_else(|| Kv::new().operation_from_json(operation))
     }
 
-    /// Of the operations that formats 3 and 4 added, only those of agreements have keys, because a
+    /// Of the operations that came after format 2, only those of agreements have keys, because a
     /// follower must not miss their writes.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         if Operation::has_later_tag(operation) && !Operation::has_agreement_tag(operation) {

@@ -58,9 +58,8 @@ impl Step<'_, '_> {
                 content,
                 location,
             } => self.confirm_closing(&prefix, content, location)?,
-            Operation::AgreeToClosing(_) | Operation::CancelClosing(_) => {
-                return Err(bare_outcome(kv::Code::Malformed));
-            }
+            Operation::AgreeToClosing(prefix) => return self.agree_to_closing(&prefix),
+            Operation::CancelClosing(prefix) => self.cancel_closing(&prefix)?,
             Operation::RemoveAccount(account) => self.remove_account(&account)?,
             Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
             Operation::SetRules {

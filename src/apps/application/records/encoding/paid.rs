@@ -11,14 +11,15 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::form::{read_name, write_name};
-use super::rows::{AGREEMENT, CONFIDENTIAL, GRANT, READING_KEY, RULE_SET, SIGNATURE};
+use super::rows::{AGREEMENT, CONFIDENTIAL, GRANT, READING_KEY, RULE_SET, SIGNATURE, WRITE_TIME};
 use crate::read::{Cursor, ReadError, cursor_over};
 use crate::{Block, Signer};
 
 /// The first bytes of the keys of paid rows, in ascending order.
-pub(crate) const PAID_KINDS: [u8; 6] = [
+pub(crate) const PAID_KINDS: [u8; 7] = [
     AGREEMENT,
     GRANT,
+    WRITE_TIME,
     READING_KEY,
     SIGNATURE,
     CONFIDENTIAL,
@@ -90,6 +91,11 @@ impl Stamp {
             client: *signer.key().unwrap_or(&PublicKey(Digest::ZERO)),
             signer: signer.name(),
         }
+    }
+
+    /// Returns whether the members decided on the operation by vote.
+    pub(crate) fn is_vote(&self) -> bool {
+        self.signer.is_none() && self.client.0 == Digest::ZERO
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) {

@@ -28,6 +28,9 @@ pub(crate) const CLOSING: u8 = b'z';
 pub(crate) const CLOSING_REQUEST: u8 = b'b';
 /// The first byte of the paid row that erases the values of a frozen key. The key follows.
 pub(crate) const ERASURE: u8 = b'q';
+/// The first byte of the paid row with the time (u64) at which a dropped key was last written. The
+/// key follows.
+pub(crate) const WRITE_TIME: u8 = b'i';
 /// The first byte of the row for a removal in progress. See `removals`.
 pub(crate) const REMOVAL: u8 = b'j';
 /// The first byte of the row with the changes that the joint owners of a space have asked for. The
@@ -47,6 +50,8 @@ pub(crate) const SPACE: u8 = b's';
 /// The first byte of a row that schedules the removal of a key's expired versions. The scheduled
 /// time (big-endian u64) and the key follow, and the row's body is empty.
 pub(crate) const DUE: u8 = b'x';
+/// The time in a [`DUE`] row that has been set aside because its key is frozen.
+pub(crate) const SUSPENDED_US: u64 = u64::MAX;
 /// The first byte of a row that charges an account for [`DUE`] rows whose keys have been purged.
 /// The time at which the charge ends (big-endian u64) and the account follow, and the body is the
 /// amount (u64).
@@ -83,6 +88,9 @@ pub(crate) const SPACES_CREATED: &[u8] = b"t";
 pub(crate) const AGREED_SPACES: &[u8] = b"ta";
 /// The start of the rows with the size classes of forgettable values. See [`size_class`].
 pub(crate) const SIZE_CLASSES: &[u8] = b"tc";
+/// The start of an empty row that exists while a closing can be cancelled without looking at its
+/// keys, because its suspended [`DUE`] rows are all that they have missed. The prefix follows.
+pub(crate) const RESUMABLE: &[u8] = b"tr";
 /// The start of the row with the serial number of a space (u64). The prefix follows.
 pub(crate) const SERIAL: &[u8] = b"ts";
 /// The start of the row for a space from before format 4 that has been removed since. The

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_blocks::quota::Resource;
 use consortium_crypto::{Domain, Hasher};
 
@@ -44,6 +45,8 @@ const ITEM_WORK: u64 = 256;
 /// The further work of dropping a version in a forgettable space, which reads the pages with its
 /// size class and its key's entry.
 const FORGETTABLE_WORK: u64 = 4 << 10;
+/// The further work of storing when a dropped key was written, in addition to the key's length.
+const WRITE_TIME_WORK: u64 = 1 << 10;
 /// The work of pinning or releasing one range, which rewrites up to three paths in the tree.
 const PIN_WORK: u64 = 32 << 10;
 /// The size of the rows that are read together.
@@ -200,6 +203,7 @@ impl<'a> Closer<'a> {
         let has_waited = waited_seconds.is_some_and(|seconds| seconds >= CLOSING_WAIT_SECONDS);
         if has_waited || (is_ready && consent.missing.is_empty()) {
             closing.phase = Phase::Dropping;
+            self.draft.end_resumable(&closing.prefix);
         }
     }
 
@@ -213,6 +217,10 @@ impl<'a> Closer<'a> {
         let low = closed_range(&closing.prefix, pinned.key_length).start;
         let before = self.draft.state.tree.pin_at(&low);
 
+        let keeps_times = closing.is_forgettable
+            && self.draft.has(Feature::LastingWriteTimes)
+            && self.spaces.needs_write_time(&closing.prefix);
+
         // The key of the previous earlier version, and up to which number its values are erased.
         let mut forgotten = (Bytes::new(), 0);
         for (row, body) in self.draft.drop_leaves(&low, self.batch_bytes()) {
@@ -222,6 +230,10 @@ impl<'a> Closer<'a> {
                 closing.dropped_keys += 1;
                 closing.has_due_rows |= head.is_due;
                 self.draft.release_newest(key, &head.version);
+                if keeps_times {
+                    self.work += WRITE_TIME_WORK + key.len() as u64;
+                    self.draft.keep_write_time(key, &head.version);
+                }
                 continue;
             }
 
@@ -285,12 +297,13 @@ impl<'a> Closer<'a> {
     }
 }
 
-/// Returns whether a vote has ended `closing`, by removing its account or its space with the
-/// entries. An abuser could otherwise protect its entries by freezing them.
+/// Returns whether `closing` has been cancelled. A vote also does that by removing its account, or
+/// its space with the entries, because an abuser could otherwise protect them by freezing them.
 pub(crate) fn is_cancelled(closing: &Closing, spaces: &Spaces, removals: &Removals) -> bool {
     let space = spaces.of(&closing.prefix);
     closing.phase < Phase::Dropping
-        && (removals.has(Kind::Account, closing.account.as_bytes())
+        && (removals.has(Kind::Reopen, &closing.prefix)
+            || removals.has(Kind::Account, closing.account.as_bytes())
             || space.is_some_and(|space| removals.has(Kind::Space, &space.prefix)))
 }
 
@@ -298,7 +311,14 @@ pub(crate) fn is_cancelled(closing: &Closing, spaces: &Spaces, removals: &Remova
 /// work that this took.
 pub(crate) fn release_pins(closing: &Closing, draft: &mut Draft, spaces: &mut Spaces) -> u64 {
     for pinned in &closing.ranges {
-        draft.unpin(&closed_range(&closing.prefix, pinned.key_length).start);
+        let low = closed_range(&closing.prefix, pinned.key_length).start;
+        draft.unpin(&low);
+
+        // Only an edit merges the pages that pinning has split. Without this one, an owner could
+        // fill the tree with empty pages for free by closing and cancelling in a loop.
+        if draft.has(Feature::AgreedClosings) {
+            draft.set(low.clone(), draft.row(&low));
+        }
     }
 
     let prefix = closing.prefix.clone();
@@ -323,9 +343,14 @@ pub(crate) fn remove(
     }
 
     spaces.closings.remove(draft, closing);
+    if removals.has(Kind::Reopen, prefix) {
+        removals.set(draft, Kind::Reopen, prefix, None);
+    }
 
-    // Versions did not expire while they were frozen, and their expiry rows may be gone.
-    if let Some(space) = spaces.of(&closing.prefix)
+    // Versions did not expire while they were frozen, and their expiry rows may be gone. An owner
+    // cannot cause that from format 5, or it could have its space scanned over and over.
+    if !draft.end_resumable(prefix)
+        && let Some(space) = spaces.of(prefix)
         && space.rules.keep != Keep::default()
     {
         removals.set(draft, Kind::Trim, &space.prefix, Some(Bytes::new()));

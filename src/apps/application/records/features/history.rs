@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use consortium_blocks::Feature;
 
-use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
+use crate::records::encoding::closing::Phase;
+use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, SUSPENDED_US, Version};
 use crate::records::encoding::space::Keep;
 use crate::records::state::counters::version_charge;
 use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep, marker_retention};
@@ -61,7 +62,11 @@ impl Draft {
             let (_, key) =
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
-            if spaces.closings.of(key).is_some() {
+
+            // From format 5, the row is set aside for as long as the closing can be cancelled.
+            let frozen = spaces.closings.of(key).map(|(_, phase)| phase);
+            let can_resume = self.has(Feature::AgreedClosings) && frozen < Some(Phase::Dropping);
+            if frozen.is_some() && !can_resume {
                 continue;
             }
 
@@ -78,8 +83,12 @@ impl Draft {
                 *left = left.saturating_sub(rows.map(|row| self.row_work(&row)).sum());
             }
 
-            if let Some(head) = head {
-                self.expire_key(key, spaces, head, now_us);
+            match head {
+                Some(head) if frozen.is_none() => self.expire_key(key, spaces, head, now_us),
+                Some(head) if head.is_due => {
+                    self.set(rows::due(SUSPENDED_US, key), Some(Bytes::new()));
+                }
+                Some(_) | None => {}
             }
         }
     }

@@ -22,7 +22,8 @@ use consortium_crypto::{Digest, PublicKey};
 use super::{closer, confidential, rules};
 use crate::records::encoding::paid::{PAID_KINDS, Paid, Stamp};
 use crate::records::encoding::rows::{
-    self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, Version,
+    self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, SUSPENDED_US, Version,
+    WRITE_TIME,
 };
 use crate::records::encoding::space::Space;
 use crate::records::state::draft::Draft;
@@ -79,6 +80,8 @@ impl Remover<'_> {
             let done = match kind {
                 Kind::Account => self.remove_account(&String::from_utf8_lossy(target), body),
                 Kind::Claim => self.claim(target, body),
+                // `cancel_closings` has done this block's part.
+                Kind::Reopen => continue,
                 Kind::Space => self.remove_space(target, body),
                 Kind::Trim => self.trim(target, body),
             };
@@ -94,14 +97,14 @@ impl Remover<'_> {
                     self.removals.set(self.draft, kind, target, Some(from));
                 }
                 // The rows that were handled are gone, so the removal can resume at the prefix.
-                (Err(_), Kind::Space) => {}
+                (Err(_), Kind::Space | Kind::Reopen) => {}
             }
         }
 
         self.work
     }
 
-    /// Cancels the closings that votes have ended. If any is left, the block has no work left.
+    /// Undoes the closings that have been cancelled. If any is left, the block has no work left.
     fn cancel_closings(&mut self) {
         if self.removals.rows().is_empty() {
             return;
@@ -114,7 +117,9 @@ impl Remover<'_> {
             }
 
             self.work += closer::release_pins(closing, self.draft, self.spaces);
-            if self.record_erasures(&closing.prefix).is_ok() {
+            if self.record_erasures(&closing.prefix).is_ok()
+                && self.resume_expiry(&closing.prefix).is_ok()
+            {
                 closer::remove(&closing.prefix, self.draft, self.spaces, self.removals);
             }
         }
@@ -130,6 +135,26 @@ impl Remover<'_> {
                 this.draft.forget(key, head);
             }
             this.draft.remove_paid(row);
+            Ok(true)
+        });
+        scanned.map(drop)
+    }
+
+    /// Schedules the expiry rows that were set aside while the keys under `prefix` were frozen.
+    fn resume_expiry(&mut self, prefix: &[u8]) -> Result<(), Paused> {
+        let suspended = rows::due(SUSPENDED_US, prefix);
+        if !self.has_rows(&suspended) {
+            return Ok(());
+        }
+
+        let scanned = self.each_row(&suspended, &[], |this, row, _| {
+            let (_, key) = rows::read_due(row).expect("a stored expiry row must decode");
+
+            // These rows are adjacent in both places, so they share their pages.
+            this.work += 2 * (ITEM_WORK + row.len() as u64);
+            let resumed = rows::due(this.block.timestamp_us, key);
+            this.draft.set(resumed, Some(Bytes::new()));
+            this.draft.set(row.clone(), None);
             Ok(true)
         });
         scanned.map(drop)
@@ -179,6 +204,15 @@ impl Remover<'_> {
             this.remove_key(key, head)?;
             Ok(true)
         })?;
+
+        let write_times = rows::row(WRITE_TIME, prefix);
+        if self.has_rows(&write_times) {
+            self.each_row(&write_times, from, |this, row, _| {
+                this.work += this.draft.row_work(row);
+                this.draft.remove_paid(row);
+                Ok(true)
+            })?;
+        }
 
         let stamp = Stamp::new(self.block, &Signer::Vote);
         self.spaces.remove(self.draft, prefix, &stamp);
@@ -291,6 +325,9 @@ impl Remover<'_> {
         {
             // Even an empty scan counts as work, which must not change for format 3.
             if kind == rows::SIGNATURE && !confidential::has_signatures(self.draft) {
+                continue;
+            }
+            if kind == WRITE_TIME && !self.has_rows(&rows::row(kind, &[])) {
                 continue;
             }
 
@@ -494,6 +531,17 @@ impl Remover<'_> {
     fn set_head(&mut self, key: &[u8], head: &Head) {
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
         self.draft.set_head(key, head);
+    }
+
+    /// Returns whether any row begins with `start`. This counts no work, so that looking for the
+    /// rows of a later format does not change what an earlier one computes.
+    fn has_rows(&mut self, start: &Bytes) -> bool {
+        let mut is_found = false;
+        self.draft.rows_of(start, |_, _| {
+            is_found = true;
+            false
+        });
+        is_found
     }
 
     fn pause_at(&self, row: &[u8]) -> Result<(), Paused> {

@@ -137,6 +137,12 @@ impl Step<'_, '_> {
         if !space.rules.keep.covers(before.rules.keep) {
             self.removals
                 .set(self.draft, Kind::Trim, prefix, Some(Bytes::new()));
+
+            // That skips frozen keys, so it must be repeated if their closing is cancelled.
+            let unfinished = self.spaces.closings.unfinished().keys();
+            for closed in unfinished.filter(|closed| closed.starts_with(prefix)) {
+                self.draft.end_resumable(closed);
+            }
         }
         let payer = self.payer_after(&before, &space);
         self.spaces.store(self.draft, space, payer);
@@ -195,6 +201,9 @@ impl Step<'_, '_> {
         if let Some(prefix) = self.removals.claim_of(account) {
             self.removals.set(self.draft, Kind::Claim, &prefix, None);
         }
+        let requests = &mut self.spaces.requests;
+        requests.remove_if(self.draft, |request| request.account == account);
+
         let from = Some(Bytes::from_static(&[SPACE]));
         self.removals
             .set(self.draft, Kind::Account, account.as_bytes(), from);

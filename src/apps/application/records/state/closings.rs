@@ -16,7 +16,7 @@ use super::counters::Tally;
 use super::draft::Draft;
 use crate::read::{ReadError, unknown};
 use crate::records::encoding::closing::{Closing, Phase, closed_range};
-use crate::records::encoding::rows::{self, CLOSING, EARLIER, ENTRY};
+use crate::records::encoding::rows::{self, CLOSING, EARLIER, ENTRY, RESUMABLE};
 use crate::tree::{Pin, Tree};
 
 /// All closings. Cloning it takes constant time.
@@ -161,5 +161,15 @@ impl Draft {
     pub(crate) fn closing(&self, prefix: &[u8]) -> Option<Closing> {
         let body = self.row(&rows::row(CLOSING, prefix))?;
         Some(Closing::read(prefix, &body).expect("a stored closing must decode"))
+    }
+
+    /// Removes the [`RESUMABLE`] row of the closing of `prefix`, and returns whether it had one.
+    pub(crate) fn end_resumable(&mut self, prefix: &[u8]) -> bool {
+        let row = rows::row_under(RESUMABLE, prefix);
+        let exists = self.row(&row).is_some();
+        if exists {
+            self.set(row, None);
+        }
+        exists
     }
 }

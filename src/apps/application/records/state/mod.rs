@@ -1,6 +1,7 @@
 //! The stored rows, what is derived from them in memory, and how both are saved and loaded. This
 //! layer keeps them consistent, but does not decide whether a change is allowed.
 
+mod closing_requests;
 pub(super) mod closings;
 pub(super) mod counters;
 pub(super) mod draft;

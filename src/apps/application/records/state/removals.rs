@@ -19,6 +19,9 @@ pub(crate) enum Kind {
     /// Checks that a prefix has only strangers' entries, removes them, and then creates a space
     /// there. The body comes from [`claim_body`].
     Claim = b'c',
+    /// Undoes the cancelled closing of a prefix. The body is empty, and the row goes with the
+    /// closing.
+    Reopen = b'r',
     /// Removes the entries of a space, and then the space. The body is empty, unless the space has
     /// closed keys. It is then the row key at which to continue.
     Space = b's',
@@ -28,7 +31,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [Self::Account, Self::Claim, Self::Space, Self::Trim];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Account,
+        Self::Claim,
+        Self::Reopen,
+        Self::Space,
+        Self::Trim,
+    ];
 
     fn row(self, target: &[u8]) -> Bytes {
         [&[REMOVAL, self as u8], target].concat().into()

@@ -19,6 +19,7 @@ use std::io;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
+use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::{COUNTING_VERSION, Counters, Tally};
 use super::draft::{ChangedDigest, Draft, State};
@@ -282,6 +283,7 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
     }
 
     spaces.closings = Closings::load(tree, |_| ())?;
+    spaces.requests = ClosingRequests::load(tree)?;
     Ok(spaces)
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::Feature;
 
+use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::Tally;
 use super::draft::Draft;
@@ -30,6 +31,7 @@ pub(crate) struct Spaces {
     payers: Arc<BTreeMap<Bytes, Arc<str>>>,
     pub(crate) counts: Tally,
     pub(crate) closings: Closings,
+    pub(crate) requests: ClosingRequests,
     pub(crate) ruled: RuleSets,
     pub(crate) confidential: ConfidentialSpaces,
 }
@@ -104,6 +106,9 @@ impl Spaces {
         if before.is_some_and(|before| before.owner.is_joint() && before.owner != space.owner) {
             self.ruled.on_new_owner(draft, &space);
         }
+        if before.is_some_and(|before| before.owner != space.owner) {
+            self.requests.remove_overlapping(draft, &space.prefix);
+        }
 
         self.take_out(draft, &space.prefix);
         draft.set(rows::row(SPACE, &space.prefix), Some(space.to_body()));
@@ -132,6 +137,7 @@ impl Spaces {
             }
         }
 
+        self.requests.remove_overlapping(draft, prefix);
         self.take_out(draft, prefix);
         draft.set(rows::row(SPACE, prefix), None);
         if draft.has(Feature::ExpiringMarkers) {

@@ -11,6 +11,7 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::Counters;
 use super::draft::State;
@@ -255,6 +256,10 @@ impl<'a> StateBuilder<'a> {
         self.spaces.closings = Closings::load(&tree, |closing| {
             used.add(&closing.account, closing.charge())
         })?;
+        self.spaces.requests = ClosingRequests::load(&tree)?;
+        for request in self.spaces.requests.iter() {
+            used.add(&request.account, request.charge());
+        }
         size_classes::recount(&tree, &mut self.counters);
 
         Ok(Loaded {

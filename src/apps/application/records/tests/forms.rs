@@ -48,6 +48,7 @@ fn queries() -> Vec<Query> {
         Query::Diff(range.clone(), height, Some(time)),
         Query::Diff(Range::of("p"), time, None),
         Query::Closings(range.clone()),
+        Query::ClosingRequests(range.clone()),
         Query::Erasures(range.clone()),
         Query::Spaces(range),
         history(None),

@@ -39,6 +39,7 @@ struct Ledger {
     records: Records,
     time_us: u64,
     format: u8,
+    members: BTreeSet<Arc<str>>,
     shares: Shares,
     limits: consortium_blocks::WriteLimits,
     /// The names that keys had in earlier blocks and have not lost.
@@ -56,6 +57,7 @@ impl Ledger {
             records,
             time_us: 0,
             format,
+            members: ["alice".into(), "bob".into()].into(),
             shares: Shares::default(),
             limits: BTreeMap::new(),
             names: BTreeMap::from(NAMED.map(|who| (key_of(who), signer(who)))),
@@ -64,7 +66,6 @@ impl Ledger {
 
     /// Executes one sealed block.
     fn block(&mut self, operations: &[(&str, Vec<u8>)]) -> Vec<Outcome> {
-        let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
         let each = operations.iter().map(|(who, _)| signer(who)).collect();
         let bytes: Vec<&[u8]> = operations.iter().map(|(_, bytes)| &bytes[..]).collect();
         self.time_us += SECOND;
@@ -75,7 +76,7 @@ impl Ledger {
             sealed: true,
         };
         let names = self.names.clone();
-        let signers = Signers::new(each, Arc::new(members))
+        let signers = Signers::new(each, Arc::new(self.members.clone()))
             .under(LedgerRules::new(self.format, 0))
             .with_shares(Arc::new(self.shares.clone()))
             .with_limits(Arc::new(self.limits.clone()))
@@ -126,6 +127,7 @@ impl Ledger {
         saved::assert_reopens(ours);
         Self {
             records,
+            members: self.members.clone(),
             shares: self.shares.clone(),
             limits: self.limits.clone(),
             names: self.names.clone(),
@@ -155,6 +157,7 @@ impl Ledger {
             all.differences.append(&mut page.differences);
             all.spaces.append(&mut page.spaces);
             all.closings.append(&mut page.closings);
+            all.closing_requests.append(&mut page.closing_requests);
             all.erasures.append(&mut page.erasures);
             all.grants.append(&mut page.grants);
             all.reading_keys.append(&mut page.reading_keys);
@@ -178,7 +181,7 @@ fn signer(who: &str) -> Signer {
     let key = key_of(who);
     match (who, who.split_once('/')) {
         ("vote", _) => Signer::Vote,
-        ("alice" | "bob", _) => Signer::Member {
+        ("alice" | "bob" | "carol" | "dave", _) => Signer::Member {
             key,
             member: who.into(),
         },

@@ -130,6 +130,11 @@ impl Scenario {
                 own.insert(client.into(), limit);
             }
             ("format", number) => ledger.format = number.parse().expect("a format"),
+            ("members", names) => ledger.members = names.split(' ').map(Arc::from).collect(),
+            ("succeed", "") => {
+                let mut entries = ledger.records.entries().map(Ok);
+                ledger.records.load(&mut entries, 0).expect("the rows load");
+            }
             ("revoke", who) => ledger.revoked(who),
             ("restart", "") => *ledger = ledger.reloaded(),
             ("wait", seconds) => {

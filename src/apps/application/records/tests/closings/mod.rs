@@ -1,5 +1,6 @@
 //! Closing a prefix. `model` tests it among random writes, and the transcripts show its rules.
 
+mod agreed;
 mod model;
 
 use rand::SeedableRng;

@@ -43,6 +43,8 @@ struct Run {
     tables: BTreeMap<Bytes, Bytes>,
     versions: Versions,
     frozen: BTreeMap<&'static [u8], Frozen>,
+    /// The prefixes whose closing waits for bob.
+    requested: BTreeSet<&'static [u8]>,
     archive: Archive,
     /// The phases in which the second member has restarted.
     restarts: BTreeSet<Phase>,
@@ -75,6 +77,31 @@ fn closed_data_stays_provable_and_restarts_in_every_phase_agree() {
     assert_eq!(restarts, unfinished.into());
 }
 
+#[test]
+fn requests_and_cancellations_after_an_upgrade_keep_every_version_provable() {
+    let mut seen = BTreeSet::new();
+    for seed in 0..consortium_testing::tiered(1, 30) {
+        println!("seed {seed}");
+        let mut run = Run::new(seed);
+        for round in 0..22 {
+            run.block(round);
+        }
+
+        run.upgrade();
+        for round in 22..70 {
+            run.block(round);
+            seen.insert(run.request_agree_or_cancel());
+            if round % 10 == 9 {
+                run.check_reads();
+            }
+        }
+    }
+
+    for event in ["requested", "agreed", "withdrawn", "cancelled", "final"] {
+        assert!(seen.contains(event), "{event} is not among {seen:?}");
+    }
+}
+
 impl Run {
     fn new(seed: u64) -> Self {
         let mut run = Self {
@@ -85,6 +112,7 @@ impl Run {
             tables: BTreeMap::new(),
             versions: Versions::new(),
             frozen: BTreeMap::new(),
+            requested: BTreeSet::new(),
             archive: Archive::new(),
             restarts: BTreeSet::new(),
         };
@@ -145,7 +173,7 @@ impl Run {
                 None => Transaction::default().delete(key.clone()),
             };
             let operation = encoded(&Operation::Transact(transaction));
-            let has_class = key.starts_with(b"f/") && self.ledger.format == 4;
+            let has_class = key.starts_with(b"f/") && self.ledger.format >= 4;
             let value_bytes = [1, 10_000, usize::MAX][self.rng.random_range(0..3)];
             let declared = with_size_class(&operation, value_bytes).filter(|_| has_class);
             operations.push(("bob", declared.unwrap_or(operation)));
@@ -165,7 +193,8 @@ impl Run {
         }
         self.copy_and_confirm(&mut operations);
         let closed = PREFIXES.choose(&mut self.rng).copied();
-        let closed = closed.filter(|_| round >= 15 && self.rng.random_bool(0.2));
+        let closed =
+            closed.filter(|_| round >= 15 && self.ledger.format == 4 && self.rng.random_bool(0.2));
         operations.extend(closed.map(|it| ("alice", encoded(&Operation::Close(it.into())))));
 
         let codes = self.execute(&operations);
@@ -186,6 +215,69 @@ impl Run {
                 self.note_frozen(prefix);
             }
         }
+    }
+
+    /// Moves to format 5, and sets a rule for which dropped keys leave their times behind.
+    fn upgrade(&mut self) {
+        (self.ledger.format, self.restarting.format) = (5, 5);
+        let rule = json!({"message": "past", "expression": "onForget(written <= timestamp(now))"});
+        let set = json!({"set_rules": {"prefix": "f/", "replaces": 0, "rules": [rule]}});
+        assert_eq!(self.execute(&[("vote", bytes(&set))]), ["done"]);
+    }
+
+    /// Executes one of these operations in a block of its own, and returns what happened.
+    fn request_agree_or_cancel(&mut self) -> &'static str {
+        let prefix = PREFIXES[self.rng.random_range(0..PREFIXES.len())];
+        let agree = ("bob", encoded(&Operation::AgreeToClosing(prefix.into())));
+        let cancel = encoded(&Operation::CancelClosing(prefix.into()));
+
+        if self.frozen.contains_key(prefix) {
+            if self.ledger.closing(prefix).phase >= Phase::Dropping {
+                assert_eq!(self.execute(&[("alice", cancel)]), ["closed"]);
+                return "final";
+            }
+            assert_eq!(self.execute(&[("alice", cancel)]), ["done"]);
+            self.frozen.remove(prefix);
+            return "cancelled";
+        }
+
+        if !self.requested.remove(prefix) {
+            return self.request(prefix);
+        }
+        if self.rng.random_bool(0.3) {
+            assert_eq!(self.execute(&[("bob", cancel)]), ["done"]);
+            return "withdrawn";
+        }
+        assert_eq!(self.execute(&[agree]), ["done"]);
+        self.note_frozen(prefix);
+        "agreed"
+    }
+
+    fn request(&mut self, prefix: &'static [u8]) -> &'static str {
+        let codes = self.execute(&[("alice", encoded(&Operation::Close(prefix.into())))]);
+        let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
+
+        let (code, event) = if self.frozen.keys().any(overlaps) {
+            ("closed", "refused")
+        } else if self.requested.iter().any(overlaps) {
+            ("occupied", "refused")
+        } else if self.versions.keys().any(|key| key.starts_with(prefix)) {
+            self.requested.insert(prefix);
+            ("done", "requested")
+        } else {
+            self.note_frozen(prefix);
+            ("done", "frozen")
+        };
+        assert_eq!(codes, [code]);
+
+        let requests = self.ledger.ask(Query::ClosingRequests(Range::of("")));
+        let prefixes = requests.closing_requests.into_iter();
+        assert!(
+            prefixes
+                .map(|request| request.prefix)
+                .eq(self.requested.clone())
+        );
+        event
     }
 
     fn value(&self, key: &[u8]) -> Option<Bytes> {
@@ -239,7 +331,7 @@ impl Run {
         let image = self.restarting.records.image();
         self.disk.save(image.expect("it has pages"));
         let unfinished = self.ledger.source().unfinished();
-        if !unfinished.is_empty() {
+        if !unfinished.is_empty() || !self.requested.is_empty() {
             self.restarts.extend(unfinished.iter().map(|it| it.phase));
             let (ours, mut reopened) = (&self.ledger.records, self.disk.reopen(0));
             (reopened.height, reopened.limits) = (ours.height, ours.limits);
