@@ -54,6 +54,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),
         Query::Closings(range) => ("closings".to_owned(), range),
+        Query::ClosingRequests(range) => ("closing requests".to_owned(), range),
         Query::Erasures(range) => ("erasures".to_owned(), range),
         _ => return format!("{query:?}"),
     };
@@ -70,6 +71,14 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     }
     if let Query::Closings(_) = query {
         return closings_table(&answer.closings);
+    }
+    if let Query::ClosingRequests(_) = query {
+        let rows = answer.closing_requests.iter().map(|request| {
+            let awaited = text(request.awaited.join(",").as_bytes());
+            let expires = time::write(request.expires_us);
+            vec![text(&request.prefix), awaited, expires]
+        });
+        return table(&["prefix", "waits for", "expires"], &Vec::from_iter(rows));
     }
     if let Query::Erasures(_) = query {
         let rows = answer.erasures.iter();

@@ -93,8 +93,8 @@ pub struct Options {
     /// The number of machines that follow the ledger without being members. With `None` the seed
     /// chooses 0 or 1.
     pub observers: Option<u32>,
-    /// Whether the operators upgrade the ledger to a made-up format 5 and a new revision of its
-    /// application. The ledger is then founded with format 2, 3 or 4.
+    /// Whether the operators upgrade the ledger to a made-up format and a new revision of its
+    /// application. The ledger is then founded with format 2, 3 or the newest one.
     pub upgrade: bool,
     /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
     pub plant: Option<Mutant>,

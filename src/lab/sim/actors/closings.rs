@@ -2,6 +2,7 @@
 //!
 //! The first founder owns the space. Any machine writes to it, also under prefixes that are already
 //! closed, and confirms the closings that it sees. Some only agree, and some share a location.
+//! From format 5, they also agree to the owner's requests, and the owner sometimes cancels.
 
 use bytes::Bytes;
 use consortium_application::records::closed::Source;
@@ -19,6 +20,8 @@ const SPACE: &str = "books/";
 const TURNS_PER_MILLE: u64 = 400;
 /// The number of keys under one prefix. Their names have two different lengths.
 const KEYS: u64 = 16;
+/// How many of a thousand turns of the owner cancel what is waiting. Most closings must still end.
+const CANCELS_PER_MILLE: u64 = 80;
 
 /// The bookkeepers' state.
 pub(crate) struct Bookkeepers {
@@ -27,6 +30,8 @@ pub(crate) struct Bookkeepers {
     period: u64,
     /// The last sequence number. It is far above those that the founders use as clients.
     sequence: u64,
+    /// Whether a machine has seen a request, which shows that the ledger has format 5.
+    can_cancel: bool,
 }
 
 impl Bookkeepers {
@@ -35,6 +40,7 @@ impl Bookkeepers {
             rng,
             period: 0,
             sequence: 1 << 40,
+            can_cancel: false,
         }
     }
 
@@ -61,6 +67,24 @@ impl Bookkeepers {
         let waiting = unfinished
             .iter()
             .find(|closing| closing.phase == Phase::Copying);
+        let request = source.requests().pop();
+        self.can_cancel |= request.is_some();
+
+        let requested = request.as_ref().map(|request| &request.prefix);
+        if let Some(prefix) = requested.or(waiting.map(|closing| &closing.prefix))
+            && index == 0
+            && self.can_cancel
+            && self.rng.per_mille(CANCELS_PER_MILLE)
+        {
+            return Some(Operation::CancelClosing(prefix.clone()));
+        }
+
+        if let Some(prefix) = requested
+            && self.rng.per_mille(700)
+        {
+            return Some(Operation::AgreeToClosing(prefix.clone()));
+        }
+
         if let Some(closing) = waiting
             && self.rng.per_mille(700)
         {

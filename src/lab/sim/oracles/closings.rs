@@ -3,18 +3,24 @@
 //! When a correct member has first sealed a closing, the oracle copies its pages and notes its
 //! entries. From then on, each correct member must prove exactly those entries with the copy, and
 //! must never prove one absent. No member may drop rows before f + 1 copies have been confirmed.
+//! From format 5, nothing is frozen without its writers' consent, and a cancelled closing drops
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::closed::{PageId, Source};
-use consortium_application::records::{Closing, Entry, Phase, Query, Range};
+use consortium_application::records::{Closing, Entry, Phase, Query, Range, Version};
 use consortium_application::{Reader, Signers, kv};
+use consortium_blocks::Feature;
 use consortium_crypto::Digest;
 use consortium_replica::Execute;
 
 use super::ledger::faulty_max;
 use crate::world::World;
+
+/// The result of a check, with the end of a sentence about the prefix if it has failed.
+type Verdict = Result<(), String>;
 
 /// What the oracle knows about one closing.
 struct Book {
@@ -22,6 +28,8 @@ struct Book {
     entries: Vec<Entry>,
     /// Whether any member has begun to drop it.
     is_dropped: bool,
+    /// Whether any member has removed its closing.
+    is_cancelled: bool,
 }
 
 /// The closings by their prefixes and the heights at which they began, and a copy of their pages.
@@ -58,6 +66,7 @@ impl Books {
             content: closing.content,
             entries: entries.clone(),
             is_dropped: false,
+            is_cancelled: false,
         });
         if book.content != closing.content || book.entries != entries {
             return Err("has changed".into());
@@ -75,6 +84,9 @@ impl Books {
             return Ok(false);
         }
         book.is_dropped = true;
+        if book.is_cancelled {
+            return Err("is dropped although it was cancelled".into());
+        }
 
         let confirmed = closing.confirmations.iter();
         let confirmed = Vec::from_iter(
@@ -93,11 +105,61 @@ impl Books {
         Ok(true)
     }
 
+    /// Checks the closings that began up to `height`, but are missing from the state `source` of
+    /// that height. Returns the prefixes of those that no earlier state lacked, with the verdicts.
+    fn judge_cancelled(&mut self, source: &Source, height: u64) -> Vec<(Bytes, Verdict)> {
+        let mut verdicts = Vec::new();
+        for ((prefix, since), book) in &mut self.books {
+            if book.is_cancelled || *since > height {
+                continue;
+            }
+            let closing = source.closing_of(prefix);
+            if closing.is_some_and(|closing| closing.closed_by.height == *since) {
+                continue;
+            }
+            book.is_cancelled = true;
+
+            // The bookkeepers never delete a key, although they may write it again.
+            let is_lost = |entry: &Entry| {
+                let answer = source.answer(&Query::Get(entry.key.clone(), None), &|_| None);
+                !answer.is_ok_and(|answer| !answer.entries.is_empty())
+            };
+            let verdict = if book.is_dropped || book.entries.iter().any(is_lost) {
+                Err("has lost entries although it was cancelled".into())
+            } else {
+                Ok(())
+            };
+            verdicts.push((prefix.clone(), verdict));
+        }
+        verdicts
+    }
+
     /// Returns whether no member has been seen dropping `closing`.
     fn is_waiting(&self, closing: &Closing) -> bool {
         let name = (closing.prefix.clone(), closing.closed_by.height);
         self.books.get(&name).is_none_or(|book| !book.is_dropped)
     }
+}
+
+/// Checks that the members whose entries `closing` has just frozen have agreed to that.
+fn judge_consent(source: &Source, closing: &Closing, signers: &Signers) -> Verdict {
+    let answer = source.answer(
+        &Query::List(Range::of(closing.prefix.clone()), None),
+        &|_| None,
+    );
+
+    // Dropping can begin in the same block, in which case `judge` reports what is missing.
+    let entries = answer.map(|answer| answer.entries).unwrap_or_default();
+    let versions = entries.iter().filter_map(|entry| entry.version.as_ref());
+    for writer in versions.flat_map(Version::signers) {
+        let mut confirmations = closing.confirmations.iter();
+        let has_agreed = closing.closed_by.signer.as_deref() == Some(writer)
+            || confirmations.any(|confirmation| confirmation.member == writer);
+        if signers.is_member(writer) && !has_agreed {
+            return Err(format!("is frozen without the consent of {writer}"));
+        }
+    }
+    Ok(())
 }
 
 impl World {
@@ -115,6 +177,23 @@ impl World {
 
         let all = source.answer(&Query::Closings(Range::of("")), &|_| None);
         let all = all.expect("the records of closings are never dropped");
+
+        let height = block.height;
+        let mut verdicts = self.books.judge_cancelled(&source, height.0);
+        if !verdicts.is_empty() {
+            self.count("closings cancelled");
+        }
+
+        let needs_consent = block.signers.rules().has(Feature::AgreedClosings);
+        for closing in &all.closings {
+            if needs_consent && closing.closed_by.height == height.0 {
+                if !closing.confirmations.is_empty() {
+                    self.count("closings frozen by agreement");
+                }
+                let verdict = judge_consent(&source, closing, &block.signers);
+                verdicts.push((closing.prefix.clone(), verdict));
+            }
+        }
 
         // Finished closings take turns.
         let turn = (block.height.0 as usize).checked_rem(all.closings.len());
@@ -134,12 +213,14 @@ impl World {
             match self.books.judge(&*reader, &source, closing, &block.signers) {
                 Ok(true) => self.count("closings dropped"),
                 Ok(false) => {}
-                Err(why) => {
-                    let prefix = &closing.prefix;
-                    let height = block.height;
-                    let what = format!("{prefix:?} {why} at member {index} in block {height}");
-                    self.breaks("closing", what);
-                }
+                Err(why) => verdicts.push((closing.prefix.clone(), Err(why))),
+            }
+        }
+
+        for (prefix, verdict) in verdicts {
+            if let Err(why) = verdict {
+                let what = format!("{prefix:?} {why} at member {index} in block {height}");
+                self.breaks("closing", what);
             }
         }
     }

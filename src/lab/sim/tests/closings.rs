@@ -36,11 +36,13 @@ fn members_that_crash_or_fetch_a_snapshot_keep_closed_data_provable() {
         ..world(seed, "crash,torn,loss,partition,restart")
     };
     let partly = "blocks that leave a closing partly dropped";
-    assert_closes_among(options, &["snapshots fetched", partly], true);
+    let agreed = "closings frozen by agreement";
+    let names = ["snapshots fetched", partly, agreed, "closings cancelled"];
+    assert_closes_among(options, &names, true);
 }
 
 #[test]
-fn prefixes_are_closed_after_the_switch_from_format_3_to_4() {
+fn prefixes_are_closed_after_the_switch_from_format_3() {
     // These seeds found the ledger with format 3.
     let options = |seed| Options {
         upgrade: true,

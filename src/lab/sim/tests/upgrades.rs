@@ -33,10 +33,12 @@ fn an_outdated_member_certifies_the_switch_pauses_and_continues_from_its_disk() 
     let stopped = paused(&world).expect("the late member pauses");
     let history = &world.upgrade_plan.history;
     let formats: Vec<u8> = history.values().map(|rules| rules.format()).collect();
-    assert_eq!(formats, [3, 4, 5]);
+    assert_eq!(formats, Vec::from_iter(3..=NEWEST.format()));
     assert_eq!(history.keys().last(), Some(&stopped.height.next()));
 
-    world.run_until(u64::MAX, |world| world.upgrade_plan.history.len() == 4);
+    world.run_until(u64::MAX, |world| {
+        world.upgrade_plan.history.len() > formats.len()
+    });
     assert_settles(&mut world);
     for member in &world.members {
         let ledger = member.running.as_ref().expect("it runs").replica.ledger();
