@@ -1,21 +1,23 @@
 //! Copies the forgettable (erasable) values that a successor ledger inherits from its predecessor.
 //!
-//! The `restore` command writes them to a directory next to the new genesis file, from which a
-//! member takes them at its first start.
+//! These are the values of retained versions and of open agreements. The `restore` command writes
+//! them to a directory next to the new genesis file, from which a member takes them at its first
+//! start.
 
 use std::io;
 use std::path::Path;
 
 use consortium_application::records::wanted::{Prefixes, StandIns};
-use consortium_application::{Application, Registry, Service};
-use consortium_crypto::Digest;
-use consortium_datadir::Config;
-use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
+use consortium_application::{Reader, Registry, Service};
+use consortium_datadir::forgettable::files::{Files, Place, Salted};
 pub use consortium_datadir::forgettable::successor_folder as folder;
 use consortium_storage::Objects;
 
-use crate::archive::forgettable::{fetch, listed};
+use crate::stored_values::{StoredValues, proposed_in};
 use crate::verify::Legacy;
+
+/// The number in the file name of a value that an open agreement proposes. Versions begin at 1.
+const NO_VERSION: u64 = 0;
 
 /// The source of the predecessor's values.
 pub enum Origin<'a> {
@@ -39,39 +41,11 @@ pub struct Carried {
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     let plugin = Registry::standard()
         .and_then(|registry| registry.get(legacy.parameters.application_name()));
-    let application = (plugin.map_err(io::Error::other)?.make)();
+    let mut application = (plugin.map_err(io::Error::other)?.make)();
     if !application.offers(Service::ForgettableValues) {
         return Ok(Carried::default());
     }
 
-    let to = Files(folder(document));
-    match origin {
-        Origin::Member(dir) => {
-            let config = Config::load(dir).map_err(io::Error::other)?;
-            let files = Files(dir.join(config.data).join(FOLDER));
-            let read = |place: &Place, number, digest| files.read(place, number, digest);
-            copy(application, legacy, &to, |place| files.names(place), read)
-        }
-        Origin::Archive(objects) => {
-            let chain = &legacy.predecessor.chain;
-            let held = listed(objects, chain).map_err(io::Error::other)?;
-            let names = |place: &Place| Ok(held.get(place).cloned().unwrap_or_default());
-            copy(application, legacy, &to, names, |place, number, digest| {
-                let found =
-                    fetch(objects, chain, place, number, digest).map_err(io::Error::other)?;
-                found.map_err(io::Error::other)
-            })
-        }
-    }
-}
-
-fn copy(
-    mut application: Box<dyn Application>,
-    legacy: &Legacy,
-    to: &Files,
-    names: impl Fn(&Place) -> io::Result<Vec<Name>>,
-    read: impl Fn(&Place, u64, Digest) -> io::Result<Option<Salted>>,
-) -> io::Result<Carried> {
     let state = if let Some(state) = legacy.carried.reader() {
         state
     } else {
@@ -80,35 +54,52 @@ fn copy(
         application.reader()
     };
 
-    let prefixes = Prefixes::of(&*state);
-    let mut from = Vec::new();
+    let stored = StoredValues::open(origin, legacy.predecessor.chain)?;
+    let to = Files(folder(document));
     let mut carried = Carried::default();
+    let mut write = |number, found: Option<Salted>| -> io::Result<()> {
+        match found {
+            Some(salted) => {
+                to.write(number, &salted)?;
+                carried.written += 1;
+            }
+            None => carried.lacking += 1,
+        }
+        Ok(())
+    };
+
+    each_version(&*state, &stored, &mut write)?;
+    for (digest, place) in proposed_in(&*state) {
+        write(NO_VERSION, stored.of_agreement(&place, digest)?)?;
+    }
+    Ok(carried)
+}
+
+/// Passes the number of each version that needs a value to `visit`, with the value if it is stored.
+fn each_version(
+    state: &dyn Reader,
+    stored: &StoredValues<'_>,
+    mut visit: impl FnMut(u64, Option<Salted>) -> io::Result<()>,
+) -> io::Result<()> {
+    let prefixes = Prefixes::of(state);
+    let mut from = Vec::new();
     loop {
-        let keys = prefixes.keys(&*state, &from);
+        let keys = prefixes.keys(state, &from);
         let Some(last) = keys.last() else {
-            return Ok(carried);
+            return Ok(());
         };
         from = [last, &[0][..]].concat();
 
         for key in &keys {
-            let Some(stand_ins) = StandIns::of(&*state, key) else {
+            let Some(stand_ins) = StandIns::of(state, key) else {
                 continue;
             };
 
             let place = Place::of(key);
-            // Also respect the erasure markers in the source (a member's directory or an archive).
-            // They may record an erasure that is newer than the source's last block.
-            let floor = stand_ins.floor().max(Name::floor(&names(&place)?));
+            let floor = stand_ins.floor().max(stored.floor(&place)?);
             for number in floor..=stand_ins.newest() {
-                let Some(digest) = stand_ins.digest(number) else {
-                    continue;
-                };
-                match read(&place, number, digest)? {
-                    Some(salted) => {
-                        to.write(number, &salted)?;
-                        carried.written += 1;
-                    }
-                    None => carried.lacking += 1,
+                if let Some(digest) = stand_ins.digest(number) {
+                    visit(number, stored.of_version(&place, number, digest)?)?;
                 }
             }
         }

@@ -13,6 +13,7 @@ mod entries;
 pub mod forgettable_successor;
 pub mod forks;
 mod log_files;
+mod stored_values;
 mod verify;
 
 pub use self::archive::stamps;
@@ -22,6 +23,8 @@ pub use self::archive::{Contents, MissingBlocks};
 pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
 pub use self::entries::{Rebuilt, rebuild_book};
 pub use self::verify::{Absence, AbsentBook, ArchiveAudit, ReplayedClosings, audit_archive};
+#[doc(hidden)]
+pub use self::stored_values::missing_proposed_values;
 #[doc(hidden)]
 pub use self::verify::{
     ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_group,

@@ -6,11 +6,13 @@
 
 pub mod files;
 mod journal;
+mod open_values;
 
 use std::path::{Path, PathBuf};
 
 pub use self::files::{FOLDER, Salted};
 pub use self::journal::Journal;
+pub use self::open_values::OpenValues;
 
 /// The subdirectory of a data directory that holds the values of open agreements.
 pub const PROPOSED_FOLDER: &str = "proposed";

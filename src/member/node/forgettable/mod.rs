@@ -6,6 +6,7 @@
 //! never enters the replica, the log, the local database or a snapshot, so it can be erased without
 //! invalidating a proof. See `docs/use/forgetting.md`.
 
+mod census;
 mod fetcher;
 mod frame;
 mod holdings;

@@ -23,6 +23,7 @@ use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
 use consortium_net::{Lane, Net};
 
+use super::census::Census;
 use super::holdings::{Found, Holdings};
 
 /// How long one step may sweep, so that it hardly delays the erasure of other values.
@@ -57,6 +58,7 @@ pub(crate) struct Strays {
     /// The position of the next proposed value to look for.
     sought: Vec<u8>,
     asked: Instant,
+    census: Census,
 }
 
 impl Strays {
@@ -84,6 +86,7 @@ impl Strays {
             sweeps: all.into_iter().map(sweep).collect(),
             sought: Vec::new(),
             asked: Instant::now(),
+            census: Census::new(data.join(PROPOSED_FOLDER)),
         }
     }
 
@@ -91,13 +94,16 @@ impl Strays {
     pub(super) fn step(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
         self.ask(holdings, net)?;
 
+        // A full disk prevents writing the list, and must not prevent erasures.
+        let counted = self.census.step(holdings.state());
+
         self.sweeps.rotate_left(1);
         let now = Instant::now();
         let mut sweeps = self.sweeps.iter_mut();
-        match sweeps.find(|sweep| !sweep.left.is_empty() || sweep.next <= now) {
-            Some(sweep) => sweep.advance(holdings),
-            None => Ok(()),
+        if let Some(sweep) = sweeps.find(|sweep| !sweep.left.is_empty() || sweep.next <= now) {
+            sweep.advance(holdings)?;
         }
+        counted
     }
 
     /// Asks a peer for missing values of open agreements, if it is time for that.

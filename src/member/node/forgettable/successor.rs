@@ -12,8 +12,8 @@ use consortium_datadir::forgettable::files::{Files, Name};
 
 use super::holdings::Holdings;
 
-/// Moves the inherited values from the directory `carried` into the member's own store, skipping
-/// those that the state does not refer to. Then erases everything in that directory.
+/// Moves the inherited values from the directory `carried` into the member's own stores, skipping
+/// those that no version or open agreement refers to. Then erases everything in that directory.
 pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> {
     for place in carried.places() {
         let Ok(place) = place? else {
@@ -23,7 +23,7 @@ pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> 
         for name in carried.names(&place)? {
             if let Name::Value(number, digest) = name {
                 match carried.read(&place, number, digest) {
-                    Ok(Some(salted)) => _ = holdings.take(&salted)?,
+                    Ok(Some(salted)) => _ = holdings.take_any(&salted)?,
                     Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
                     Ok(None) | Err(_) => {} // Another founder may have an intact copy.
                 }

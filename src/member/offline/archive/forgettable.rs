@@ -281,7 +281,17 @@ pub(crate) fn fetch(
     digest: Digest,
 ) -> Result<Result<Option<Salted>, &'static str>, ObjectsError> {
     let name = object(chain, place, Name::Value(number, digest));
-    let found = match objects.get(&name, FILE_BYTES_MAX as u64) {
+    fetch_object(objects, &name, place, digest)
+}
+
+/// Like [`fetch`], for the value in the object `name`.
+pub(super) fn fetch_object(
+    objects: &Objects,
+    name: &str,
+    place: &Place,
+    digest: Digest,
+) -> Result<Result<Option<Salted>, &'static str>, ObjectsError> {
+    let found = match objects.get(name, FILE_BYTES_MAX as u64) {
         Ok(bytes) => Salted::checked(&bytes, place, &digest),
         Err(ObjectsError::Missing { .. }) => return Ok(Ok(None)),
         Err(ObjectsError::TooLong { .. }) => None,

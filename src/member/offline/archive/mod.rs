@@ -19,6 +19,7 @@ pub(super) mod forgettable;
 mod manifest;
 mod names;
 mod proof;
+pub(super) mod proposed;
 mod read_back;
 mod schedule;
 pub mod stamps;

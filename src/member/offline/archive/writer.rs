@@ -24,8 +24,8 @@ use bytes::Bytes;
 use consortium_blocks::{Genesis, Header, Link};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
-use consortium_datadir::forgettable::Journal;
 use consortium_datadir::forgettable::files::{FOLDER, Files};
+use consortium_datadir::forgettable::{Journal, PROPOSED_FOLDER};
 use consortium_datadir::{Config, read_genesis};
 use consortium_replica::{Record as Logged, log_records};
 use consortium_storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, StoreId};
@@ -37,6 +37,7 @@ use super::extent::{Extent, extent_bytes_max};
 use super::forgettable::Mirror;
 use super::names::{self, Kind, Known, Listing};
 use super::proof::{self, PROOF_BYTES_MAX, Proof};
+use super::proposed::ProposedMirror;
 use super::schedule::Schedule;
 use super::tails::Tails;
 use super::upload::Upload;
@@ -75,6 +76,7 @@ pub struct Archiver {
     tails: Tails,
     schedule: Schedule,
     mirror: Mirror,
+    proposed: ProposedMirror,
 }
 
 /// The contents of an archive, as of an archiver's last round.
@@ -180,6 +182,7 @@ impl Archiver {
             time_us: None,
             tails: Tails::new(chain, extent_bytes_max),
             mirror: Mirror::new(Files(data.join(FOLDER)), Journal::of(dir)),
+            proposed: ProposedMirror::new(Files(data.join(PROPOSED_FOLDER))),
             schedule: Schedule::new(data),
         };
         archiver.restart()?;
@@ -283,7 +286,7 @@ impl Archiver {
         // Mirror the forgettable (erasable) values now, but report a failure only after archiving
         // the blocks, so that neither task blocks the other. Erased values must be deleted even if
         // the chain has a gap. Blocks must be archived even if the store forbids deletions.
-        let mirrored = self.mirror.round(&self.objects, &self.chain);
+        let mirrored = self.mirror_values();
 
         if self.tails.is_lost(&self.objects)?
             || self.listing.has_outdated_gaps(&self.objects, &self.chain)?
@@ -321,6 +324,17 @@ impl Archiver {
         round.extents_height = self.height;
         round.member_height = self.cutter.height();
         Ok(round)
+    }
+
+    /// Mirrors the forgettable values of versions and of open agreements. Returns the number of
+    /// bytes written.
+    fn mirror_values(&mut self) -> Result<u64, ArchiveError> {
+        // In this order, the value of an agreement that has executed is archived as a version
+        // before it is erased as a proposed value.
+        let local = self.proposed.look();
+        let of_versions = self.mirror.round(&self.objects, &self.chain);
+        let of_agreements = self.proposed.round(&self.objects, &self.chain, local?);
+        Ok(of_versions? + of_agreements?)
     }
 
     /// Uploads the log's new blocks, after recording a gap if the member has pruned some of them.

@@ -15,6 +15,7 @@ use super::VerifyError;
 use super::findings::Findings;
 use super::findings::Place::Tip;
 use crate::archive::forgettable::{fetch, listed, object};
+use crate::archive::proposed::Archived;
 
 const FOREIGN: &str = "unexpected file";
 /// The number of an archive's values whose results are collected together.
@@ -90,6 +91,12 @@ pub(super) fn objects(
             if let Some(what) = fault {
                 findings.add(object(chain, place, *name), Tip, what);
             }
+        }
+    }
+
+    for value in Archived::list(objects, chain)?.values {
+        if let Err(what) = value.fetch(objects, chain)? {
+            findings.add(value.object(chain), Tip, what);
         }
     }
     Ok(())
