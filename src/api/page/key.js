@@ -71,15 +71,18 @@ function tableLinks(key) {
 }
 
 /**
- * @param {Uint8Array} key @param {Page} page @param {Item[]} versions Newest first.
- * @param {boolean} hasNewest @returns {Content[]}
+ * @param {Member} member @param {Uint8Array} key @param {Page} page
+ * @param {Item[]} versions Newest first. @param {boolean} hasNewest @returns {Content[]}
  */
-function history(key, page, versions, hasNewest) {
+function history(member, key, page, versions, hasNewest) {
   // The last version is only the basis for a comparison, and the next page starts with it.
   const count = page.next === null ? versions.length : Math.max(versions.length - 1, 1);
   const rows = versions.slice(0, count).map((item, i) => {
     const stamp = /** @type {NonNullable<Item["stamp"]>} */ (item.stamp);
-    const where = [show.time(stamp.time), show.blockLink(stamp.height)];
+    const block = member.hasInherited(stamp)
+      ? `${show.number(stamp.height)} of an earlier ledger`
+      : show.blockLink(stamp.height);
+    const where = [show.time(stamp.time), block];
     return [
       show.number(stamp.version),
       changes(item, versions[i + 1]),
@@ -140,7 +143,7 @@ export async function key(member, { subject, options }) {
     }),
     el("h2", {}, "History"),
     hasOwnProof && checked,
-    ...history(subject, page, versions, hasNewest),
+    ...history(member, subject, page, versions, hasNewest),
     el("h2", {}, "Who may write"),
     verdictIfProved(member, proved, "space"),
     space ? spaceFacts(space) : el("p", { class: "note" }, OUTSIDE_SPACES),

@@ -4,6 +4,7 @@
 // reader has left asks nothing more. Elsewhere: what is believed (trust.js).
 
 import { Tally } from "./attestations.js";
+import { timeOf } from "./bytes.js";
 import { ProofError } from "./errors.js";
 import { staleness } from "./freshness.js";
 import { request } from "./members.js";
@@ -24,6 +25,8 @@ const [LOOK_BLOCKS, LOOK_TRANSACTIONS] = [200, 20000];
 
 /** Of the document that the member gave. @type {Verifier | undefined} */
 let verifier;
+/** The time in that document, written so that it sorts like the time of a version. */
+let founded = "";
 
 /**
  * The paths that each view was denied. A view that updates itself does not ask for them again,
@@ -49,9 +52,19 @@ export class Member {
     const status = (await ask("v1/status", signal)).json;
     if (status.bootstrap) return { status };
     if (!verifier || verifier.genesis.chain !== status.chain) {
-      verifier = new Verifier((await ask("v1/genesis", signal)).text, String(status.chain));
+      const { text, json } = await ask("v1/genesis", signal);
+      verifier = new Verifier(text, String(status.chain));
+      founded = timeOf(json.founded_us);
     }
     return { status, member: new Member(signal, status, verifier) };
+  }
+
+  /**
+   * Returns whether a version or a rule set comes from an earlier ledger, whose height it then has.
+   * @param {{time: string}} stamp
+   */
+  hasInherited({ time }) {
+    return this.verifier.predecessor !== null && time <= founded;
   }
 
   /** What the member says. @param {string} path */

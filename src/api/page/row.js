@@ -81,8 +81,11 @@ function describe({ version, row, why }, before, changed) {
   return [tag("open", "updated"), " ", clipped(names.join(", ")), more];
 }
 
-/** @param {Schema} schema @param {State[]} states Newest first. @param {number} count */
-function history(schema, states, count) {
+/**
+ * @param {Member} member @param {Schema} schema @param {State[]} states Newest first.
+ * @param {number} count
+ */
+function history(member, schema, states, count) {
   const all = columnsOf(schema, states);
   const shown = states.slice(0, count);
   const changes = shown.map((state, i) => changesOf(all, [state, states[i + 1]]));
@@ -102,7 +105,8 @@ function history(schema, states, count) {
       const value = openable(row, column, { start });
       return changeAt === i ? el("mark", {}, value) : value;
     });
-    const when = link(to("block", version.height), show.time(version.time));
+    const time = show.time(version.time);
+    const when = member.hasInherited(version) ? time : link(to("block", version.height), time);
     return [
       [`${show.number(version.version)} `, describe(shown[i], states[i + 1], changes[i])].flat(),
       ...cells,
@@ -184,7 +188,7 @@ export async function row(member, { subject, options }) {
         from === null && hasMore && to("row", subject, { column: first + FIELDS_SHOWN }),
     }),
     el("h2", {}, "History"),
-    history(schema, states, count),
+    history(member, schema, states, count),
     page.next === null && oldest > 1 && remark(`Versions before ${oldest} are no longer retained.`),
     pager({
       Newest: from !== null && to("row", subject),

@@ -7,7 +7,7 @@ import { PRIVATE } from "./disclosure.js";
 import { el, heading, link, note, pager, remark, table } from "./dom.js";
 import { closingsTable, lacking, spaceFacts } from "./entries.js";
 import { numberIn, to } from "./places.js";
-import { rangeOf } from "./queries.js";
+import { momentOf, rangeOf } from "./queries.js";
 import * as show from "./shown.js";
 import { unprovedHeading, verdict } from "./trust.js";
 import { size } from "./units.js";
@@ -94,6 +94,16 @@ function closedPrefixes(member, page) {
   ];
 }
 
+/**
+ * Returns the moment whose rules are shown, which is a block or the instant before a time.
+ * @param {number | undefined} height @param {string | null} before
+ */
+function momentOfRules(height, before) {
+  const moment = momentOf(height ?? before ?? undefined);
+  if (!moment || "height" in moment) return moment;
+  return { microseconds: Number(moment.microseconds) - 1 };
+}
+
 /** @type {View} */
 export async function space(member, { subject, options }) {
   if (member.genesis.application !== "records") return lacking(member, "Space");
@@ -104,10 +114,11 @@ export async function space(member, { subject, options }) {
     return [heading("Space", show.data(subject)), verdict(member, page, "space"), none];
   }
   const [{ prefix }, height] = [found, numberIn(options.get("at"))];
+  const at = momentOfRules(height, options.get("before"));
   const owners = found.owner.split(",").map((name) => name.split("/")[0]);
   const writers = found.writers.map((name) => name.split("/")[0]);
   const [rules, readers, list, closings, accounts] = await Promise.all([
-    member.page({ name: "rules", prefix, at: height === undefined ? null : { height } }),
+    member.page({ name: "rules", prefix, at }),
     readersOf(member, prefix),
     member
       .page({ name: "list", ...rangeOf(prefix, { limit: KEYS_COUNTED }), at: null })
@@ -116,6 +127,12 @@ export async function space(member, { subject, options }) {
     usage(member, [...owners, ...writers]),
   ]);
   const set = rules.ruleSet;
+  // The height of inherited rules means nothing on this ledger, but their time does.
+  const earlier =
+    set &&
+    (member.hasInherited(set)
+      ? to("space", prefix, { before: set.time })
+      : to("space", prefix, { at: set.height - 1 }));
   return [
     heading(readers ? "Confidential space" : "Space", show.data(prefix)),
     verdict(member, page, "space"),
@@ -124,12 +141,18 @@ export async function space(member, { subject, options }) {
       "Show its entries": to("keys", prefix),
       "Shared tables": startsWith(prefix, bytes("_tables/")) && to("tables"),
     }),
-    el("h2", {}, "Rules", height !== undefined && [" at block ", show.blockLink(height)]),
+    el(
+      "h2",
+      {},
+      "Rules",
+      height !== undefined && [" at block ", show.blockLink(height)],
+      at && "microseconds" in at && [" at ", show.time(at.microseconds)],
+    ),
     verdict(member, rules, "rules"),
     rulesTable(rules),
     pager({
-      "Current rules": height !== undefined && to("space", prefix),
-      "Earlier rules": set && set.number > 1 && to("space", prefix, { at: set.height - 1 }),
+      "Current rules": at !== null && to("space", prefix),
+      "Earlier rules": set && set.number > 1 && earlier,
     }),
     el("h2", {}, "Readers"),
     readers && verdict(member, readers.proved, "readers"),

@@ -163,6 +163,7 @@ impl EntryReader<'_> {
         let pages = self.entries.query(query, options).await;
         let pages = pages.map_err(|error| self.failure(error))?;
         self.source.note_state(pages.page());
+        self.source.note_inherited(pages.page());
         Ok(pages)
     }
 

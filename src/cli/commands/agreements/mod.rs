@@ -282,7 +282,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
         next = scan.next(&page).await?;
     }
 
-    summaries.sort_by_key(|summary| summary.height);
+    summaries.sort_by_key(|summary| summary.proposed_us);
     let document = json!({ "agreements": summaries });
     Output::new(common).document(&document, |_| show::summaries(&summaries))
 }

@@ -17,6 +17,9 @@ pub(crate) struct Summary {
     id: Digest,
     /// The height of the proposal.
     pub(crate) height: u64,
+    /// The time of the proposal. Unlike heights, times can be compared across a restore.
+    #[serde(skip)]
+    pub(crate) proposed_us: u64,
     proposer: Option<String>,
     waiting_for: Vec<String>,
     /// The reason why the agreement cannot execute, in which case no party needs to act.
@@ -40,6 +43,7 @@ impl Summary {
         Self {
             id: agreement.id,
             height: agreement.proposer.height,
+            proposed_us: agreement.proposer.time_us,
             proposer: agreement.proposer.signer.clone(),
             waiting_for,
             obstacle,

@@ -140,6 +140,26 @@ impl ReadSource {
         }
     }
 
+    /// Says so if the listing in `page` shows heights that belong to an earlier ledger.
+    pub(crate) fn note_inherited(&self, page: &Page) {
+        let Some(genesis) = self.genesis() else {
+            return;
+        };
+        if genesis.successor_of.is_none() || matches!(page.query, Query::Get(..)) {
+            return;
+        }
+
+        let entries = page.answer.entries.iter();
+        let mut versions = entries.filter_map(|entry| entry.version.as_ref());
+        if versions.any(|version| version.time_us <= genesis.founded_us) {
+            say(format!(
+                "note: versions up to {} were inherited from an earlier ledger, and have its \
+                 heights. To read them with --at, give their times",
+                time::write(genesis.founded_us)
+            ));
+        }
+    }
+
     /// Returns the error probability of finality, if it is probabilistic.
     pub(crate) async fn chance(&self) -> Option<Chance> {
         match self {

@@ -23,15 +23,21 @@ use crate::cli::shell::terminal;
 #[derive(Clone, Copy)]
 pub(crate) enum Switch {
     NotYet,
-    /// From the block at this height on.
-    At(u64),
+    /// From the start.
+    Always,
+    /// From the block at `height` on. Rules that are not later than `founded_us` were inherited,
+    /// and have the heights of an earlier ledger.
+    At {
+        height: u64,
+        founded_us: u64,
+    },
 }
 
 impl Switch {
     /// Asks the members, unless the genesis file tells. Returns `None` if none of them answers.
     pub(crate) async fn ask(targets: &Targets) -> Option<Self> {
         if is_founded_with_it(targets) {
-            return Some(Self::At(0));
+            return Some(Self::Always);
         }
 
         let members = targets.asks();
@@ -39,17 +45,24 @@ impl Switch {
         let answers = answers.await.into_iter().flatten();
         let status = answers.max_by_key(|status| status.rules.format())?;
 
-        Some(if status.rules.has(Feature::ExtendedRules) {
-            Self::At(status.since.0)
-        } else {
-            Self::NotYet
+        if !status.rules.has(Feature::ExtendedRules) {
+            return Some(Self::NotYet);
+        }
+        let genesis = targets.genesis.as_ref();
+        Some(Self::At {
+            height: status.since.0,
+            founded_us: genesis.map_or(0, |genesis| genesis.founded_us),
         })
     }
 
     /// Returns whether `set` has rules that stay in the first revision although the ledger has
     /// switched.
     pub(crate) fn has_left_behind(self, set: &RuleVersion) -> bool {
-        matches!(self, Self::At(height) if set.stamp.height < height)
+        let Self::At { height, founded_us } = self else {
+            return false;
+        };
+        let is_earlier = set.stamp.height < height || set.stamp.time_us <= founded_us;
+        is_earlier
             && RuleSet::from_bytes(&set.rule_set).is_some_and(|rules| !rules.rules().is_empty())
     }
 }
