@@ -77,6 +77,12 @@ impl Rule {
             || self.root.mentions(&[Input::Changes, Input::Signers])
     }
 
+    /// Returns whether the rule mentions `height`, which starts again on a successor ledger.
+    #[doc(hidden)]
+    pub fn uses_height(&self) -> bool {
+        self.root.mentions(&[Input::Height])
+    }
+
     /// Returns whether the rule divides a stored number without converting it to an integer first.
     #[doc(hidden)]
     pub fn divides_amount(&self) -> bool {

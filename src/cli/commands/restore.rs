@@ -12,12 +12,12 @@ use consortium_datadir::member_dir::{self, read_genesis};
 use consortium_datadir::shell_quoting::word;
 use consortium_offline::forgettable_successor::Carried;
 use consortium_procedures::restore::{
-    Damage, Error, Event, Founders, ListError, Loss, OutputError, Request, Restore, Source,
+    Clock, Damage, Error, Event, Founders, ListError, Loss, OutputError, Request, Restore, Source,
     check_unused,
 };
 use serde::Serialize;
 
-use crate::blocks::{Genesis, Predecessor};
+use crate::blocks::{Genesis, Predecessor, time};
 use crate::cli::shared::founders::{self, CreatedMember};
 use crate::cli::shared::verification::stored::StoredLedger;
 use crate::cli::shell::failure::Failure;
@@ -49,7 +49,13 @@ pub(crate) struct RestoreArgs {
 }
 
 /// Returns advice for a source that fails verification.
-fn advice_for_damage(source: StoredLedger<'_>) -> &'static str {
+fn advice_for_damage(damage: &Damage, source: StoredLedger<'_>) -> &'static str {
+    if damage.is_of_value() {
+        return "nothing was created, because too many forgettable values are damaged. Restore from \
+                another archive or member. If you have none, move the values that `consortium \
+                verify` names elsewhere, and repeat this command. Only those values are lost";
+    }
+
     match source {
         StoredLedger::Member(_) => {
             "nothing was created. Restore from another member's directory or from an archive"
@@ -74,8 +80,12 @@ struct Restored {
     successor_of: Predecessor,
     /// The height of the old ledger's last certified block.
     certified: Height,
+    /// The successor's time, which is that of the old ledger's last block to within a second.
+    time: String,
     /// The old ledger's named clients, which `client restore` brings back.
     clients: Vec<String>,
+    /// The number of prefixes that are closed or being closed.
+    closings: usize,
     losses: Vec<Loss>,
 }
 
@@ -174,7 +184,7 @@ fn print_next_steps(
          that their genesis file has the chain id shown above. {lost}"
     ));
 
-    if !restored.losses.is_empty() {
+    if restored.losses.iter().any(Loss::depends_on_founders) {
         say(
             "note: read the warnings above before you start the successor. A former member keeps \
              its spaces if it is a founder with its old name and its saved identity.key. To try \
@@ -195,6 +205,15 @@ fn print_next_steps(
             word(&restored.state),
             word(&PredecessorState::clients_path(&restored.genesis))
         )),
+    }
+
+    if restored.closings > 0 {
+        say(
+            "next: closed prefixes stay closed, and their books stay in the old archives. Each \
+             member's `archive` job looks after them if it is given the old archive, or if you \
+             name that once with `consortium space close PREFIX --archive URL`. A closing that was \
+             still copying needs every member's confirmation again",
+        );
     }
 
     if !restored.clients.is_empty() {
@@ -227,11 +246,11 @@ fn successor(
     };
     let verify = || -> Result<_, Failure> {
         let (report, legacy) = source.newest_state(common, old)?;
-        let damage = report.faults.into_iter().next().map(|found| Damage {
+        let faults = report.faults.into_iter().map(|found| Damage {
             file: found.file,
             what: found.what,
         });
-        Ok((legacy, damage))
+        Ok((legacy, faults.collect()))
     };
 
     let mut meter = None;
@@ -246,10 +265,12 @@ fn successor(
         genesis: out,
         chain: genesis.chain(),
         members: founders::created_members(&genesis),
+        time: time::write(genesis.founded_us),
         name: genesis.name,
         successor_of: genesis.successor_of.expect("it is a successor"),
         certified: restored.certified,
         clients: restored.clients,
+        closings: restored.closings,
         losses: restored.losses,
     })
 }
@@ -257,6 +278,7 @@ fn successor(
 fn print_event(common: &Common, source: StoredLedger<'_>, meter: &mut Option<Meter>, event: Event) {
     match event {
         Event::Loss(loss) => say(format!("warning: {}", terminal::line(&loss.what))),
+        Event::Clock { clock, end_us } => warn_of_clock(clock, end_us),
         Event::Founder(event) => {
             let dir = common.dir.as_deref().expect("the only founder is in --dir");
             founders::print_event(dir, event);
@@ -273,6 +295,21 @@ fn print_event(common: &Common, source: StoredLedger<'_>, meter: &mut Option<Met
             word(&path)
         )),
     }
+}
+
+fn warn_of_clock(clock: Clock, end_us: u64) {
+    let end = time::write(end_us);
+    say(match clock {
+        Clock::Behind => format!(
+            "warning: this machine's clock is behind the old ledger's last block, which is from \
+             {end}. The successor keeps that time until its members' clocks reach it"
+        ),
+        Clock::FarAhead => format!(
+            "warning: this machine's clock is months ahead of the old ledger's last block, which \
+             is from {end}. Check the members' clocks before you start them, because the first \
+             block takes their time, and agreements, ids and history expire by it"
+        ),
+    });
 }
 
 fn note_values(source: StoredLedger<'_>, folder: &Path, Carried { written, lacking }: Carried) {
@@ -300,7 +337,11 @@ fn explain(error: Error<Failure>, source: StoredLedger<'_>) -> Failure {
             format!("a member is still running in {source}"),
             "stop it first, so that its data does not change during the restore",
         ),
-        Error::Damaged(_) => Failure::violation(error, advice_for_damage(source)),
+        Error::Damaged(ref damage) => Failure::violation(&error, advice_for_damage(damage, source)),
+        Error::Values(_) => Failure::refused(
+            error,
+            format!("check that you can read {source}, and repeat this command"),
+        ),
         Error::ReusedKey { .. } => Failure::refused(
             error,
             "that founder must copy only its identity.key into a new directory, and run \
@@ -326,6 +367,10 @@ impl From<OutputError> for Failure {
             OutputError::Reserved { .. } => {
                 Self::usage(error, "give --out a name that ends in .json")
             }
+            OutputError::OtherLedger { .. } => Self::refused(
+                error,
+                "give --dir a new directory that holds only the saved identity.key",
+            ),
             OutputError::GenesisExists { .. } => Self::refused(error, "choose a different --out"),
             OutputError::StateExists { .. } => Self::refused(
                 error,
@@ -367,6 +412,7 @@ impl Restored {
             ("successor of", old.chain.to_string()),
             ("height", old.height.to_string()),
             ("certified", self.certified.to_string()),
+            ("time", self.time.clone()),
             ("digest", old.digest.to_string()),
             ("state_digest", old.state_digest.to_string()),
         ])

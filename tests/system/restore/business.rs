@@ -11,19 +11,19 @@ const DEALS: &str = "_private/alice/deals/";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
 
 /// Runs commands that are written as lines.
-struct Shell(Place);
+pub(super) struct Shell(pub(super) Place);
 
 impl Shell {
-    fn done(&self, line: &str) -> String {
+    pub(super) fn done(&self, line: &str) -> String {
         self.0.done(&Vec::from_iter(line.split(' '))).trim().into()
     }
 
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         self.0.json(&Vec::from_iter(line.split(' ')))
     }
 
     /// Checks the exit status of a command, and that its messages contain `text`.
-    fn says(&self, line: &str, exit: i32, text: &str) -> String {
+    pub(super) fn says(&self, line: &str, exit: i32, text: &str) -> String {
         let output = self.0.run(&Vec::from_iter(line.split(' ')));
         let said = err(&output);
         assert!(
@@ -33,7 +33,7 @@ impl Shell {
         said
     }
 
-    fn save(&self, name: &str, text: &str) {
+    pub(super) fn save(&self, name: &str, text: &str) {
         fs::write(self.0.path(name), text).expect("written");
     }
 
@@ -47,7 +47,7 @@ impl Shell {
             .expect("an entry")
     }
 
-    fn keep_identity(&self, name: &str, dir: &str) {
+    pub(super) fn keep_identity(&self, name: &str, dir: &str) {
         fs::create_dir(self.0.path(dir)).expect("created");
         let saved = self.0.path(&format!("ledger/{name}/identity.key"));
         fs::copy(saved, self.0.path(dir).join("identity.key")).expect("copied");

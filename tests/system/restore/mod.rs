@@ -5,6 +5,7 @@
 //! Holds: every value that was acknowledged is read from the successor.
 //! The state file is tested in `datadir::predecessor_state`, and returning members in `views.rs`.
 
+mod answers;
 mod business;
 
 use std::fs;

@@ -20,7 +20,7 @@ use std::time::Instant;
 use clap::Args;
 use consortium_datadir::member_dir::read_genesis;
 
-use crate::blocks::{Genesis, Predecessor};
+use crate::blocks::{Genesis, Predecessor, time};
 use crate::cli::shared::verification::proof::of_proof;
 use crate::cli::shared::verification::stamps::StampOptions;
 use crate::cli::shared::verification::stored::{self, StoredLedger};
@@ -34,6 +34,11 @@ use crate::cli::shell::runtime::on_runtime;
 /// that is left of that ledger, so the advice never discards any.
 const OTHER_PREDECESSOR: &str = "check the --predecessor options, or try another copy of the \
     earlier ledger. Until one matches, do not rely on what this ledger has inherited";
+
+/// Advice for a successor that an earlier release has restored on a machine with a slow clock.
+const DATED_EARLY: &str = "run `consortium block 1`. If that block is not later than the earlier \
+    ledger either, reads at a height can miss inherited entries. In that case correct the clocks, \
+    write a block, and restore this ledger again";
 
 pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     let genesis_file = trusted_genesis(common)?;
@@ -170,6 +175,8 @@ pub(crate) fn check_predecessor(
             });
         };
 
+        // Without its blocks, we only know that the earlier ledger did not end before it began.
+        let mut end_us = old.founded_us;
         let got = old.chain();
         let want = predecessor.chain;
         if got != want {
@@ -190,8 +197,23 @@ pub(crate) fn check_predecessor(
                 Some(what) => wrong(source.to_string(), what),
                 None => link.followed = "replayed",
             }
+            end_us = legacy.carried.end_us().unwrap_or(end_us);
         } else {
             link.followed = "document";
+        }
+
+        if link.followed != "named" && genesis.founded_us < end_us {
+            report.ok = false;
+            report.faults.push(Found {
+                file: path.display().to_string(),
+                height: None,
+                what: format!(
+                    "this ledger had reached {}, but its successor is dated earlier, at {}",
+                    time::write(end_us),
+                    time::write(genesis.founded_us)
+                ),
+                next: DATED_EARLY.into(),
+            });
         }
     }
 

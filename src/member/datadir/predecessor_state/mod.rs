@@ -57,6 +57,8 @@ pub struct PredecessorState {
     source: EntrySource,
     /// The membership list of the captured ledger. A state file does not store it.
     register: Option<Arc<Register>>,
+    /// The time of the captured ledger's last block. A state file does not store it either.
+    end_us: Option<u64>,
 }
 
 /// The place from which the application's entries are read.
@@ -147,6 +149,7 @@ impl PredecessorState {
             ids: ledger.ids_for_successor(),
             source,
             register: Some(Arc::clone(ledger.register())),
+            end_us: Some(ledger.tip().timestamp_us),
         }
     }
 
@@ -160,6 +163,12 @@ impl PredecessorState {
     #[doc(hidden)]
     pub fn register(&self) -> Option<&Register> {
         self.register.as_deref()
+    }
+
+    /// Returns the time of the old ledger's last block, or `None` if the state is from a file.
+    #[doc(hidden)]
+    pub fn end_us(&self) -> Option<u64> {
+        self.end_us
     }
 
     /// Returns the application's state, if it comes from [`PredecessorState::capture`].
@@ -269,6 +278,7 @@ impl PredecessorState {
             ids,
             source: EntrySource::File { path, digest },
             register: None,
+            end_us: None,
         }))
     }
 

@@ -40,6 +40,7 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
         ids: vec![Arc::new(IdChunk::from_bytes(&chunk).expect("a chunk"))],
         source: EntrySource::Memory(kv.entries().collect()),
         register: None,
+        end_us: None,
     };
     (carried, kv)
 }

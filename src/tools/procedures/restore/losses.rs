@@ -5,11 +5,14 @@
 //! its old identity key. A named client counts as present if its member is a founder, because that
 //! member can name it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::Reader;
-use consortium_application::records::{Agreement, ConfidentialSpace, Space, Who, catalog};
-use consortium_crypto::PublicKey;
+use consortium_application::records::{
+    Agreement, Closing, ConfidentialSpace, Phase, Space, Who, catalog, closed, digest_in,
+    without_epoch,
+};
+use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::Register;
 use serde::Serialize;
 
@@ -17,7 +20,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, Serialize)]
 pub struct Loss {
     kind: Kind,
-    /// The prefix of a space, the id of an agreement, or the name of a member.
+    /// A prefix, the id of an agreement, the name of a member, or a damaged file.
     subject: String,
     pub what: String,
 }
@@ -31,6 +34,25 @@ enum Kind {
     Agreement,
     Name,
     Share,
+    Rule,
+    Book,
+    Value,
+}
+
+impl Loss {
+    /// Describes the loss of the forgettable value in the damaged `file`.
+    pub(super) fn of_value(file: &str) -> Self {
+        let what = format!(
+            "{file} is damaged, so the successor lacks this one forgettable value. To keep it, \
+             restore from another archive or from a member's directory"
+        );
+        Kind::Value.of(file, what)
+    }
+
+    /// Returns whether other founders would avoid this loss.
+    pub fn depends_on_founders(&self) -> bool {
+        !matches!(self.kind, Kind::Share | Kind::Rule | Kind::Value)
+    }
 }
 
 impl Kind {
@@ -68,8 +90,8 @@ impl<'a> Succession<'a> {
         }
     }
 
-    /// Lists the losses. `state` is that of `records`, or `None` for another application.
-    pub(super) fn losses(&self, state: Option<&dyn Reader>) -> Vec<Loss> {
+    /// Lists the losses in the membership list.
+    pub(super) fn of_members(&self) -> Vec<Loss> {
         let founders = self.founders.iter();
         let mut all =
             Vec::from_iter(founders.filter_map(|(name, key)| self.of_founder(name, *key)));
@@ -87,16 +109,25 @@ impl<'a> Succession<'a> {
             );
             all.push(Kind::Share.of(account, what));
         }
+        all
+    }
 
-        if let Some(state) = state {
-            all.extend(
-                catalog::open_agreements(state)
-                    .filter_map(|agreement| self.of_agreement(&agreement)),
-            );
-            all.extend(catalog::spaces(state).filter_map(|space| self.of_owner(&space)));
-            all.extend(
-                catalog::confidential_spaces(state).filter_map(|space| self.of_readers(&space)),
-            );
+    /// Lists the losses in the `state` of `records`. `missing` has the salted digests of the
+    /// proposed values that the source lacks.
+    pub(super) fn of_records(&self, state: &dyn Reader, missing: &BTreeSet<Digest>) -> Vec<Loss> {
+        let mut all = Vec::new();
+        for agreement in catalog::open_agreements(state) {
+            let loss = self.of_agreement(&agreement);
+            all.extend(loss.or_else(|| of_proposed_values(&agreement, missing)));
+        }
+
+        all.extend(catalog::spaces(state).filter_map(|space| self.of_owner(&space)));
+        all.extend(catalog::confidential_spaces(state).filter_map(|space| self.of_readers(&space)));
+        all.extend(catalog::spaces(state).filter_map(|space| self.of_rules(state, &space)));
+
+        if let Some(source) = closed::Source::of(state) {
+            let closings = source.closings();
+            all.extend(closings.iter().filter_map(|closing| self.of_book(closing)));
         }
         all
     }
@@ -172,6 +203,46 @@ impl<'a> Succession<'a> {
         Some(Kind::Reader.of(prefix, what))
     }
 
+    fn of_rules(&self, state: &dyn Reader, space: &Space) -> Option<Loss> {
+        let set = catalog::rules(state, &space.prefix)?.compile()?;
+        let affected = set.rules().iter().filter(|rule| rule.uses_height());
+        let messages = Vec::from_iter(affected.map(|rule| format!("{:?}", rule.message())));
+        let messages = joined(messages.iter().map(String::as_str))?;
+
+        let prefix = (self.show)(&space.prefix);
+        let what = format!(
+            "the space {prefix} has rules that use `height`, which starts at 0 again, so they can \
+             decide differently: {messages}"
+        );
+        Some(Kind::Rule.of(prefix, what))
+    }
+
+    fn of_book(&self, closing: &Closing) -> Option<Loss> {
+        // Until dropping begins, the state has the entries.
+        if closing.phase < Phase::Dropping {
+            return None;
+        }
+
+        let mut copies = Vec::new();
+        for confirmation in &closing.confirmations {
+            let Some(location) = &confirmation.location else {
+                continue;
+            };
+            if self.founders.contains_key(&confirmation.member) {
+                return None;
+            }
+            copies.push(format!("{} at {location:?}", confirmation.member));
+        }
+
+        let prefix = (self.show)(&closing.prefix);
+        let known = match joined(copies.iter().map(String::as_str)) {
+            Some(copies) => format!("Get a copy from {copies}"),
+            None => "The ledger knows of no copy".to_owned(),
+        };
+        let what = format!("no founder keeps the book of the closed prefix {prefix}. {known}");
+        Some(Kind::Book.of(prefix, what))
+    }
+
     fn of_agreement(&self, agreement: &Agreement) -> Option<Loss> {
         let proposer = agreement.proposer.signer.as_deref();
         let proposer = proposer.filter(|name| !self.keeps(name, &agreement.proposer.client));
@@ -187,6 +258,22 @@ impl<'a> Succession<'a> {
         let what = format!("the open agreement {id} cannot execute, because it loses {absent}");
         Some(Kind::Agreement.of(id.to_string(), what))
     }
+}
+
+/// Returns a loss if `agreement` proposes one of the `missing` values.
+fn of_proposed_values(agreement: &Agreement, missing: &BTreeSet<Digest>) -> Option<Loss> {
+    let changes = agreement.transaction.changes.iter();
+    let mut digests = changes.filter_map(|(_, value)| digest_in(without_epoch(value.as_deref()?)));
+    if !digests.any(|digest| missing.contains(&digest)) {
+        return None;
+    }
+
+    let id = agreement.id;
+    let what = format!(
+        "the open agreement {id} cannot be accepted, because a forgettable value that it proposes \
+         is missing. Propose it again, or restore from another archive or a member's directory"
+    );
+    Some(Kind::Agreement.of(id.to_string(), what))
 }
 
 /// Lists `names` with commas, or returns `None` if there are none.

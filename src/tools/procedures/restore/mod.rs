@@ -13,31 +13,37 @@
 //! - An earlier list of clients is never lost. Enforced by `write_keeping`.
 //! - The rights and agreements that the founders would lose are reported before anything is
 //!   written. Enforced by `next_step`.
+//! - A successor is never dated before its predecessor's last block. Enforced by `founded_us`.
 //! - The genesis file is written last, so it never exists without its state. Tested by
 //!   `an_interrupted_restore_and_the_return_of_its_clients_are_finished`.
 
 pub mod clients;
+mod dating;
 mod former_clients;
 mod losses;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use consortium_application::{Service, offers};
+use consortium_application::records::closed;
+use consortium_application::{Reader, Service, offers};
 use consortium_blocks::{Founder, Genesis};
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_datadir::access::files::replace_with_mode;
+use consortium_datadir::forgettable::files::{Name, Place};
 use consortium_datadir::member_dir::{self, FileError};
-use consortium_datadir::{PredecessorState, PredecessorStateError, keys};
+use consortium_datadir::{Config, PredecessorState, PredecessorStateError, keys};
 use consortium_membership::register::Register;
-use consortium_offline::Legacy;
 use consortium_offline::forgettable_successor::{self, Carried, Origin};
+use consortium_offline::{FAULTS_MAX, Legacy, missing_proposed_values};
 use consortium_storage::{Access, Objects, ObjectsError};
 use consortium_util::fs::create_file;
 use futures_util::FutureExt;
 
+pub use self::dating::Clock;
 use self::former_clients::FormerClients;
 pub use self::former_clients::ListError;
 pub use self::losses::Loss;
@@ -73,15 +79,37 @@ pub struct Request<'a> {
     pub show: fn(&[u8]) -> String,
 }
 
-/// The first fault that the verification has found in the source.
+/// A fault that the verification has found in the source.
 #[derive(Clone, Debug)]
 pub struct Damage {
     pub file: String,
     pub what: String,
 }
 
-/// Verifies the source, and returns its last state.
-pub type Verify<'a, E> = &'a dyn Fn() -> Result<(Legacy, Option<Damage>), E>;
+impl Damage {
+    /// Returns whether the file holds one forgettable value, on which nothing else depends.
+    pub fn is_of_value(&self) -> bool {
+        let parts = Vec::from_iter(self.file.split('/'));
+        let [.., shard, key, name] = parts[..] else {
+            return false;
+        };
+        Place::parse(&format!("{shard}/{key}")).is_some()
+            && matches!(Name::parse(name), Some(Name::Value(..)))
+    }
+
+    /// Returns the first of `faults` that prevents a restore. A damaged value only loses itself.
+    fn fatal(faults: &[Self]) -> Option<&Self> {
+        let other = faults.iter().find(|damage| !damage.is_of_value());
+        if other.is_none() && faults.len() >= FAULTS_MAX {
+            // The list is incomplete, and may lack a fault in the blocks.
+            return faults.first();
+        }
+        other
+    }
+}
+
+/// Verifies the source, and returns its last state and its faults.
+pub type Verify<'a, E> = &'a dyn Fn() -> Result<(Legacy, Vec<Damage>), E>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -98,6 +126,11 @@ pub enum Step {
 #[derive(Debug)]
 pub enum Event {
     Loss(Loss),
+    /// This machine's `clock` disagrees with the time of the old ledger's last block.
+    Clock {
+        clock: Clock,
+        end_us: u64,
+    },
     Founder(founders::Event),
     /// So many bytes of the state file have been written.
     Writing {
@@ -124,6 +157,8 @@ pub struct Restored {
     pub certified: Height,
     /// The old ledger's named clients.
     pub clients: Vec<String>,
+    /// The number of prefixes that are closed or being closed.
+    pub closings: usize,
     pub losses: Vec<Loss>,
 }
 
@@ -136,6 +171,8 @@ pub enum OutputError {
     GenesisExists { path: PathBuf },
     #[error("{} already exists and will not be overwritten", path.display())]
     StateExists { path: PathBuf },
+    #[error("the founder in {} would use {} of another ledger", dir.display(), path.display())]
+    OtherLedger { dir: PathBuf, path: PathBuf },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -158,6 +195,8 @@ pub enum Error<E> {
     State(#[from] PredecessorStateError),
     #[error(transparent)]
     Archive(#[from] ObjectsError),
+    #[error("cannot read the forgettable values: {0}")]
+    Values(io::Error),
     #[error(transparent)]
     List(#[from] ListError),
     #[error(transparent)]
@@ -183,7 +222,7 @@ pub struct Restore<'a, E> {
     request: Request<'a>,
     verify: Verify<'a, E>,
     legacy: Option<Legacy>,
-    damage: Option<Damage>,
+    faults: Vec<Damage>,
     losses: Vec<Loss>,
     founders: Vec<Founder>,
     draft: Option<Restored>,
@@ -206,6 +245,24 @@ pub fn check_unused(out: &Path) -> Result<(), OutputError> {
     Ok(())
 }
 
+/// Fails if the member in `dir` would start with the genesis file or the data of another ledger,
+/// for example because its settings were copied from a running member and have absolute paths.
+fn check_new_member(dir: &Path) -> Result<(), OutputError> {
+    // Invalid settings are reported when the founder is prepared.
+    let Ok(config) = Config::load(dir) else {
+        return Ok(());
+    };
+
+    let paths = [dir.join(config.genesis), dir.join(config.data).join("log")];
+    match paths.into_iter().find(|path| path.exists()) {
+        Some(path) => Err(OutputError::OtherLedger {
+            dir: dir.into(),
+            path,
+        }),
+        None => Ok(()),
+    }
+}
+
 fn marker_path(out: &Path) -> PathBuf {
     PredecessorState::path(out).with_added_extension("unfinished")
 }
@@ -217,6 +274,14 @@ fn marker_text(legacy: &Legacy) -> String {
 fn register(legacy: &Legacy) -> &Register {
     let register = legacy.carried.register();
     register.expect("a replayed ledger must have a membership list")
+}
+
+/// Returns the state of the old ledger, if its application is `records`.
+fn records(legacy: &Legacy) -> Option<Arc<dyn Reader>> {
+    if !offers(legacy.parameters.application_name(), Service::Queries) {
+        return None;
+    }
+    legacy.carried.reader()
 }
 
 /// Returns the name of the only founder in `dir`, and its identity unless that will be new. A saved
@@ -249,7 +314,7 @@ impl<'a, E> Restore<'a, E> {
             request,
             verify,
             legacy: None,
-            damage: None,
+            faults: Vec::new(),
             losses: Vec::new(),
             founders,
             draft: None,
@@ -274,6 +339,11 @@ impl<'a, E> Restore<'a, E> {
         if let Err(error) = check_unused(out) {
             return Some(error);
         }
+        if let Founders::Sole(dir) = self.request.founders
+            && let Err(error) = check_new_member(dir)
+        {
+            return Some(error);
+        }
 
         let path = PredecessorState::path(out);
         let own = marker_text(self.legacy.as_ref()?);
@@ -293,13 +363,30 @@ impl<'a, E> Restore<'a, E> {
                 .collect(),
         };
 
-        let state = if offers(legacy.parameters.application_name(), Service::Queries) {
-            legacy.carried.reader()
-        } else {
-            None
-        };
         let succession = Succession::new(register(legacy), founders, self.request.show);
-        Ok(succession.losses(state.as_deref()))
+        let mut losses = succession.of_members();
+
+        if let Some(state) = records(legacy) {
+            let chain = legacy.predecessor.chain;
+            let missing =
+                self.with_origin(|origin| missing_proposed_values(origin, chain, &*state))?;
+            losses.extend(succession.of_records(&*state, &missing.map_err(Error::Values)?));
+        }
+
+        losses.extend(
+            self.faults
+                .iter()
+                .map(|damage| Loss::of_value(&damage.file)),
+        );
+        Ok(losses)
+    }
+
+    /// Opens the source of the forgettable values, and passes it to `read`.
+    fn with_origin<T>(&self, read: impl FnOnce(&Origin<'_>) -> T) -> Result<T, ObjectsError> {
+        Ok(match self.request.source {
+            Source::Member(dir) => read(&Origin::Member(dir)),
+            Source::Archive { url } => read(&Origin::Archive(&Objects::open(url, Access::Read)?)),
+        })
     }
 
     fn prepare_founder(&self, report: Reporter<'_, Event>) -> Result<Founder, Error<E>> {
@@ -319,20 +406,32 @@ impl<'a, E> Restore<'a, E> {
         Ok(founder?)
     }
 
-    fn draft_genesis(&self) -> Result<Restored, InvalidGenesis> {
+    fn draft_genesis(&self, report: Reporter<'_, Event>) -> Result<Restored, InvalidGenesis> {
         let legacy = self.legacy();
         let parameters = legacy.parameters.clone();
+        let new = founders::new_genesis(self.founders.clone(), self.request.name, parameters)?;
+
+        let clock_us = new.founded_us;
+        let end_us = legacy.carried.end_us();
+        let end_us = end_us.expect("a replayed ledger must have a last block");
+        if let Some(clock) = Clock::compare(end_us, clock_us) {
+            report(Event::Clock { clock, end_us });
+        }
+
         let genesis = Genesis {
             version: register(legacy).rules_in_effect().format(),
+            founded_us: dating::founded_us(end_us, clock_us),
             successor_of: Some(legacy.predecessor),
-            ..founders::new_genesis(self.founders.clone(), self.request.name, parameters)?
+            ..new
         };
         genesis.check().map_err(InvalidGenesis::because)?;
 
+        let closed = records(legacy).and_then(|state| closed::Source::of(&*state));
         Ok(Restored {
             genesis,
             certified: legacy.certified,
             clients: FormerClients::of(register(legacy)).names(),
+            closings: closed.map_or(0, |closed| closed.closings().len()),
             losses: self.losses.clone(),
         })
     }
@@ -363,17 +462,10 @@ impl<'a, E> Restore<'a, E> {
 
     /// Copies the forgettable values, which are stored outside the state.
     fn copy_values(&self, report: Reporter<'_, Event>) -> Result<(), Error<E>> {
-        let objects;
-        let origin = match self.request.source {
-            Source::Member(dir) => Origin::Member(dir),
-            Source::Archive { url } => {
-                objects = Objects::open(url, Access::Read)?;
-                Origin::Archive(&objects)
-            }
-        };
-
-        let folder = forgettable_successor::folder(self.request.out);
-        let values = forgettable_successor::carry(&origin, self.legacy(), self.request.out);
+        let out = self.request.out;
+        let folder = forgettable_successor::folder(out);
+        let values =
+            self.with_origin(|origin| forgettable_successor::carry(origin, self.legacy(), out))?;
         let values = values.map_err(FileError::at(&folder))?;
         report(Event::Copied { folder, values });
         Ok(())
@@ -427,7 +519,7 @@ impl<E> Procedure for Restore<'_, E> {
         Ok(State {
             obstacle: self.obstacle(),
             is_running: legacy.is_some_and(|legacy| legacy.is_running),
-            damage: self.damage.clone(),
+            damage: Damage::fatal(&self.faults).cloned(),
             has_founders: !self.founders.is_empty(),
             reuser: reuser.map(|founder| founder.name.clone()),
             draft: self.draft.clone(),
@@ -483,9 +575,9 @@ impl<E> Procedure for Restore<'_, E> {
         let out = self.request.out;
         match step {
             Step::Verify => {
-                let (legacy, damage) = (self.verify)().map_err(Error::Unverified)?;
+                let (legacy, faults) = (self.verify)().map_err(Error::Unverified)?;
                 self.legacy = Some(legacy);
-                self.damage = damage;
+                self.faults = faults;
             }
             Step::ReportLosses => {
                 self.losses = self.find_losses()?;
@@ -494,7 +586,7 @@ impl<E> Procedure for Restore<'_, E> {
                 }
             }
             Step::PrepareFounder => self.founders = vec![self.prepare_founder(report)?],
-            Step::DraftGenesis => self.draft = Some(self.draft_genesis()?),
+            Step::DraftGenesis => self.draft = Some(self.draft_genesis(report)?),
             Step::WriteState => writing(out, || self.write_state(report))??,
             Step::CopyValues => writing(out, || self.copy_values(report))??,
             Step::WriteClients => writing(out, || self.write_clients(report))??,

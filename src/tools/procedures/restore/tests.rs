@@ -39,6 +39,7 @@ fn drafted() -> State {
         genesis,
         certified: Height(0),
         clients: Vec::new(),
+        closings: 0,
         losses: Vec::new(),
     };
     State {
@@ -90,6 +91,50 @@ fn nothing_is_written_before_the_source_and_the_founders_are_accepted() {
         let history = History::of(STEPS[..taken].to_vec(), Vec::new());
         let found = format!("{:?}", Restore::<Infallible>::next_step(&state, &history));
         assert!(found.starts_with(want), "{want}: {found}");
+    }
+}
+
+#[test]
+fn only_damage_outside_the_forgettable_values_prevents_a_restore() {
+    let damage = |file: &str| Damage {
+        file: file.into(),
+        what: "it is damaged".into(),
+    };
+    let place = Place::of(b"people/1");
+    let name = Name::Value(1, consortium_crypto::Digest::ZERO);
+    let value = format!("data/forgettable/{place}/{name}");
+    let marker = format!("data/forgettable/{place}/2.floor");
+
+    for (files, want) in [
+        (vec![], None),
+        (vec![&value[..]], None),
+        (vec![&value[..], "data/log/1.log"], Some("data/log/1.log")),
+        (vec![&marker[..]], Some(&marker[..])),
+        (vec![&value[..]; FAULTS_MAX], Some(&value[..])),
+    ] {
+        let faults = Vec::from_iter(files.into_iter().map(damage));
+        assert_eq!(Damage::fatal(&faults).map(|fatal| &fatal.file[..]), want);
+    }
+}
+
+#[test]
+fn the_only_founder_never_gets_the_files_of_another_ledger() {
+    let place = tempfile::tempdir().expect("a directory");
+    let real = place.path().join("real");
+    fs::create_dir_all(real.join("data/log")).expect("it is new");
+    fs::write(real.join("genesis.json"), "{}").expect("written");
+    let new = place.path().join("new");
+    fs::create_dir(&new).expect("it is new");
+
+    for (settings, is_refused) in [
+        ("name = 'alice'".to_owned(), false),
+        (format!("data = {:?}", real.join("data")), true),
+        (format!("genesis = {:?}", real.join("genesis.json")), true),
+    ] {
+        fs::write(new.join("member.toml"), &settings).expect("written");
+        let checked = check_new_member(&new);
+        let is_other = matches!(checked, Err(OutputError::OtherLedger { .. }));
+        assert_eq!(is_other, is_refused, "{settings}");
     }
 }
 
@@ -157,7 +202,7 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
             progress: &mut |_, _| {},
         })?;
         assert!(verdict.ok, "{verdict:?}");
-        Ok((legacy, None))
+        Ok((legacy, Vec::new()))
     };
     let fresh = async |_: &[Step]| {
         assert!(!out.exists());

@@ -2,17 +2,25 @@
 //!
 //! `restore` uses these lists to find out what depends on the names and keys of a ledger.
 
-use super::wanted::rows_of_kind;
+use super::wanted::{read_rows, rows_of_kind};
 use crate::Reader;
 use crate::records::encoding::agreement::{Agreement, AgreementState};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::reader_rows::ConfidentialSpace;
-use crate::records::encoding::rows::{AGREEMENT, CONFIDENTIAL, SPACE};
+use crate::records::encoding::rows::{self, AGREEMENT, CONFIDENTIAL, SPACE};
+use crate::records::encoding::rule_rows::RuleVersion;
 use crate::records::encoding::space::Space;
 
 /// Iterates over all spaces.
 pub fn spaces(state: &dyn Reader) -> impl Iterator<Item = Space> {
     rows_of_kind(state, SPACE).filter_map(|(row, body)| Space::from_body(&row[1..], &body).ok())
+}
+
+/// Returns the current business rules of the space with this `prefix`.
+pub fn rules(state: &dyn Reader, prefix: &[u8]) -> Option<RuleVersion> {
+    let start = rows::rule_sets(prefix);
+    let (row, body) = read_rows(state, &start, start.len(), 1).pop()?;
+    RuleVersion::read(&row, &Paid::read(&row, &body).ok()?.content).ok()
 }
 
 /// Iterates over the confidential spaces, including those that have been removed.
