@@ -22,9 +22,9 @@ pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 pub use self::archive::{Contents, MissingBlocks};
 pub use self::entries::{Archive, ArchiveQueryError, Book, StandIn, archive_entries, batch_bytes};
 pub use self::entries::{Rebuilt, rebuild_book};
-pub use self::verify::{Absence, AbsentBook, ArchiveAudit, ReplayedClosings, audit_archive};
 #[doc(hidden)]
 pub use self::stored_values::missing_proposed_values;
+pub use self::verify::{Absence, AbsentBook, ArchiveAudit, ReplayedClosings, audit_archive};
 #[doc(hidden)]
 pub use self::verify::{
     ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_group,
