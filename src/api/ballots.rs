@@ -23,6 +23,22 @@ pub struct Ballots {
     /// `client_named KEY NAME` or `client_revoked KEY NAME`, and `place` counts within this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<AuditEntry>,
+    /// The first 1,024 changes of jointly owned spaces that wait for some of their owners.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owner_requests: Vec<OwnerRequest>,
+}
+
+/// An operation on a jointly owned space that takes effect once the other owners submit it too. The
+/// ledger keeps only its digest, so it cannot be described.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OwnerRequest {
+    /// The space's prefix, in hexadecimal.
+    pub prefix: String,
+    /// The names of the owners that have asked for the operation.
+    pub asked_by: Vec<String>,
+    /// The names of the other owners.
+    pub waiting_for: Vec<String>,
 }
 
 /// A current, former or prospective member.
@@ -160,6 +176,7 @@ impl Ballots {
             ballots,
             history: membership.history.iter().map(entry).collect(),
             clients: Vec::new(),
+            owner_requests: Vec::new(),
         }
     }
 

@@ -37,7 +37,7 @@ pub mod statements;
 mod upgrade;
 mod usage;
 
-pub use self::ballots::{AuditEntry, Ballots, NamedMember, OpenBallot};
+pub use self::ballots::{AuditEntry, Ballots, NamedMember, OpenBallot, OwnerRequest};
 pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,

@@ -202,6 +202,12 @@ pub trait Reader: Send + Sync {
     ) -> usize {
         0
     }
+
+    /// Returns up to `limit` changes of jointly owned spaces that wait for some of their owners.
+    #[doc(hidden)]
+    fn owner_requests(&self, _limit: usize) -> Vec<records::OwnerRequest> {
+        Vec::new()
+    }
 }
 
 /// A deterministic state machine whose operations and results are bytes.

@@ -1,52 +1,18 @@
-//! Counts what waits for a member's decision, for `status` and `member pending`.
+//! Counts what waits for a member's decision, for `status`.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use consortium_procedures::agreements::query;
+use consortium_procedures::prospects::Prospects;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Health;
-use crate::application::records::{Agreement, AgreementState, ConfidentialSpace, Query};
-use crate::cli::shared::agreements::prospects::Prospects;
+use crate::application::records::Query;
 use crate::cli::shell::terminal;
-use crate::client::{Api, Members, Page, Rules};
+use crate::client::{Api, Members, Rules};
 use crate::committee::MemberId;
 use crate::crypto::Digest;
-
-/// Returns the agreements in `page` that can still execute, and that `member` or one of its clients
-/// has yet to answer.
-pub(crate) async fn waiting<'a, E>(
-    page: &'a Page,
-    member: &str,
-    prospects: &mut Prospects,
-    space_of: impl AsyncFn(bytes::Bytes) -> Result<Option<ConfidentialSpace>, E>,
-) -> Result<Vec<&'a Agreement>, E> {
-    // An idle ledger has no recent block whose time would show that a deadline has passed.
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let now_us = page
-        .time_us
-        .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
-
-    let mut found = Vec::new();
-    for agreement in &page.answer.agreements {
-        if agreement.state_at(now_us) != AgreementState::Open {
-            continue;
-        }
-        let missing = prospects.missing(agreement, page.height);
-        if !missing.iter().any(|who| who.member() == Some(member)) {
-            continue;
-        }
-
-        let obstacle = prospects
-            .obstacle(agreement, page.height, &space_of)
-            .await?;
-        if obstacle.is_none() {
-            found.push(agreement);
-        }
-    }
-    Ok(found)
-}
 
 /// How many decisions wait for one member, as `status` shows it.
 #[derive(Clone, Debug, Serialize)]
@@ -120,6 +86,6 @@ async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option
         let page = member.query(query, &rules).await;
         page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
     };
-    let found = waiting(&page, &name, &mut Prospects::new(names), space_of).await;
+    let found = Prospects::new(names).waiting(&page, &name, space_of).await;
     Some(found.ok()?.len())
 }

@@ -2,6 +2,7 @@
 //! `deploy/monitoring`. All commands here are given only Alice's directory, except for the other
 //! members' votes and consents.
 
+mod pending;
 mod problems;
 mod prometheus;
 

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use consortium_procedures::ledger::Scan;
+use consortium_procedures::prospects::Prospects;
 use consortium_procedures::{agreements, survey};
 use serde_json::json;
 
@@ -19,7 +20,7 @@ use self::acceptance::DocumentCheck;
 use self::propose::propose;
 use crate::api::Wait;
 use crate::application::records::{Agreement, AgreementState, Operation, Who};
-use crate::cli::shared::agreements::prospects::{self, Prospects};
+use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show};
 use crate::cli::shared::error_probability;
 use crate::cli::shared::reads::reader::Reader;
@@ -31,6 +32,7 @@ use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::signing::NearMiss;
+use crate::cli::shell::terminal;
 use crate::cli::shell::values::{lifetime, party};
 use crate::crypto::Digest;
 
@@ -276,7 +278,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
             summaries.push(show::Summary::of(
                 agreement,
                 &prospects.missing(agreement, page.height),
-                obstacle,
+                obstacle.as_deref().map(terminal::line),
             ));
         }
         next = scan.next(&page).await?;

@@ -48,7 +48,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         history: bool,
     },
-    /// List the ballots, upgrades, agreements and blocked spaces that wait for a member.
+    /// List everything that waits for a member, such as ballots, agreements and closings.
     #[command(after_help = "Example:  consortium member pending --dir ledger/alice")]
     Pending {
         /// The member's name or id [default: the members in --dir, or those at --api].

@@ -1,48 +1,43 @@
-//! `member pending`, which lists the ballots, upgrades, agreements and blocked spaces that wait for
-//! a member, and the line in `status` that counts them.
+//! `member pending`, which shows what waits for a member, each with the command that decides it.
+//!
+//! The items are collected by `consortium_procedures::pending`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use consortium_datadir::member_dir;
-use consortium_procedures::agreements::query;
-use consortium_procedures::ledger::Scan;
-use consortium_procedures::survey;
+use consortium_procedures::pending::{self, Item, Matter, Source};
 use serde::Serialize;
 
-use crate::api::{NamedMember, Signers};
-use crate::application::records::{self, Agreement};
-use crate::application::words;
+use crate::api::NamedMember;
+use crate::application::records::CLOSING_WAIT_SECONDS;
 use crate::blocks::time;
 use crate::cli::commands::member::show::{deadline, names};
-use crate::cli::shared::agreements::prospects::Prospects;
-use crate::cli::shared::confidential::blocked::problem;
-use crate::cli::shared::membership::{ballots, folders, lookup};
-use crate::cli::shared::pending::waiting;
-use crate::cli::shared::signers::signers;
+use crate::cli::shared::confidential::{advice, blocked};
+use crate::cli::shared::effects;
+use crate::cli::shared::membership::{folders, lookup};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, table};
 use crate::cli::shell::signing::identity;
 use crate::cli::shell::target::Targets;
-use crate::client::AskError;
+use crate::cli::shell::terminal;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
-
-/// The table abbreviates longer values in an agreement. `accept` shows them in full.
-const VALUE_CHARS_MAX: usize = 40;
-/// The table abbreviates a longer description of an agreement.
-const AGREEMENT_CHARS_MAX: usize = 200;
 
 /// The output of `member pending`.
 #[derive(Serialize)]
 struct Pending {
     pending: Vec<Decision>,
+    /// What could not be read, so that `pending` may be incomplete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable: Vec<Unavailable>,
 }
 
 /// Something that a member has been asked to decide.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Decision {
-    /// One of `ballot`, `upgrade`, `agreement` and `space`.
+    /// One of `ballot`, `upgrade`, `agreement`, `space`, `owner_request`, `closing_request` and
+    /// `closing`.
     kind: &'static str,
     id: Option<Digest>,
     since: Option<String>,
@@ -51,6 +46,16 @@ struct Decision {
     /// Those of the selected members that have not decided.
     waiting_for: Vec<NamedMember>,
     description: String,
+    /// What agreeing would freeze or remove.
+    effect: Option<String>,
+    /// How to decide, with the command.
+    next_step: String,
+}
+
+#[derive(Serialize)]
+struct Unavailable {
+    source: &'static str,
+    error: String,
 }
 
 /// Lists what waits for `member`, or else for the members in `--dir` or at the given addresses.
@@ -63,54 +68,26 @@ pub(crate) async fn run(
         Some(text) => [lookup::member(targets, text).await?].into(),
         None => own_ids(common, targets).await?,
     };
+    let found = pending::collect(targets, &own).await?;
 
-    let mut pending = Vec::new();
-    for mut ballot in ballots(targets, false).await?.ballots {
-        ballot.waiting_for.retain(|member| own.contains(&member.id));
-        pending.push(Decision {
-            kind: "ballot",
-            id: Some(ballot.id),
-            expires: deadline(&ballot),
-            since: ballot.opened_time,
-            proposer: ballot.proposer.map(|member| member.name),
-            waiting_for: ballot.waiting_for,
-            description: ballot.description,
-        });
+    let unavailable = found.failures.iter().map(|(source, error)| Unavailable {
+        source: source_name(*source),
+        error: error.to_string(),
+    });
+    let pending = Pending {
+        pending: found.items.into_iter().map(Decision::of).collect(),
+        unavailable: unavailable.collect(),
+    };
+    Output::new(common).document(&pending, Pending::text)?;
+    for decision in &pending.pending {
+        say(terminal::line(&format!("next: {}", decision.next_step)));
     }
-    pending.extend(upgrades(targets, &own).await?);
 
-    let names = signers(targets).await?;
-    let members = names
-        .signers
-        .iter()
-        .filter(|signer| signer.client.is_none());
-    let members =
-        members.map(|signer| NamedMember::new(MemberId::of(&signer.key), signer.member.clone()));
-    let members = Vec::from_iter(members.filter(|member| own.contains(&member.id)));
-    pending.extend(agreements(targets, &members, &names).await?);
-    pending.extend(blocked_spaces(targets, &members, &names).await?);
-
-    pending.retain(|decision| !decision.waiting_for.is_empty());
-    let pending = Pending { pending };
-    Output::new(common).document(&pending, Pending::table)?;
-
-    let answers = [
-        (
-            "ballot",
-            "vote with `consortium ballot approve ID` or `consortium ballot reject ID`",
-        ),
-        ("upgrade", "consent with `consortium upgrade consent`"),
-        (
-            "agreement",
-            "answer with `consortium agreement accept ID` or `consortium agreement reject ID`",
-        ),
-    ];
-    for (kind, answer) in answers {
-        if pending.pending.iter().any(|decision| decision.kind == kind) {
-            say(format!("next: {answer}"));
-        }
+    // A script must not take an incomplete list for a complete one.
+    match found.failures.into_iter().next() {
+        Some((_, error)) => Err(error.into()),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Returns the members whose keys are in `--dir`, or else the members that are contacted.
@@ -129,140 +106,169 @@ async fn own_ids(common: &Common, targets: &Targets) -> Result<BTreeSet<MemberId
     Ok(statuses.iter().map(|status| status.member.id).collect())
 }
 
-/// Returns the upgrades to which another member has consented.
-async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
-    let mut answers = targets
-        .every(async |api, limit| api.upgrade(limit).await)
-        .await;
-    // A member of an earlier release does not know of upgrades.
-    answers.retain(
-        |answer| !matches!(answer, Err(AskError::Problem(problem)) if problem.status == 404),
-    );
-    if answers.is_empty() {
-        return Ok(Vec::new());
+fn source_name(source: Source) -> &'static str {
+    match source {
+        Source::Ballots => "ballots and requests of joint owners",
+        Source::Upgrades => "upgrades",
+        Source::Names => "agreements, spaces and closings",
+        Source::Agreements => "agreements",
+        Source::BlockedSpaces => "blocked spaces",
+        Source::ClosingRequests => "requests for closings",
+        Source::Closings => "closings",
     }
-
-    let mut statuses = targets.responses(answers)?;
-    statuses.sort_by_key(|status| (own.contains(&status.member), status.height));
-    let Some(status) = statuses.pop() else {
-        return Ok(Vec::new());
-    };
-
-    let steps = status.steps.iter().filter(|step| !step.consents.is_empty());
-    let decisions = steps.map(|step| {
-        let members = status
-            .members
-            .iter()
-            .map(|member| NamedMember::new(member.id, member.name.clone()));
-        let has_consented =
-            |member: &NamedMember| step.consents.iter().any(|by| by.member == member.id);
-        let (consenting, mut missing): (Vec<_>, Vec<_>) = members.partition(has_consented);
-        missing.retain(|member| own.contains(&member.id));
-        Decision {
-            kind: "upgrade",
-            id: None,
-            since: None,
-            expires: None,
-            proposer: Some(names(&consenting)),
-            waiting_for: missing,
-            description: format!("upgrade the ledger to {}", step.to),
-        }
-    });
-    Ok(decisions.collect())
 }
 
-async fn agreements(
-    targets: &Targets,
-    members: &[NamedMember],
-    names: &Signers,
-) -> Result<Vec<Decision>, Failure> {
-    let scan = Scan::start(targets).await?;
-    let mut found = BTreeMap::new();
-    let mut prospects = Prospects::new(names.clone());
-    for member in members {
-        let mut next = scan.first(query(&member.name)).await?;
-        while let Some(page) = next {
-            let space_of = async |key| survey::containing(&scan, key).await;
-            for agreement in waiting(&page, &member.name, &mut prospects, space_of).await? {
-                let entry = found.entry((agreement.proposer.time_us, agreement.id));
-                let decision = entry.or_insert_with(|| decision(agreement));
-                decision.waiting_for.push(member.clone());
-            }
-            next = scan.next(&page).await?;
+impl Decision {
+    fn of(item: Item) -> Self {
+        Self {
+            waiting_for: item.waiting_for,
+            effect: item.effect.as_ref().map(effects::summary),
+            ..Self::about(item.matter)
         }
     }
 
-    Ok(found.into_values().collect())
-}
-
-async fn blocked_spaces(
-    targets: &Targets,
-    members: &[NamedMember],
-    names: &Signers,
-) -> Result<Vec<Decision>, Failure> {
-    let owners = Vec::from_iter(members.iter().map(|member| member.name.as_str()));
-    let spaces = survey::spaces(targets, Some(&owners)).await?;
-
-    let decisions = spaces.iter().filter_map(|space| {
-        let is_owner =
-            |member: &&NamedMember| space.owner.accounts().any(|account| account == member.name);
-        Some(Decision {
-            kind: "space",
-            id: None,
-            since: None,
-            expires: None,
-            proposer: None,
-            waiting_for: members.iter().filter(is_owner).cloned().collect(),
-            description: problem(&space.blocked(names)?),
-        })
-    });
-    Ok(decisions.collect())
-}
-
-fn decision(agreement: &Agreement) -> Decision {
-    let operation = records::Operation::Transact(agreement.transaction.clone()).to_json();
-    let mut what = words::describe(records::PLUGIN.name, &operation, VALUE_CHARS_MAX);
-    if let Some((end, _)) = what.char_indices().nth(AGREEMENT_CHARS_MAX) {
-        what.replace_range(end.., "…");
+    fn about(matter: Matter) -> Self {
+        match matter {
+            Matter::Ballot(ballot) => Self {
+                kind: "ballot",
+                id: Some(ballot.id),
+                expires: deadline(&ballot),
+                since: ballot.opened_time,
+                proposer: ballot.proposer.map(|member| member.name),
+                description: ballot.description,
+                next_step: format!(
+                    "vote with `consortium ballot approve {}`, or with `ballot reject`",
+                    ballot.id
+                ),
+                ..Self::default()
+            },
+            Matter::Upgrade { to, consenting } => Self {
+                kind: "upgrade",
+                proposer: Some(names(&consenting)),
+                description: format!("upgrade the ledger to {to}"),
+                next_step: format!(
+                    "consent with `consortium upgrade consent --format {} --revision {}`",
+                    to.format(),
+                    to.revision()
+                ),
+                ..Self::default()
+            },
+            Matter::Agreement {
+                id,
+                proposer,
+                deadline_us,
+                summary,
+            } => Self {
+                kind: "agreement",
+                id: Some(id),
+                since: Some(time::write(proposer.time_us)),
+                expires: Some(time::write(deadline_us)),
+                proposer: proposer.signer,
+                description: format!("until {}: {summary}", time::write(deadline_us)),
+                next_step: format!(
+                    "answer with `consortium agreement accept {id}`, or with `agreement reject`"
+                ),
+                ..Self::default()
+            },
+            Matter::BlockedSpace(space) => Self {
+                kind: "space",
+                description: blocked::problem(&space),
+                next_step: blocked::remedy(&space),
+                ..Self::default()
+            },
+            Matter::OwnerRequest { prefix, asked_by } => Self {
+                kind: "owner_request",
+                proposer: Some(asked_by.join(",")),
+                description: format!(
+                    "change, close or remove the jointly owned space {}",
+                    advice::word(&prefix)
+                ),
+                next_step: format!(
+                    "ask {} which `consortium space` command it ran for {}, and run the same one \
+                     if you agree",
+                    asked_by.join(" or "),
+                    advice::word(&prefix)
+                ),
+                ..Self::default()
+            },
+            Matter::ClosingRequest(request) => Self {
+                kind: "closing_request",
+                since: Some(time::write(request.requested_by.time_us)),
+                expires: Some(time::write(request.expires_us)),
+                proposer: request.requested_by.signer,
+                description: format!(
+                    "close {}, which needs the agreement of {}",
+                    advice::word(&request.prefix),
+                    request.awaited.join(",")
+                ),
+                next_step: agree_to_closing(&request.prefix),
+                ..Self::default()
+            },
+            Matter::Closing(closing) => Self {
+                kind: "closing",
+                since: Some(time::write(closing.closed_by.time_us)),
+                expires: closing.ready_us.map(|ready_us| {
+                    time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000))
+                }),
+                proposer: closing.closed_by.signer,
+                description: format!(
+                    "drop the frozen entries under {} once they are copied",
+                    advice::word(&closing.prefix)
+                ),
+                next_step: agree_to_closing(&closing.prefix),
+                ..Self::default()
+            },
+        }
     }
 
-    Decision {
-        kind: "agreement",
-        id: Some(agreement.id),
-        since: Some(time::write(agreement.proposer.time_us)),
-        expires: Some(time::write(agreement.deadline_us)),
-        proposer: agreement.proposer.signer.clone(),
-        waiting_for: Vec::new(),
-        description: format!("until {}: {what}", time::write(agreement.deadline_us)),
+    fn cells(&self) -> Vec<String> {
+        let what = match &self.effect {
+            Some(effect) => format!("{} (this {effect})", self.description),
+            None => self.description.clone(),
+        };
+        vec![
+            self.kind.to_owned(),
+            or_dash(self.id),
+            or_dash(self.since.as_ref()),
+            or_dash(self.expires.as_ref()),
+            or_dash(self.proposer.as_ref()),
+            names(&self.waiting_for),
+            what,
+        ]
     }
+}
+
+fn agree_to_closing(prefix: &[u8]) -> String {
+    format!(
+        "agree with `consortium space close {} --archive URL`",
+        advice::word(prefix)
+    )
 }
 
 impl Pending {
-    fn table(&self) -> String {
-        if self.pending.is_empty() {
-            return "no ballot, upgrade or agreement is waiting".into();
+    fn text(&self) -> String {
+        if self.pending.is_empty() && self.unavailable.is_empty() {
+            return "nothing is waiting".into();
         }
 
-        let rows = self.pending.iter().map(|decision| {
-            vec![
-                decision.kind.to_owned(),
-                or_dash(decision.id),
-                or_dash(decision.since.as_ref()),
-                or_dash(decision.expires.as_ref()),
-                or_dash(decision.proposer.as_ref()),
-                names(&decision.waiting_for),
-                decision.description.clone(),
-            ]
-        });
-        let heads = [
-            "kind",
-            "id",
-            "since",
-            "expires",
-            "from",
-            "waiting_for",
-            "what",
-        ];
-        table(&heads, &rows.collect::<Vec<_>>())
+        let mut lines = Vec::new();
+        if !self.pending.is_empty() {
+            let heads = [
+                "kind",
+                "id",
+                "since",
+                "expires",
+                "from",
+                "waiting_for",
+                "what",
+            ];
+            let rows = Vec::from_iter(self.pending.iter().map(Decision::cells));
+            lines.push(table(&heads, &rows));
+        }
+
+        for Unavailable { source, error } in &self.unavailable {
+            lines.push(terminal::line(&format!("cannot list {source}: {error}")));
+        }
+        lines.join("\n")
     }
 }

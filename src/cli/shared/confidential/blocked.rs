@@ -20,7 +20,7 @@ pub(crate) fn problem(blocked: &Blocked) -> String {
     ))
 }
 
-fn remedy(blocked: &Blocked) -> String {
+pub(crate) fn remedy(blocked: &Blocked) -> String {
     let prefix = advice::word(&blocked.prefix);
     let owner = &blocked.owner;
 

@@ -20,6 +20,8 @@ use crate::handle::Parts;
 const LOGGED_CHARS_MAX: usize = 300;
 /// As many changes of clients' names are shown as the audit trail has entries.
 const CLIENT_CHANGES_MAX: usize = 1024;
+/// The number of joint owners' requests that one response lists.
+const OWNER_REQUESTS_MAX: usize = 1024;
 
 /// Returns the open ballots as of the newest block, with the audit trail if `history` is set.
 pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
@@ -29,7 +31,7 @@ pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
     let list = membership_at(application, height, &register, history);
     let time_us = |height| block_time_us(parts, height);
 
-    described(
+    let mut ballots = described(
         &parts.who.genesis,
         application,
         &register,
@@ -37,7 +39,16 @@ pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
         notes,
         history,
         time_us,
-    )
+    );
+
+    for stored in parts.latest.get().owner_requests(OWNER_REQUESTS_MAX) {
+        let mut request = consortium_api::OwnerRequest::default();
+        request.prefix = hex::encode(&stored.prefix);
+        request.asked_by = stored.asked_by;
+        request.waiting_for = stored.waiting_for;
+        ballots.owner_requests.push(request);
+    }
+    ballots
 }
 
 /// Adds names, times and descriptions to the ballots and the audit trail in `list`.

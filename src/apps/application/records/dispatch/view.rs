@@ -15,6 +15,7 @@ use crate::records::encoding::query::Query;
 use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::transaction::Transaction;
 use crate::records::queries::closed::{Source, describe_missing};
+use crate::records::queries::owner_requests::{self, OwnerRequest};
 use crate::records::queries::wanted;
 use crate::records::state::draft::State;
 use crate::{Block, Outcome, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
@@ -147,6 +148,14 @@ impl Reader for View {
                 && readers.any(|(key, reader)| name_of(key).name() != Some(reader.who.to_string()))
         });
         blocked.count()
+    }
+
+    fn owner_requests(&self, limit: usize) -> Vec<OwnerRequest> {
+        let Some(Derived { spaces, .. }) = &self.derived else {
+            return Vec::new();
+        };
+        let of_space = |space| owner_requests::of_space(&self.state, space);
+        spaces.iter().flat_map(of_space).take(limit).collect()
     }
 }
 
