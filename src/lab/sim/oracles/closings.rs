@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_application::records::closed::{PageId, Source};
 use consortium_application::records::{Closing, Entry, Phase, Query, Range, Version};
-use consortium_application::{Reader, Signers, kv};
+use consortium_application::{Reader, Signer, Signers, kv};
 use consortium_blocks::Feature;
 use consortium_crypto::Digest;
 use consortium_replica::Execute;
@@ -105,12 +105,15 @@ impl Books {
         Ok(true)
     }
 
-    /// Checks the closings that began up to `height`, but are missing from the state `source` of
-    /// that height. Returns the prefixes of those that no earlier state lacked, with the verdicts.
-    fn judge_cancelled(&mut self, source: &Source, height: u64) -> Vec<(Bytes, Verdict)> {
+    /// Checks the closings that began up to `block`, but are missing from the state `source` after
+    /// it. Returns the prefixes of those that no earlier state lacked, with the verdicts.
+    fn judge_cancelled(&mut self, source: &Source, block: &Execute) -> Vec<(Bytes, Verdict)> {
+        let mut signers = (0..block.operations.len()).map(|index| block.signers.of(index));
+        let has_vote = signers.any(|signer| *signer == Signer::Vote);
+
         let mut verdicts = Vec::new();
         for ((prefix, since), book) in &mut self.books {
-            if book.is_cancelled || *since > height {
+            if book.is_cancelled || *since > block.height.0 {
                 continue;
             }
             let closing = source.closing_of(prefix);
@@ -119,12 +122,12 @@ impl Books {
             }
             book.is_cancelled = true;
 
-            // The bookkeepers never delete a key, although they may write it again.
+            // The bookkeepers never delete a key, but a vote can remove its writer's account.
             let is_lost = |entry: &Entry| {
                 let answer = source.answer(&Query::Get(entry.key.clone(), None), &|_| None);
                 !answer.is_ok_and(|answer| !answer.entries.is_empty())
             };
-            let verdict = if book.is_dropped || book.entries.iter().any(is_lost) {
+            let verdict = if book.is_dropped || (!has_vote && book.entries.iter().any(is_lost)) {
                 Err("has lost entries although it was cancelled".into())
             } else {
                 Ok(())
@@ -179,7 +182,7 @@ impl World {
         let all = all.expect("the records of closings are never dropped");
 
         let height = block.height;
-        let mut verdicts = self.books.judge_cancelled(&source, height.0);
+        let mut verdicts = self.books.judge_cancelled(&source, block);
         if !verdicts.is_empty() {
             self.count("closings cancelled");
         }
