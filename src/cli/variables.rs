@@ -21,6 +21,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
+        "force" => command == "space close",
         // A variable for `submit` must not make a script skip its vote or its closing.
         "dry-run" => !matches!(command, "submit" | "import"),
         "spaces" => command == "apply",
@@ -41,6 +42,7 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         ("share", "for") | ("list" | "diff", "from") => true,
         // The signing key in a shell must not decide which file `key protect` changes.
         ("key", "key") => false,
+        ("space close", "force") => false,
         // These options never had the short variable.
         (_, "dry-run" | "height" | "reads" | "reveal" | "revision" | "spaces" | "writes") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,

@@ -302,3 +302,91 @@ fn closed_values_can_be_decrypted_and_erased() {
     }
     assert_eq!(read("get p/Dot"), "Dot-Example\n");
 }
+
+#[test]
+fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
+    let place = &Place::new();
+    let _dev = Dev::start(place, &["--names", "alice,bob"]);
+    let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
+    let run = |member: &str, line: &str| place.json(&words(&at(member, line)));
+    let says = |member: &str, line: &str, status, why| ends(place, &at(member, line), status, why);
+    let write = |key: &str| format!("submit put {key} due --as bob");
+
+    fs::write(
+        place.path("rules"),
+        "known = 'get(\"packs/\" + new.id) != null'",
+    )
+    .expect("written");
+    run("alice", "space create packs/ --writers alice,bob");
+    run("bob", "space create bills/ --writers bob --rules rules");
+    for key in ["packs/2026/1", "packs/2027/1"] {
+        run("bob", &write(key));
+    }
+
+    // A dry run agrees to nothing, and a partner cannot begin.
+    let effect = &run("alice", "space close packs/202 --dry-run")["effect"];
+    assert_eq!(effect["entries"]["members"], json!({"bob": 2}));
+    assert_eq!(
+        column(effect, "reading_spaces", "prefix"),
+        json!(["bills/"])
+    );
+    says("bob", "space close packs/202", 1, "belongs to alice");
+
+    // The owner mistypes the prefix, and the partner declines.
+    let request = run("alice", "space close packs/202 --archive alice-books");
+    assert_eq!(request["awaited"], json!(["bob"]));
+    assert_eq!(request["effect"]["entries"]["total"], 2);
+    let shown = run("bob", "space show packs/");
+    assert_eq!(
+        column(&shown, "closing_requests", "prefix"),
+        json!(["packs/202"])
+    );
+    run("bob", &write("packs/2027/2"));
+    assert_eq!(
+        run("bob", "space close packs/202 --cancel")["cancelled"],
+        true
+    );
+
+    // Both agree, and the owner cancels before there is a copy.
+    says("alice", "space close packs/2026/", 0, "waiting for bob");
+    says("bob", "space close packs/2026/", 0, "1 entry (1 by bob)");
+    says("bob", &write("packs/2026/2"), 1, "closed");
+    run("alice", "space close packs/2026/ --cancel");
+    run("bob", &write("packs/2026/2"));
+
+    // What a vote has frozen, only a vote reopens.
+    let approve =
+        |vote: &Value| format!("ballot approve {}", vote["ballot"].as_str().expect("open"));
+    let vote = run("bob", "space close packs/2026/ --vote");
+    assert_eq!(vote["effect"]["kind"], "close");
+    let tried = run("alice", &format!("{} --dry-run", approve(&vote)));
+    assert_eq!(tried["effect"], vote["effect"]);
+    says("alice", &approve(&vote), 0, "2 entries (2 by bob)");
+    says("alice", "space close packs/2026/ --cancel", 1, "vote");
+    run("", "space close packs/2026/ --cancel --vote");
+    run("bob", &write("packs/2026/3"));
+
+    // Joint owners both ask. A copy that is withdrawn no longer counts.
+    run("alice", "space change packs/ --owner alice,bob");
+    let first = run("alice", "space close packs/2026/");
+    assert_eq!(first["awaited_owners"], json!(["bob"]));
+    let copied = run("bob", "space close packs/2026/ --archive bob-books");
+    assert_eq!(copied["phase"], "copying");
+    let location = |line: &str| run("bob", line)["confirmations"][0]["location"].clone();
+    assert!(location("space close packs/2026/").is_string());
+    assert!(location("space close packs/2026/ --no-copy").is_null());
+    assert_eq!(run("alice", "space close packs/2026/")["phase"], "copying");
+    let closed = run("alice", "space close packs/2026/ --archive alice-books");
+    assert_eq!(closed["phase"], "closed");
+
+    // The proposer and the voter of a removal are told about the closed books.
+    run("alice", "space create claims/ --writers bob --forgettable");
+    run("bob", &write("claims/2026/1"));
+    run("", "space close claims/2026/ --archive books");
+    let vote = run("alice", "quota remove-data alice");
+    assert_eq!(
+        column(&vote["effect"], "erased_books", "prefix"),
+        json!(["claims/2026/"])
+    );
+    says("bob", &approve(&vote), 0, "the closed books claims/2026/");
+}

@@ -51,6 +51,7 @@ function ballotCard(ballot, needed, self) {
     "Not voted yet": names(ballot.waiting_for),
     ...(ballot.expires_time && { Expires: time(ballot.expires_time) }),
     ...(ballot.expires !== null && { "Expires after block": number(ballot.expires) }),
+    ...(ballot.kind === "application" && { "To see its effect": command("approve --dry-run") }),
     ...(isWaiting ? { "To vote": [command("approve"), command("reject")] } : { Id: digest(id) }),
   });
 }

@@ -119,7 +119,7 @@ fn findings(effect: &Effect) -> Vec<String> {
 
     if !effect.cancelled_closings.is_empty() {
         lines.push(format!(
-            "It cancels the unfinished closings of {}, whose copies are then discarded.",
+            "It cancels the unfinished closings of {}.",
             prefixes(&effect.cancelled_closings)
         ));
     }

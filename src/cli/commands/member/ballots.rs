@@ -8,7 +8,7 @@ use crate::cli::shared::membership::submit_operation::{self, submit_operation};
 use crate::cli::shared::membership::{application_ballot, ballots, folders, lookup, membership};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::Output;
+use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
 use crate::membership::register::Operation;
 
@@ -43,7 +43,16 @@ pub(crate) async fn run(common: &Common, command: &BallotCommand) -> Result<(), 
     let targets = &Targets::find(common)?;
     match command {
         BallotCommand::List => {
-            Output::new(common).document(&ballots(targets, false).await?, show::open_ballots)
+            let open = ballots(targets, false).await?;
+            Output::new(common).document(&open, show::open_ballots)?;
+            if open
+                .ballots
+                .iter()
+                .any(|ballot| ballot.kind == "application")
+            {
+                say("next: `consortium ballot approve ID --dry-run` shows what a ballot removes");
+            }
+            Ok(())
         }
         BallotCommand::Approve(args) => approve(common, targets, args).await,
         BallotCommand::Reject(args) => reject(common, targets, args).await,

@@ -2,7 +2,7 @@
 //!
 //! The work is done by `consortium_procedures::closing`.
 
-use std::io::{self, IsTerminal};
+use std::mem;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
@@ -10,12 +10,15 @@ use bytes::Bytes;
 use clap::Args;
 use consortium_admin::Cluster;
 use consortium_procedures::closing::{Close, Event, Member, Options, Outcome, Signers, Step, Task};
+use consortium_procedures::effects::Effect;
 use consortium_procedures::{Observer, RunError};
+use serde_json::{Value, json};
 
-use crate::application::records::{CLOSING_WAIT_SECONDS, Closing};
+use crate::application::records::{CLOSING_WAIT_SECONDS, Closing, ClosingRequest};
 use crate::blocks::time;
 use crate::cli::shared::closing::{advice, listing};
-use crate::cli::shared::membership::application_ballot::print_vote;
+use crate::cli::shared::effects;
+use crate::cli::shared::membership::application_ballot::{Preview, print_effect, print_vote};
 use crate::cli::shared::membership::folders;
 use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::Failure;
@@ -27,8 +30,9 @@ use crate::cli::shell::{procedure, signing, terminal};
 use crate::crypto::SecretKey;
 
 pub(crate) const HELP: &str = "\
-The owner of the space runs this first, and then each member runs it with its own archive. With the
-directory of a `dev` ledger, one run does everything. It is safe to interrupt and to repeat.
+The owner of the space runs this first, and then each other member runs it once. It shows the effect
+before it agrees. With the directory of a `dev` ledger, one run does everything. It is safe to
+interrupt and to repeat.
 
 Example:  consortium space close invoices/2026/ --archive s3://books/ledger --as alice";
 
@@ -41,10 +45,10 @@ const OLD_CLIENTS: &str = "Clients from before format 4 do not know closed keys.
 pub(crate) struct CloseArgs {
     /// The prefix of a space, or a longer one inside it.
     prefix: String,
-    /// Copy the entries to this directory, or to s3://…, gs://… or az://….
-    #[arg(long, value_name = "URL", required_unless_present = "no_copy")]
+    /// Copy to this directory, s3://…, gs://… or az://… [default: leave it to the `archive` job].
+    #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// Agree as a member without making a copy.
+    /// Agree without making a copy, and withdraw the copy that this member has confirmed.
     #[arg(long)]
     no_copy: bool,
     /// Accept a copy that lacks forgettable values which no member has.
@@ -53,6 +57,14 @@ pub(crate) struct CloseArgs {
     /// Put the closing to a vote of the members, instead of signing as the owner.
     #[arg(long)]
     vote: bool,
+    /// Cancel the closing before its entries are dropped, or decline the request for it.
+    #[arg(long, conflicts_with_all = ["no_copy", "dry_run"])]
+    cancel: bool,
+    /// Proceed even if the ledger's format is too old to close this prefix safely.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    preview: Preview,
     /// Read PREFIX as hexadecimal.
     #[arg(long)]
     hex: bool,
@@ -68,13 +80,17 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
     let members = signing::members(common)?.into_iter();
     let options = Options {
         prefix: prefix.clone(),
-        archive: if args.no_copy {
+        archive: if args.no_copy || args.cancel || args.preview.dry_run {
             None
         } else {
             args.archive.clone()
         },
+        withdraws_copies: args.no_copy,
         allows_missing_values: args.allow_missing_values,
         is_by_vote: args.vote,
+        is_cancellation: args.cancel,
+        is_dry_run: args.preview.dry_run,
+        is_forced: args.force,
         members: members.map(|(name, dir)| Member { name, dir }).collect(),
         is_test_ledger: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
     };
@@ -89,35 +105,36 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         common,
         targets: &targets,
         prefix,
+        is_dry_run: args.preview.dry_run,
+        effect: None,
+        must_ask: false,
         meter: None,
         vote: None,
     };
     let result = consortium_procedures::run(close, &mut printer).await;
     printer.meter = None;
 
-    // The result of a vote takes the place of the closing, because the output is one document.
-    let has_printed = printer.vote.transpose()?.is_some();
+    printer.vote.clone().transpose()?;
     let outcome = match result {
-        Err(RunError::Stopped) => return Err(Failure::refused("nothing was closed", "")),
+        Err(RunError::Stopped) => {
+            let next = "to decline a request or to end a closing that has begun, add --cancel";
+            return Err(Failure::refused("nothing was agreed to", next));
+        }
         result => result.map_err(|error| {
             procedure::failure(error, |error| advice::of_closing(&targets, error))
         })?,
     };
 
-    let print = |closing: &Closing| {
-        if has_printed {
-            return Ok(());
-        }
-        let table = |_: &_| listing::closings_table(std::slice::from_ref(closing));
-        Output::new(common).document(&closing.to_json(), table)
-    };
-    match outcome {
-        Outcome::WaitingForApproval { owners } => note_missing_approval(&owners),
-        Outcome::WaitingForMembers(closing) => {
-            print(&closing)?;
-            note_missing_members(&closing);
-        }
-        Outcome::Done(closing) => print(&closing)?,
+    printer.print(&outcome)?;
+    match &outcome {
+        Outcome::WaitingForApproval { owners } if !args.cancel => note_missing_approval(owners),
+        Outcome::WaitingForWriters(request) => note_missing_writers(request),
+        Outcome::WaitingForMembers(closing) => note_missing_members(closing),
+        Outcome::WaitingForApproval { .. }
+        | Outcome::Reviewed
+        | Outcome::Done(_)
+        | Outcome::Cancelled
+        | Outcome::NothingToCancel => {}
     }
     Ok(())
 }
@@ -144,17 +161,63 @@ impl Signers for ChosenSigners<'_> {
     }
 }
 
-/// Prints the events of a run, and asks before it freezes the prefix.
+/// Prints the events of a run, and asks before it agrees to the closing.
 struct Printer<'a> {
     common: &'a Common,
     targets: &'a Targets,
     prefix: Bytes,
+    is_dry_run: bool,
+    effect: Option<Box<Effect>>,
+    /// Whether the effect has been shown, and the person has yet to decide.
+    must_ask: bool,
     meter: Option<(Task, Meter)>,
     /// The result of printing a vote, if there was one.
     vote: Option<Result<(), Failure>>,
 }
 
 impl Printer<'_> {
+    fn print(&self, outcome: &Outcome) -> Result<(), Failure> {
+        // The result of a vote takes the place of the outcome, because the output is one document.
+        if self.vote.is_some() {
+            return Ok(());
+        }
+
+        let prefix = terminal::bytes(&self.prefix);
+        let with = |name: &str, value: Value| {
+            let mut document = effects::prefix_json(&self.prefix);
+            document[name] = value;
+            document
+        };
+        let (mut document, text) = match outcome {
+            Outcome::Reviewed => return print_effect(self.common, self.effect.as_deref()),
+            Outcome::WaitingForApproval { owners } => (
+                with("awaited_owners", json!(owners)),
+                format!("{prefix} is not frozen yet"),
+            ),
+            Outcome::WaitingForWriters(request) => (
+                request.to_json(),
+                listing::requests_table(std::slice::from_ref(&**request)),
+            ),
+            Outcome::WaitingForMembers(closing) | Outcome::Done(closing) => (
+                closing.to_json(),
+                listing::closings_table(std::slice::from_ref(&**closing)),
+            ),
+            Outcome::Cancelled => (
+                with("cancelled", true.into()),
+                format!("the closing of {prefix} is cancelled, and its keys can be written"),
+            ),
+            Outcome::NothingToCancel => (
+                with("cancelled", false.into()),
+                format!("{prefix} has no closing to cancel, so its keys can be written"),
+            ),
+        };
+
+        if let Some(effect) = &self.effect {
+            document["effect"] = effects::to_json(effect);
+        }
+        Output::new(self.common).document(&document, |_| text)
+    }
+
     fn show_progress(&mut self, task: Task, bytes: u64, total_bytes: u64) {
         self.meter.take_if(|(shown, _)| *shown != task);
         let what = match task {
@@ -168,11 +231,12 @@ impl Printer<'_> {
 }
 
 impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
-    fn before_step(&mut self, step: &Step) -> ControlFlow<()> {
+    fn before_step(&mut self, _: &Step) -> ControlFlow<()> {
         self.meter = None;
 
-        let is_irreversible = matches!(step, Step::Freeze { .. } | Step::Vote);
-        if matches!(self.vote, Some(Err(_))) || is_irreversible && !may_freeze(&self.prefix) {
+        let question = format!("Agree to close {}?", terminal::bytes(&self.prefix));
+        let is_declined = mem::take(&mut self.must_ask) && !effects::confirm(&question);
+        if is_declined || matches!(self.vote, Some(Err(_))) {
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
@@ -180,6 +244,22 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
 
     fn on_event(&mut self, event: Event) {
         match event {
+            Event::Effect(effect) => {
+                if !self.is_dry_run {
+                    effects::show(&effect);
+                }
+                self.effect = Some(effect);
+                self.must_ask = true;
+            }
+            Event::Hazard(hazard) => say(format!(
+                "warning: before format 5, {}",
+                advice::of_hazard(&hazard)
+            )),
+            Event::ArchiveNotNoted { dir, error } => say(format!(
+                "warning: cannot note the archive in {}: {error}. The `archive` job will look \
+                 after this copy only if it writes to the same archive",
+                dir.display()
+            )),
             Event::OldClientsAtRisk => say(format!("warning: {OLD_CLIENTS}")),
             Event::Stale {
                 height,
@@ -187,7 +267,8 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                 reason,
             } => proved::note_stale(self.targets, height, age, reason),
             Event::Voted { name, decision } => {
-                self.vote = Some(print_vote(self.common, name, decision, None));
+                let effect = self.effect.as_deref();
+                self.vote = Some(print_vote(self.common, name, decision, effect));
             }
             Event::Progress {
                 task,
@@ -203,23 +284,6 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
     }
 }
 
-/// Lets a person at a terminal stop before the step that cannot be undone.
-fn may_freeze(prefix: &[u8]) -> bool {
-    let prefix = terminal::bytes(prefix);
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        say(format!(
-            "note: no key under {prefix} can ever be written again"
-        ));
-        return true;
-    }
-
-    say(format!(
-        "No key under {prefix} can ever be written again. Close it? [y/N]"
-    ));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "yes")
-}
-
 fn note_missing_approval(owners: &[String]) {
     if !owners.is_empty() {
         say(format!(
@@ -228,14 +292,35 @@ fn note_missing_approval(owners: &[String]) {
             terminal::line(&owners.join(","))
         ));
     }
-    say("next: once the others have approved, repeat this command to make the copy");
+    say("next: once the others have approved, repeat this command so that the copy is made");
+}
+
+fn note_missing_writers(request: &ClosingRequest) {
+    say(format!(
+        "note: nothing is frozen yet. The closing is waiting for {} to run the same command, or to \
+         decline with --cancel",
+        terminal::line(&request.awaited.join(","))
+    ));
+    say(
+        "note: once they have agreed, the `archive` job of each member that has agreed makes its \
+         copy by itself. A member without that job repeats this command with --archive URL",
+    );
 }
 
 fn note_missing_members(closing: &Closing) {
     say(
-        "next: each member that is not listed runs `consortium space close PREFIX --archive URL \
-         --dir MEMBER_DIR` with its own archive. The entries stay on the members until then",
+        "next: each member that is not listed runs `consortium space close PREFIX --dir \
+         MEMBER_DIR`. The entries stay on the members until they have agreed and enough copies \
+         exist",
     );
+
+    let mut confirmations = closing.confirmations.iter();
+    if confirmations.any(|confirmation| confirmation.location.is_none()) {
+        say(
+            "note: a listed member without a copy gets one from its `archive` job, or by adding \
+             --archive URL to this command",
+        );
+    }
 
     if let Some(ready_us) = closing.ready_us {
         let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));

@@ -10,9 +10,9 @@ use consortium_rules::RuleSet;
 
 use crate::api::first_key;
 use crate::application::kv::KEY_BYTES_MAX;
-use crate::application::records::{Closing, Query, Range, RuleVersion, Space};
+use crate::application::records::{Closing, ClosingRequest, Query, Range, RuleVersion, Space};
 use crate::cli::commands::records::{Reading, read};
-use crate::cli::shared::closing::listing::{closings, closings_table};
+use crate::cli::shared::closing::listing::{closings, closings_table, requests, requests_table};
 use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::listing::Listing;
 use crate::cli::shared::reads::source::ReadSource;
@@ -44,6 +44,7 @@ pub(crate) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     for space in spaces {
         sets.extend(current(&source, &space.prefix, &page).await?);
     }
+    let requests = requests(&source, range.clone()).await?;
     let closings = closings(&source, range).await?;
 
     let mut listing = start(common, &source, &page, how).await?;
@@ -53,6 +54,13 @@ pub(crate) async fn list(common: &Common, range: Range, how: &Reading) -> Result
         listing.add_field("closings", closings.iter().map(Closing::to_json).collect());
         if !output.is_json() {
             output.lines(&format!("\n{}", closings_table(&closings)))?;
+        }
+    }
+    if !requests.is_empty() {
+        let json = requests.iter().map(ClosingRequest::to_json);
+        listing.add_field("closing_requests", json.collect());
+        if !output.is_json() {
+            output.lines(&format!("\n{}", requests_table(&requests)))?;
         }
     }
     if !output.is_json() {

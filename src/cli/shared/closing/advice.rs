@@ -1,6 +1,6 @@
 //! Advice for the errors of closing a prefix.
 
-use consortium_procedures::closing::{AccessError, Error, MissingValues};
+use consortium_procedures::closing::{AccessError, Error, Hazard, MissingValues};
 
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::KEY_LIMITS;
@@ -34,9 +34,56 @@ pub(crate) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 on_ledger("space show")
             ],
         ),
+        Error::OverlapsRequest { prefix, other } => Failure::refused(
+            format!(
+                "cannot close {}: it overlaps {}, whose closing has been requested",
+                terminal::bytes(&prefix),
+                terminal::bytes(&other)
+            ),
+            "name that prefix to agree to the request, or add --cancel to it to end the request",
+        ),
+        Error::NotOwner { owner } => Failure::refused(
+            format!(
+                "denied: the space belongs to {owner}, and no closing of this prefix has begun"
+            ),
+            "check the prefix, and repeat this command after the owner has run it. The owner signs \
+             with --as or --key, and any member can propose the closing with --vote",
+        ),
+        Error::Unsafe { hazards } => Failure::refused(
+            format!(
+                "nothing was closed, because it is unsafe before format 5: {}",
+                Vec::from_iter(hazards.iter().map(of_hazard)).join(", and ")
+            ),
+            next![
+                "add --force if the other companies accept that, or upgrade the ledger first; see ",
+                on_ledger("upgrade status")
+            ],
+        ),
+        Error::NotCancellable => Failure::refused(
+            "cancelling a closing needs a ledger of format 5",
+            next![
+                "do not confirm the closing, and upgrade the ledger first; see ",
+                on_ledger("upgrade status")
+            ],
+        ),
+        Error::TooLate => Failure::refused(
+            "the closing can no longer be cancelled, because the members have begun to drop its \
+             entries",
+            "write to other keys, and read these with --archive URL",
+        ),
+        Error::OtherPrefix { other } => Failure::refused(
+            format!(
+                "no closing has exactly this prefix, but it overlaps that of {}",
+                terminal::bytes(&other)
+            ),
+            "name that prefix if you mean to cancel its closing",
+        ),
         Error::Cancelled => Failure::refused(
             "the members no longer report this closing",
-            "try again. If a vote has cancelled the closing, nothing is left to do",
+            next![
+                "if it was cancelled or has expired, nothing is left to do. Check that with ",
+                on_ledger("space show")
+            ],
         ),
         Error::ForeignCopy { keeper, object } => Failure::refused(
             format!(
@@ -64,6 +111,22 @@ pub(crate) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Unproved(error) => proved::failure(targets, &error),
         AccessError::Book(error) => error.into(),
         AccessError::Anchor(error) => error.into(),
+    }
+}
+
+/// Returns a clause that says why a closing is unsafe on a ledger of format 4.
+pub(crate) fn of_hazard(hazard: &Hazard) -> String {
+    match hazard {
+        Hazard::OtherWriters(members) => format!(
+            "the closing freezes the entries of {} for ever without their consent",
+            terminal::line(&members.join(", "))
+        ),
+        Hazard::UnknownWriters => "the closing may freeze other members' entries for ever without \
+            their consent, since not all entries could be examined"
+            .into(),
+        Hazard::ErasureRule => "a rule about erasure reads `written`, which becomes the time of \
+            the closing, so that the owner may erase values that the rule protects now"
+            .into(),
     }
 }
 

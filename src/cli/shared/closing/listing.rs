@@ -1,6 +1,6 @@
-//! Finds closings, and shows them as a table.
+//! Finds closings and the requests for them, and shows them as tables.
 
-use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
+use crate::application::records::{Answer, Closing, ClosingRequest, LIMIT_MAX, Query, Range};
 use crate::blocks::time;
 use crate::cli::shared::quota;
 use crate::cli::shared::reads::source::ReadSource;
@@ -11,7 +11,29 @@ use crate::client::AskError;
 
 /// Returns the closings that overlap `range`.
 pub(crate) async fn closings(source: &ReadSource, range: Range) -> Result<Vec<Closing>, Failure> {
-    let query = Query::Closings(range).limited(LIMIT_MAX);
+    all(source, Query::Closings(range), |answer| answer.closings).await
+}
+
+/// Returns the requests for closings that overlap `range`.
+pub(crate) async fn requests(
+    source: &ReadSource,
+    range: Range,
+) -> Result<Vec<ClosingRequest>, Failure> {
+    // A book knows only its own closing.
+    if matches!(source, ReadSource::Book(_)) {
+        return Ok(Vec::new());
+    }
+
+    let query = Query::ClosingRequests(range);
+    all(source, query, |answer| answer.closing_requests).await
+}
+
+async fn all<T>(
+    source: &ReadSource,
+    query: Query,
+    items: fn(Answer) -> Vec<T>,
+) -> Result<Vec<T>, Failure> {
+    let query = query.limited(LIMIT_MAX);
     let mut next = None;
     if let ReadSource::Members(reader) = source {
         let asked = reader
@@ -34,9 +56,24 @@ pub(crate) async fn closings(source: &ReadSource, range: Range) -> Result<Vec<Cl
     let mut all = Vec::new();
     while let Some(page) = next {
         next = source.next(&page).await?;
-        all.extend(page.answer.closings);
+        all.extend(items(page.answer));
     }
     Ok(all)
+}
+
+pub(crate) fn requests_table(requests: &[ClosingRequest]) -> String {
+    let rows = requests.iter().map(|request| {
+        vec![
+            terminal::bytes(&request.prefix),
+            terminal::printable(request.requested_by.signer.as_deref().unwrap_or_default()),
+            time::write(request.expires_us),
+            terminal::printable(&request.agreed.join(",")),
+            terminal::printable(&request.awaited.join(",")),
+        ]
+    });
+
+    let heads = ["prefix to close", "by", "expires", "agreed", "waiting_for"];
+    table(&heads, &Vec::from_iter(rows))
 }
 
 /// Formats closings as a table, with one more row for each further member that has agreed.

@@ -1,36 +1,50 @@
 //! Decides the next step of a closing, without I/O.
 
-use consortium_application::records::{Closing, Operation, Phase, Who};
+use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
 
-use super::{Error, History, Member, Next, Options};
+use super::{Error, Hazard, History, Member, Next, Options};
 
 #[derive(Clone, Debug)]
 pub struct State {
     pub(super) options: Options,
     /// The closing of the prefix, or else one that overlaps it.
     pub(super) closing: Option<Closing>,
-    /// The owner of the space around the prefix. It is read only if there is no closing.
+    /// The request to close the prefix, or else one that overlaps it. A closing takes precedence.
+    pub(super) request: Option<ClosingRequest>,
+    /// The owner of the space around the prefix.
     pub(super) owner: Option<Who>,
+    /// Whether the ledger's format asks the other writers, and can cancel a closing.
+    pub(super) has_agreed_closings: bool,
+    /// What the review has found to be unsafe.
+    pub(super) hazards: Vec<Hazard>,
+    /// Whether this run's vote has left its ballot open.
+    pub(super) is_ballot_open: bool,
     /// The joint owners that had not asked for the closing when this run last did.
     pub(super) awaited_owners: Vec<String>,
     /// How the archive is described to the other members.
     pub(super) location: Option<String>,
     /// Whether the members' last response was older than a block that this run knows.
     pub(super) is_behind: bool,
-    /// Whether a closing that this run has seen no longer exists.
+    /// Whether a closing or request that this run has seen no longer exists.
     pub(super) is_cancelled: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Asks to freeze the prefix for ever. `owner` is the first account that owns its space.
+    /// Reports the effect of the closing. It changes nothing.
+    Review,
+    /// Asks to freeze the prefix. `owner` is the first account that owns its space.
     Freeze {
         owner: String,
     },
     /// Asks for the same as a further joint owner.
     FreezeAs(Member),
-    /// Votes to freeze the prefix for ever.
+    /// Votes for the closing, or for its cancellation.
     Vote,
+    /// Records the archive in the members' directories, so that their jobs look after the book.
+    NoteArchive,
+    /// Agrees to the waiting request.
+    Agree(Member),
     /// Lets the ledger fix the closed pages.
     Seal,
     /// Marks the copy as this member's.
@@ -44,6 +58,12 @@ pub enum Step {
     Confirm(Member),
     /// Lets the ledger drop the entries, if it is ready to.
     Drop,
+    /// Ends the request or the closing. `owner` is as in [`Step::Freeze`].
+    Cancel {
+        owner: String,
+    },
+    /// Lets the ledger finish the cancellation.
+    Reopen,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,12 +74,20 @@ pub enum Wait {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing is frozen until other members have voted, or these joint `owners` have asked too.
+    /// A dry run has reported the effect.
+    Reviewed,
+    /// Nothing changes until other members have voted, or these joint `owners` have asked too.
     WaitingForApproval { owners: Vec<String> },
+    /// Nothing is frozen until the other writers have agreed.
+    WaitingForWriters(Box<ClosingRequest>),
     /// The entries stay on the members until others have confirmed.
     WaitingForMembers(Box<Closing>),
     /// The members are dropping the entries, or have done so.
     Done(Box<Closing>),
+    /// The request or the closing has ended, and the keys can be written.
+    Cancelled,
+    /// A cancellation has found neither a request nor a closing.
+    NothingToCancel,
 }
 
 impl State {
@@ -67,12 +95,35 @@ impl State {
         Self {
             options,
             closing: None,
+            request: None,
             owner: None,
+            has_agreed_closings: false,
+            hazards: Vec::new(),
+            is_ballot_open: false,
             awaited_owners: Vec::new(),
             location: None,
             is_behind: false,
             is_cancelled: false,
         }
+    }
+
+    /// Takes over a newer reading. What the run has seen before may have been cancelled since, and
+    /// the owner may even have begun again.
+    pub(super) fn update(&mut self, closing: Option<Closing>, request: Option<ClosingRequest>) {
+        if let Some(known) = &self.closing {
+            let closed_by = closing.as_ref().map(|closing| &closing.closed_by);
+            self.is_cancelled |= closed_by != Some(&known.closed_by);
+        } else if let Some(known) = &self.request
+            && known.prefix == self.options.prefix
+        {
+            self.is_cancelled |= closing.is_none()
+                && request
+                    .as_ref()
+                    .is_none_or(|new| new.prefix != known.prefix);
+        }
+
+        self.closing = closing;
+        self.request = request;
     }
 
     /// Returns the location that `member` confirms, if the run makes a copy.
@@ -86,34 +137,77 @@ impl State {
         Some(location.clone())
     }
 
-    /// Returns whether the ledger already has what `member` would confirm. A run without a copy
-    /// does not withdraw an earlier location.
+    /// Returns whether the ledger already has what `member` would confirm.
     fn has_confirmed(&self, closing: &Closing, member: &Member) -> bool {
         let location = self.location_for(member);
+        let only_agrees = location.is_none() && !self.options.withdraws_copies;
         closing.confirmations.iter().any(|confirmation| {
-            confirmation.member == member.name
-                && (location.is_none() || confirmation.location == location)
+            confirmation.member == member.name && (only_agrees || confirmation.location == location)
         })
+    }
+
+    /// Returns whether the run is about to ask for the closing, or to agree to it for a member that
+    /// has not done so before. Once dropping has begun, an agreement changes nothing.
+    fn is_about_to_consent(&self) -> bool {
+        let mut members = self.options.members.iter();
+        if let Some(closing) = &self.closing {
+            let has_agreed = |member: &Member| {
+                let mut confirmations = closing.confirmations.iter();
+                confirmations.any(|confirmation| confirmation.member == member.name)
+            };
+            return closing.phase < Phase::Dropping && !members.all(has_agreed);
+        }
+
+        match &self.request {
+            Some(request) if !self.options.is_by_vote => {
+                members.any(|member| !request.agreed.contains(&member.name))
+            }
+            Some(_) | None => true,
+        }
+    }
+
+    fn first_owner(&self) -> String {
+        let first = self
+            .owner
+            .as_ref()
+            .and_then(|owner| owner.accounts().next());
+        first.unwrap_or_default().to_owned()
+    }
+
+    fn notes_archive(&self) -> bool {
+        self.options.archive.is_some() && !self.options.members.is_empty()
     }
 }
 
 pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
-    if state.is_cancelled {
-        return Err(Error::Cancelled);
-    }
+    let options = &state.options;
     if state.is_behind && !history.has_timed_out(&Wait::RecentState) {
         return Ok(Next::Wait(Wait::RecentState));
     }
-
-    let Some(closing) = &state.closing else {
-        return before_closing(state, history);
-    };
-    if closing.prefix != state.options.prefix {
-        return Err(Error::Overlaps {
-            prefix: state.options.prefix.clone(),
-            other: closing.prefix.clone(),
-        });
+    if options.is_cancellation {
+        return cancellation(state, history);
     }
+    check_prefix(state)?;
+
+    let needs_review = options.is_dry_run || state.is_about_to_consent();
+    if needs_review && !history.has_taken(&Step::Review) {
+        return Ok(Next::Step(Step::Review));
+    }
+    if state.closing.is_none() && !state.hazards.is_empty() && !options.is_forced {
+        let hazards = state.hazards.clone();
+        return Err(Error::Unsafe { hazards });
+    }
+    if options.is_dry_run {
+        return Ok(Next::Done(Outcome::Reviewed));
+    }
+
+    let closing = match (&state.closing, &state.request) {
+        (Some(closing), _) => closing,
+        (None, Some(request)) if !options.is_by_vote => {
+            return Ok(while_requested(state, request, history));
+        }
+        (None, _) => return Ok(before_closing(state, history)),
+    };
     if closing.phase == Phase::Sealing {
         return Ok(Next::Step(Step::Seal));
     }
@@ -130,36 +224,121 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     Ok(Next::Done(Outcome::Done(last_seen)))
 }
 
-fn before_closing<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
-    let options = &state.options;
-    let prefix = options.prefix.clone();
+/// Fails if the run's prefix cannot be closed.
+fn check_prefix<E>(state: &State) -> Result<(), Error<E>> {
+    if state.is_cancelled {
+        return Err(Error::Cancelled);
+    }
+
+    let prefix = state.options.prefix.clone();
+    if let Some(closing) = &state.closing {
+        if closing.prefix == prefix {
+            return Ok(());
+        }
+        let other = closing.prefix.clone();
+        return Err(Error::Overlaps { prefix, other });
+    }
+
     Operation::Close(prefix.clone())
         .to_bytes()
         .map_err(Error::Prefix)?;
-    let Some(owner) = &state.owner else {
+    if state.owner.is_none() {
         return Err(Error::NoSpace { prefix });
-    };
+    }
 
+    // A vote ends the requests that it overlaps.
+    if let Some(request) = &state.request
+        && request.prefix != prefix
+        && !state.options.is_by_vote
+    {
+        let other = request.prefix.clone();
+        return Err(Error::OverlapsRequest { prefix, other });
+    }
+    Ok(())
+}
+
+fn before_closing(state: &State, history: &History) -> Next {
+    let options = &state.options;
     let request = if options.is_by_vote {
         Step::Vote
     } else {
-        let owner = owner.accounts().next().unwrap_or_default().to_owned();
+        let owner = state.first_owner();
         Step::Freeze { owner }
     };
     if !history.has_taken(&request) {
-        return Ok(Next::Step(request));
+        return Next::Step(request);
     }
 
     for member in &options.members {
         let step = Step::FreezeAs(member.clone());
         let is_awaited = state.awaited_owners.contains(&member.name);
         if options.is_test_ledger && is_awaited && !history.has_taken(&step) {
-            return Ok(Next::Step(step));
+            return Next::Step(step);
         }
     }
 
     let owners = state.awaited_owners.clone();
-    Ok(Next::Done(Outcome::WaitingForApproval { owners }))
+    Next::Done(Outcome::WaitingForApproval { owners })
+}
+
+fn while_requested(state: &State, request: &ClosingRequest, history: &History) -> Next {
+    // A member's job can begin to copy as soon as the member has agreed.
+    if state.notes_archive() && !history.has_taken(&Step::NoteArchive) {
+        return Next::Step(Step::NoteArchive);
+    }
+
+    let mut members = state.options.members.iter();
+    if let Some(member) = members.find(|member| !request.agreed.contains(&member.name)) {
+        return Next::Step(Step::Agree(member.clone()));
+    }
+
+    // A repeated agreement makes the ledger notice that an awaited writer has left.
+    if let Some(member) = state.options.members.first()
+        && !history.has_taken(&Step::Agree(member.clone()))
+    {
+        return Next::Step(Step::Agree(member.clone()));
+    }
+    Next::Done(Outcome::WaitingForWriters(Box::new(request.clone())))
+}
+
+fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
+    if !state.has_agreed_closings {
+        return Err(Error::NotCancellable);
+    }
+    if state.is_cancelled {
+        return Ok(Next::Done(Outcome::Cancelled));
+    }
+
+    let prefix = state.options.prefix.clone();
+    let (found, is_final) = match (&state.closing, &state.request) {
+        (Some(closing), _) => (&closing.prefix, closing.phase >= Phase::Dropping),
+        (None, Some(request)) => (&request.prefix, false),
+        (None, None) if state.owner.is_none() => return Err(Error::NoSpace { prefix }),
+        (None, None) => return Ok(Next::Done(Outcome::NothingToCancel)),
+    };
+    if *found != prefix {
+        let other = found.clone();
+        return Err(Error::OtherPrefix { other });
+    }
+    if is_final {
+        return Err(Error::TooLate);
+    }
+
+    let request = if state.options.is_by_vote {
+        Step::Vote
+    } else {
+        let owner = state.first_owner();
+        Step::Cancel { owner }
+    };
+    if !history.has_taken(&request) {
+        return Ok(Next::Step(request));
+    }
+
+    if state.is_ballot_open {
+        let owners = Vec::new();
+        return Ok(Next::Done(Outcome::WaitingForApproval { owners }));
+    }
+    Ok(Next::Step(Step::Reopen))
 }
 
 /// Returns the steps that a run takes once each, in their order.
@@ -173,6 +352,10 @@ fn steps_after_sealing(state: &State, closing: &Closing) -> Vec<Step> {
             && !options.is_test_ledger
         {
             steps.push(Step::Claim(member.clone()));
+        }
+        // This follows the claim, so that the job is never sent to another member's archive.
+        if state.notes_archive() {
+            steps.push(Step::NoteArchive);
         }
         steps.push(Step::CopyPages);
         if closing.is_forgettable {

@@ -1,12 +1,12 @@
 //! The errors of closing a prefix, and of maintaining its book.
 
 use bytes::Bytes;
-use consortium_application::records::FormError;
+use consortium_application::records::{FormError, Who};
 use consortium_client::AskError;
 use consortium_datadir::books::BookError;
 use consortium_offline::ArchiveQueryError;
 
-use super::MissingValues;
+use super::{Hazard, MissingValues};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
 use crate::votes::VoteError;
@@ -28,6 +28,19 @@ pub enum Error<E> {
     NoSpace { prefix: Bytes },
     #[error("the prefix overlaps a closed prefix")]
     Overlaps { prefix: Bytes, other: Bytes },
+    #[error("the prefix overlaps one whose closing has been requested")]
+    OverlapsRequest { prefix: Bytes, other: Bytes },
+    #[error("only the owner can begin a closing")]
+    NotOwner { owner: Who },
+    #[error("this ledger's format cannot close the prefix safely")]
+    Unsafe { hazards: Vec<Hazard> },
+    #[error("this ledger's format cannot cancel a closing")]
+    NotCancellable,
+    #[error("the members have begun to drop the entries")]
+    TooLate,
+    /// A cancellation has named a prefix that only overlaps the `other` one.
+    #[error("no closing has exactly this prefix")]
+    OtherPrefix { other: Bytes },
     #[error("the members no longer report this closing")]
     Cancelled,
     /// Members that shared one copy would all lose it if its keeper deleted it. The archive's

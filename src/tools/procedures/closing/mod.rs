@@ -4,34 +4,41 @@
 //! signers. `docs/use/closing.md` describes the phases.
 //!
 //! ```text
-//! no closing   Freeze, FreezeAs each further owner, or Vote
-//! sealing      Seal
-//! afterwards   Claim, CopyPages, CopyValues, StoreAnchor, Confirm for each member, Drop
+//! first          Review, if the run is about to agree to something
+//! no request     Freeze, FreezeAs each further owner, or Vote
+//! request waits  NoteArchive, Agree for each member
+//! sealing        Seal
+//! afterwards     Claim, NoteArchive, CopyPages, CopyValues, StoreAnchor, Confirm, Drop
+//! cancellation   Cancel or Vote, Reopen
 //! ```
 //!
 //! Invariants:
 //! - A member confirms a location only after the same run has verified the copy there. Tested by
 //!   `each_state_of_a_closing_has_one_next_step`.
+//! - A run reports the effect before it first asks for the closing or agrees to it. Tested by
+//!   `each_state_of_a_closing_has_one_next_step`.
 
+mod consent;
 mod copy;
 mod decision;
 mod erase;
 mod error;
+mod hazards;
 mod reader;
 
-use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
 use bytes::Bytes;
-use consortium_api::{Submitted, Wait as Until};
+use consortium_api::Wait as Until;
 use consortium_application::kv;
-use consortium_application::records::{Closing, Operation, Phase};
+use consortium_application::records::{Closing, Phase, Space};
 use consortium_client::StaleReason;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
-use consortium_datadir::books::{BookError, Books};
+use consortium_datadir::books::{BookError, Books, locations};
 use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
@@ -40,9 +47,11 @@ pub use self::copy::{MissingValues, Task};
 pub use self::decision::{Outcome, State, Step, Wait};
 pub use self::erase::{erase_forgotten, may_need_erasing};
 pub use self::error::{AccessError, Error};
+pub use self::hazards::Hazard;
+use crate::effects::Effect;
 use crate::ledger::Ledger;
 use crate::procedure::{self, Procedure, Reporter};
-use crate::rejection::judge;
+use crate::rights::as_owner;
 use crate::votes::{self, Decision};
 
 type History = procedure::History<Step, Wait>;
@@ -54,11 +63,19 @@ pub struct Options {
     pub prefix: Bytes,
     /// The address of the archive that gets the copy. Without one, the members only agree.
     pub archive: Option<String>,
+    /// Whether a run without an archive withdraws the copies that its members have confirmed.
+    pub withdraws_copies: bool,
     /// Whether a copy may lack forgettable values that no member has.
     pub allows_missing_values: bool,
     /// Whether the members decide on the closing, instead of the space's owner.
     pub is_by_vote: bool,
-    /// The members for which the run confirms.
+    /// Whether the run cancels the closing or the request for it.
+    pub is_cancellation: bool,
+    /// Whether the run ends after it has reported the effect.
+    pub is_dry_run: bool,
+    /// Whether the run freezes the prefix in spite of a [`Hazard`].
+    pub is_forced: bool,
+    /// The members for which the run agrees and confirms.
     pub members: Vec<Member>,
     /// Whether one person runs all members, which then share one archive.
     pub is_test_ledger: bool,
@@ -75,7 +92,7 @@ pub struct Member {
 pub trait Signers {
     type Error;
 
-    /// Returns the key that asks for the closing of a space, whose first owner is `account`.
+    /// Returns the key that asks for a closing or cancels it. `account` is the space's first owner.
     fn owner(&self, account: &str) -> Result<SecretKey, Self::Error>;
 
     /// Returns the directories of the members that vote for the closing.
@@ -87,6 +104,12 @@ pub trait Signers {
 
 #[derive(Debug)]
 pub enum Event {
+    /// What the closing does. The next step may be permanent.
+    Effect(Box<Effect>),
+    /// The closing is unsafe, but the options allow that, or the prefix is frozen already.
+    Hazard(Hazard),
+    /// The member's `archive` job will not know of the archive, because `dir` cannot be written.
+    ArchiveNotNoted { dir: PathBuf, error: io::Error },
     /// Clients from before format 4 can be deceived once the members have dropped the keys.
     OldClientsAtRisk,
     /// A response shows a state that may be out of date.
@@ -118,6 +141,8 @@ pub struct Close<'a, S> {
     books: Option<Arc<Books>>,
     copier: Option<Copier<'a>>,
     state: State,
+    /// The space around the prefix, as the first observation found it.
+    space: Option<Space>,
     /// The height of the newest block that this run has read or written.
     height: Height,
     /// Whether the last step changed only the archive, so that the ledger need not be read again.
@@ -143,29 +168,34 @@ impl<'a, S: Signers> Close<'a, S> {
             books,
             copier: None,
             state: State::new(options),
+            space: None,
             height: Height(0),
             is_current: false,
             has_observed: false,
         })
     }
 
-    /// Brings the closing in the state up to date.
+    /// Brings the closing and the request in the state up to date.
     async fn read(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
         let state = &mut self.state;
-        let (closing, height) = reader::closing(self.ledger, &state.options.prefix, report).await?;
+        let prefix = &state.options.prefix;
 
-        state.is_behind = height < self.height;
-        if state.is_behind {
-            return Ok(());
+        // A request turns into a closing, so in the other order we could miss both.
+        let mut request = None;
+        let mut request_height = None;
+        if state.has_agreed_closings && state.closing.is_none() {
+            let (found, height) = reader::request(self.ledger, prefix, report).await?;
+            request = found;
+            request_height = Some(height);
         }
+        let (closing, height) = reader::closing(self.ledger, prefix, report).await?;
 
-        // A vote may have cancelled the closing, and the owner may even have begun another one.
-        if let Some(known) = &state.closing {
-            let closed_by = closing.as_ref().map(|closing| &closing.closed_by);
-            state.is_cancelled |= closed_by != Some(&known.closed_by);
+        let oldest = request_height.unwrap_or(height).min(height);
+        state.is_behind = oldest < self.height;
+        if !state.is_behind {
+            state.update(closing, request);
+            self.height = height;
         }
-        state.closing = closing;
-        self.height = height;
         Ok(())
     }
 
@@ -174,42 +204,11 @@ impl<'a, S: Signers> Close<'a, S> {
         closing.expect("this step is chosen only if there is a closing")
     }
 
-    fn close_operation(&self) -> Result<Bytes, Error<S::Error>> {
-        encode(&Operation::Close(self.state.options.prefix.clone()))
-    }
-
-    /// Asks to stop all writes under the prefix, and notes which joint owners must still ask.
-    async fn freeze(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
-        let submitted = self.submit(secret, self.close_operation()?).await?;
-
-        // This text is part of the certified result, so it cannot change.
-        let result = submitted
-            .result
-            .map(|result| result.value)
-            .unwrap_or_default();
-        self.state.awaited_owners = match result.strip_prefix("waiting for ") {
-            Some(names) => names.split(',').map(str::to_owned).collect(),
-            None => Vec::new(),
-        };
-        Ok(())
-    }
-
-    async fn vote(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
-        let voters = self.signers.voters().map_err(Error::Signer)?;
-        let act = votes::application_motion(self.ledger, self.close_operation()?)?;
-        let decision = votes::propose_act(self.ledger, &voters, &act).await?;
-
-        self.height = self.height.max(decision.height);
-        let name = act.name();
-        report(Event::Voted { name, decision });
-        Ok(())
-    }
-
-    /// Makes the ledger produce one block, and more while the closing is in `phase`, because only
+    /// Makes the ledger produce one block, and more while the closing `is_busy`, because only
     /// blocks advance it.
     async fn advance(
         &mut self,
-        phase: Phase,
+        is_busy: fn(Phase) -> bool,
         report: Reporter<'_, Event>,
     ) -> Result<(), Error<S::Error>> {
         let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
@@ -229,7 +228,8 @@ impl<'a, S: Signers> Close<'a, S> {
             submitted.map_err(|error| AccessError::Request(error.into()))?;
 
             self.read(report).await?;
-            if self.state.is_cancelled || self.closing().phase != phase {
+            let phase = self.state.closing.as_ref().map(|closing| closing.phase);
+            if self.state.is_cancelled || !phase.is_some_and(is_busy) {
                 return Ok(());
             }
         }
@@ -262,37 +262,21 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
-    /// Tells the ledger that `member` agrees, and where its copy is.
-    async fn confirm(&mut self, member: &Member) -> Result<(), Error<S::Error>> {
-        let operation = Operation::ConfirmClosing {
-            prefix: self.state.options.prefix.clone(),
-            content: self.closing().content.expect("sealing has ended"),
-            location: self.state.location_for(member),
-        };
+    /// Tells the `archive` job of each member where to look after its book.
+    fn note_archive(&self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+        let options = &self.state.options;
+        let chain = self.ledger.need_genesis()?.chain();
+        let url = options.archive.as_ref();
+        let url = url.expect("only a run with an archive notes it");
 
-        self.submit(votes::identity(&member.dir)?, encode(&operation)?)
-            .await?;
+        for Member { dir, .. } in &options.members {
+            let noted = as_owner(dir, || locations::remember(dir, &chain, url));
+            if let Err(error) = noted.map_err(io::Error::other).and_then(|noted| noted) {
+                let dir = dir.clone();
+                report(Event::ArchiveNotNoted { dir, error });
+            }
+        }
         Ok(())
-    }
-
-    /// Submits `operation`, and fails if it is rejected.
-    async fn submit(
-        &mut self,
-        secret: SecretKey,
-        operation: Bytes,
-    ) -> Result<Submitted, Error<S::Error>> {
-        let client = self
-            .ledger
-            .client(secret)
-            .await
-            .map_err(AccessError::from)?;
-        let submitted = client.submit(operation.clone(), Until::Durable).await;
-        let submitted = submitted.map_err(|error| AccessError::Request(error.into()))?;
-
-        let judged = judge(&client, &operation, &submitted).await;
-        judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))?;
-        self.height = self.height.max(submitted.height);
-        Ok(submitted)
     }
 }
 
@@ -309,24 +293,23 @@ impl<S: Signers> Procedure for Close<'_, S> {
         _: &History,
         report: Reporter<'_, Event>,
     ) -> Result<State, Self::Error> {
+        let is_first = !mem::replace(&mut self.has_observed, true);
+        if is_first {
+            self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
+            self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
+            self.state.has_agreed_closings = reader::has_agreed_closings(self.ledger).await?;
+        }
         if !mem::take(&mut self.is_current) {
             self.read(report).await?;
         }
 
         let state = &mut self.state;
-        if !mem::replace(&mut self.has_observed, true) {
-            let prefix = &state.options.prefix;
-            match &state.closing {
-                None => {
-                    report(Event::OldClientsAtRisk);
-                    let space = reader::space(self.ledger, prefix, report).await?;
-                    state.owner = space.map(|space| space.owner);
-                }
-                Some(closing) if closing.prefix == *prefix && closing.phase < Phase::Dropping => {
-                    report(Event::OldClientsAtRisk);
-                }
-                Some(_) => {}
-            }
+        let is_ahead = |closing: &Closing| {
+            closing.prefix == state.options.prefix && closing.phase < Phase::Dropping
+        };
+        if is_first && !state.options.is_cancellation && state.closing.as_ref().is_none_or(is_ahead)
+        {
+            report(Event::OldClientsAtRisk);
         }
 
         // A directory has its final name only once the copy has created it.
@@ -344,23 +327,39 @@ impl<S: Signers> Procedure for Close<'_, S> {
         report: Reporter<'_, Event>,
     ) -> Result<(), Self::Error> {
         match step {
-            Step::Freeze { owner } => {
+            Step::Review => self.review(report).await?,
+            Step::Freeze { owner } | Step::Cancel { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
-                self.freeze(secret).await?;
+                self.request(secret).await?;
             }
-            Step::FreezeAs(member) => self.freeze(votes::identity(&member.dir)?).await?,
+            Step::FreezeAs(member) => self.request(votes::identity(&member.dir)?).await?,
             Step::Vote => self.vote(report).await?,
-            Step::Seal => self.advance(Phase::Sealing, report).await?,
+            Step::NoteArchive => self.note_archive(report)?,
+            Step::Agree(member) => self.agree(member).await?,
+            Step::Seal => {
+                self.advance(|phase| phase == Phase::Sealing, report)
+                    .await?
+            }
             Step::Claim(member) => self.copier().await?.claim(&member.name)?,
             Step::CopyPages => self.copier().await?.complete_pages(report).await?,
             Step::CopyValues => self.copy_values(report).await?,
             Step::StoreAnchor => self.copier().await?.store_anchor()?,
             Step::Confirm(member) => self.confirm(member).await?,
-            Step::Drop => self.advance(Phase::Dropping, report).await?,
+            Step::Drop => {
+                self.advance(|phase| phase == Phase::Dropping, report)
+                    .await?
+            }
+            Step::Reopen => {
+                self.advance(|phase| phase < Phase::Dropping, report)
+                    .await?
+            }
         }
 
         // Copying can take hours, so the ledger is read again after its last step.
-        self.is_current = matches!(step, Step::Claim(_) | Step::CopyPages | Step::CopyValues);
+        self.is_current = matches!(
+            step,
+            Step::Claim(_) | Step::NoteArchive | Step::CopyPages | Step::CopyValues
+        );
         Ok(())
     }
 
@@ -373,10 +372,6 @@ impl<S: Signers> Procedure for Close<'_, S> {
 pub fn open_books(url: &str, access: Access) -> Result<Arc<Books>, BookError> {
     let objects = block_in_place(|| Objects::open(url, access))?;
     Ok(Arc::new(Books::new(objects)))
-}
-
-fn encode<E>(operation: &Operation) -> Result<Bytes, Error<E>> {
-    operation.to_bytes().map(Bytes::from).map_err(Error::Prefix)
 }
 
 #[cfg(test)]

@@ -1,12 +1,16 @@
-//! Reads closings, spaces and erasures from the members, with proofs.
+//! Reads closings, requests, spaces and erasures from the members.
+
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, LIMIT_MAX, Query, Range, Space};
-use consortium_client::Page;
+use consortium_api::UpgradeStatus;
+use consortium_application::records::{Closing, ClosingRequest, LIMIT_MAX, Query, Range, Space};
+use consortium_blocks::Feature;
+use consortium_client::{Api, AskError, Page};
 use consortium_committee::Height;
 
 use super::{AccessError, Event};
-use crate::ledger::{Ledger, Progress};
+use crate::ledger::{Ledger, Progress, RequestError};
 use crate::procedure::Reporter;
 
 /// Returns a closing that overlaps `prefix`, and the height of the state that was read.
@@ -18,6 +22,55 @@ pub(super) async fn closing(
     let query = Query::Closings(Range::of(prefix.clone())).limited(1);
     let mut page = first_page(ledger, query, report).await?;
     Ok((page.answer.closings.pop(), page.height))
+}
+
+/// Like [`closing`], for a request that has not expired.
+pub(super) async fn request(
+    ledger: &Ledger,
+    prefix: &Bytes,
+    report: Reporter<'_, Event>,
+) -> Result<(Option<ClosingRequest>, Height), AccessError> {
+    let query = Query::ClosingRequests(Range::of(prefix.clone()));
+    let page = first_page(ledger, query, report).await?;
+
+    // A quiet ledger has no block that would remove an expired request, so our clock counts too.
+    let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = clock.max(Duration::from_micros(page.time_us));
+    let mut requests = page.answer.closing_requests.into_iter();
+    let request = requests.find(|request| now < Duration::from_micros(request.expires_us));
+    Ok((request, page.height))
+}
+
+/// Returns whether the ledger's format has requests and cancellations.
+pub(super) async fn has_agreed_closings(ledger: &Ledger) -> Result<bool, AccessError> {
+    let feature = Feature::AgreedClosings;
+    if ledger.need_genesis()?.rules().has(feature) {
+        return Ok(true);
+    }
+
+    // The format has no proof, and one member must not be able to switch off our safeguards.
+    let ask = async |api: Api, limit| api.upgrade(limit).await;
+    let is_same = |a: &UpgradeStatus, b: &UpgradeStatus| a.rules == b.rules;
+    match ledger.agreed(ask, |status| status.height, is_same).await {
+        Ok(status) => Ok(status.rules.has(feature)),
+        // Members of early releases lack the route.
+        Err(RequestError::Unserved {
+            source: AskError::Problem(problem),
+            ..
+        }) if problem.status == 404 => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns whether a rule about erasure in the space at `prefix` reads `written`.
+pub(super) async fn erasure_reads_written(
+    ledger: &Ledger,
+    prefix: &Bytes,
+    report: Reporter<'_, Event>,
+) -> Result<bool, AccessError> {
+    let page = first_page(ledger, Query::Rules(prefix.clone(), None), report).await?;
+    let rules = page.answer.rules.and_then(|set| set.compile());
+    Ok(rules.is_some_and(|rules| rules.erasure_reads_written()))
 }
 
 /// Returns the space that contains `prefix`.

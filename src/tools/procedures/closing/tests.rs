@@ -1,8 +1,11 @@
 //! Tests the decisions of a closing, and closings whose runs are interrupted after every step.
 
+mod consent;
+
 use std::convert::Infallible;
 
-use consortium_application::records::{Query, Range, Rules, SpaceChange, Who, stand_in};
+use consortium_application::records::{Operation, Query, Range, Rules, SpaceChange, Who, stand_in};
+use consortium_blocks::GENESIS_VERSION;
 use consortium_client::entries::{Content, Entries};
 use consortium_datadir::member_dir;
 use consortium_membership::register::Done;
@@ -11,30 +14,12 @@ use consortium_testing::until_async;
 
 use super::*;
 use crate::ledger::QUICK;
-use crate::testing::{TestLedger, assert_decides, interrupted};
-
-/// Signs as the first of some members, and votes with all of them.
-struct Local(Vec<Member>);
-
-impl Signers for Local {
-    type Error = Infallible;
-
-    fn owner(&self, _: &str) -> Result<SecretKey, Infallible> {
-        self.submitter()
-    }
-
-    fn voters(&self) -> Result<Vec<PathBuf>, Infallible> {
-        Ok(self.0.iter().map(|member| member.dir.clone()).collect())
-    }
-
-    fn submitter(&self) -> Result<SecretKey, Infallible> {
-        Ok(votes::identity(&self.0[0].dir).unwrap())
-    }
-}
+use crate::testing::{Local, TestLedger, assert_decides, interrupted};
 
 /// What the interrupted runs of one closing have done together.
 struct Runs {
-    /// The steps, except for those that only make blocks, which depend on the work in each block.
+    /// The steps that write to the ledger or the archive. Those that only make blocks are left out,
+    /// because they depend on the work in each block.
     steps: Vec<Step>,
     events: Vec<Event>,
     result: Result<Outcome, Error<Infallible>>,
@@ -58,7 +43,11 @@ struct Scene {
 
 impl Scene {
     async fn start(count: u16) -> Self {
-        let running = TestLedger::start(count).await;
+        Self::of_format(count, GENESIS_VERSION).await
+    }
+
+    async fn of_format(count: u16, format: u8) -> Self {
+        let running = TestLedger::of_format(count, format).await;
         let member = |number| {
             let dir = running.dir(number);
             let name = member_dir::identify(&dir).unwrap().name;
@@ -160,8 +149,12 @@ impl Scene {
             .any(|step| matches!(step, Step::Confirm(_)));
         assert!(!is_confirmed_twice, "{:?}", runs.repeated);
 
-        runs.steps
-            .retain(|step| !matches!(step, Step::Seal | Step::Drop));
+        runs.steps.retain(|step| {
+            !matches!(
+                step,
+                Step::Review | Step::NoteArchive | Step::Seal | Step::Drop | Step::Reopen
+            )
+        });
         Runs {
             steps: runs.steps,
             events: runs.events,
@@ -235,10 +228,16 @@ async fn each_state_of_a_closing_has_one_next_step() {
         location: confirmed[0].location.clone(),
         ..State::new(scene.options(0, "plain/"))
     };
-    let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
+    let decide_after = |change: &dyn Fn(&mut State), taken: &[Step]| {
         let mut state = usual.clone();
         change(&mut state);
         decision::next_step::<Infallible>(&state, &History::of(taken.to_vec(), Vec::new()))
+    };
+    let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
+        decide_after(
+            change,
+            &[&[Step::Review, Step::NoteArchive], taken].concat(),
+        )
     };
     let step = |step| Ok(Next::Step(step));
     let done = |outcome| Ok(Next::Done(outcome));
@@ -339,6 +338,23 @@ async fn each_state_of_a_closing_has_one_next_step() {
     assert_decides(decide(&agreed, &[]), step(Step::Claim(me.clone())));
     assert_decides(decide(&agreed, copied), waiting_for_members());
     assert_decides(decide(&agreed_again, &[]), waiting_for_members());
+
+    // A location is withdrawn only on request.
+    let withdrawn = |state: &mut State| {
+        agreed_again(state);
+        state.options.withdraws_copies = true;
+    };
+    assert_decides(decide(&withdrawn, &[]), step(Step::Confirm(me.clone())));
+
+    // The effect comes before the first consent, and the archive is noted once it is ours.
+    let claim = Step::Claim(me.clone());
+    let claimed = [Step::Review, claim.clone()];
+    assert_decides(decide_after(&open, &[]), step(Step::Review));
+    assert_decides(decide_after(&by_vote, &[]), step(Step::Review));
+    assert_decides(decide_after(&sealing, &[]), step(Step::Review));
+    assert_decides(decide_after(&no_copy, &[]), step(Step::Review));
+    assert_decides(decide_after(&agreed, &[]), step(claim));
+    assert_decides(decide_after(&agreed, &claimed), step(Step::NoteArchive));
 
     // Dropping
     let ready = |state: &mut State| closing_of(state).ready_us = Some(1);
@@ -473,7 +489,8 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     // Member 1 does not own this space, so it needs a vote.
     scene.create_space("voted/", false).await;
     let result = scene.close(scene.options(1, "voted/")).await.result;
-    assert!(matches!(&result, Err(Error::Rejected(rejection)) if rejection.denial.is_some()));
+    let owner = Who::Member(names[0].clone());
+    assert_decides(result, Err(Error::NotOwner { owner }));
 
     let voting = |number| Options {
         is_by_vote: true,

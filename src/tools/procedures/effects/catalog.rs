@@ -10,15 +10,18 @@ use consortium_application::records::{
     Keep, LIMIT_MAX, Operation, Phase, Query, Range, Space, SpaceChange,
 };
 
+use super::findings::account_of;
 use super::{Effect, ErasedBook, Reason, Subject, check_room};
 use crate::ledger::Scan;
 
-/// The spaces and closings that overlap a prefix.
+/// The spaces, closings and requests for closings that overlap a prefix.
 #[derive(Default)]
 pub(super) struct Catalog {
     /// The ledger bounds their number.
     spaces: BTreeMap<Bytes, Space>,
     pub(super) closings: Vec<Closed>,
+    /// The account that has requested each prefix. The ledger bounds their number.
+    requests: BTreeMap<Bytes, String>,
     pub(super) is_complete: bool,
 }
 
@@ -64,6 +67,16 @@ impl Catalog {
         scan.each_page(spaces, |page| {
             for space in &page.answer.spaces {
                 self.spaces.insert(space.prefix.clone(), space.clone());
+            }
+        })
+        .await?;
+
+        let requests = Query::ClosingRequests(range.clone()).limited(LIMIT_MAX);
+        scan.each_page(requests, |page| {
+            for request in &page.answer.closing_requests {
+                let signer = request.requested_by.signer.as_deref();
+                let account = signer.map_or("", account_of).to_owned();
+                self.requests.insert(request.prefix.clone(), account);
             }
         })
         .await?;
@@ -130,6 +143,17 @@ impl Catalog {
         let spaces = self.spaces.values();
         let removed = spaces.filter(|space| removes(subject, space));
         effect.spaces = removed.map(|space| space.prefix.clone()).collect();
+
+        for (prefix, account) in &self.requests {
+            let is_ended = self
+                .space_of(prefix)
+                .is_some_and(|space| removes(subject, space))
+                || matches!(subject, Subject::Account(name) if name == account)
+                || matches!(subject, Subject::Closing(other) if other != prefix);
+            if is_ended {
+                effect.cancelled_closings.push(prefix.clone());
+            }
+        }
 
         for closing in &self.closings {
             let space = self.space_of(&closing.prefix);

@@ -23,7 +23,7 @@ pub struct Effect {
     /// The prefixes of the remaining spaces whose rules may read the covered keys.
     pub reading_spaces: BTreeSet<Bytes>,
     pub agreements: BTreeMap<Digest, AffectedAgreement>,
-    /// The prefixes of the unfinished closings that are cancelled. Their entries are in `entries`.
+    /// The prefixes of the requested or unfinished closings that are cancelled.
     pub cancelled_closings: Vec<Bytes>,
     /// The closed books whose values are erased. Their entries are not in `entries`.
     pub erased_books: Vec<ErasedBook>,

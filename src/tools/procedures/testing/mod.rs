@@ -3,6 +3,7 @@
 mod driver;
 mod ledger;
 mod owner;
+mod signers;
 pub(crate) mod spaces;
 
 use std::fmt::Debug;
@@ -16,6 +17,7 @@ use consortium_membership::Status;
 pub(crate) use self::driver::interrupted;
 pub(crate) use self::ledger::TestLedger;
 pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};
+pub(crate) use self::signers::Local;
 
 /// The height of every sample [`list`].
 pub(crate) const HEIGHT: Height = Height(7);

@@ -1,0 +1,165 @@
+//! The steps of a closing that show its effect, and that ask for it, agree to it or cancel it.
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait as Until};
+use consortium_application::records::{Code, Operation};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::Done;
+
+use super::{AccessError, Close, Error, Event, Hazard, Member, Signers, hazards, reader};
+use crate::effects::{self, Effect};
+use crate::procedure::Reporter;
+use crate::rejection::{Denial, judge};
+use crate::votes;
+
+impl<S: Signers> Close<'_, S> {
+    /// Reports the effect of the closing, and finds out whether this ledger's format makes it safe.
+    pub(super) async fn review(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+        let effect = effects::of_closing(self.ledger, &self.state.options.prefix).await?;
+        if !self.state.has_agreed_closings {
+            self.state.hazards = self.hazards(&effect, report).await?;
+        }
+        report(Event::Effect(Box::new(effect)));
+
+        // Otherwise the run is about to fail, with an error that names the hazards.
+        if self.state.options.is_forced || self.state.closing.is_some() {
+            for hazard in &self.state.hazards {
+                report(Event::Hazard(hazard.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn hazards(
+        &self,
+        effect: &Effect,
+        report: Reporter<'_, Event>,
+    ) -> Result<Vec<Hazard>, AccessError> {
+        let options = &self.state.options;
+        let mut found = Vec::new();
+        let Some(space) = &self.space else {
+            return Ok(found);
+        };
+
+        // A vote speaks for all writers, and a run that freezes the prefix speaks for its members.
+        let mut signers = Vec::new();
+        let is_by_vote = match &self.state.closing {
+            Some(closing) => closing.closed_by.client.0 == Digest::ZERO,
+            None => {
+                signers.extend(options.members.iter().map(|member| member.name.as_str()));
+                options.is_by_vote
+            }
+        };
+        if !is_by_vote {
+            found.extend(hazards::of_writers(space, effect, &signers));
+        }
+
+        if space.rules.is_forgettable
+            && reader::erasure_reads_written(self.ledger, &space.prefix, report).await?
+        {
+            found.push(Hazard::ErasureRule);
+        }
+        Ok(found)
+    }
+
+    /// Returns the operation that an owner signs, or on which the members vote.
+    fn operation(&self) -> Operation {
+        let prefix = self.state.options.prefix.clone();
+        if self.state.options.is_cancellation {
+            return Operation::CancelClosing(prefix);
+        }
+        Operation::Close(prefix)
+    }
+
+    /// Asks for the closing or for its cancellation, and notes whom the ledger still waits for.
+    pub(super) async fn request(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
+        let submitted = self.submit(secret, &self.operation()).await;
+        let submitted = submitted.map_err(|error| self.explain_denial(error))?;
+
+        // This text is part of the certified result, so it cannot change.
+        let result = submitted
+            .result
+            .map(|result| result.value)
+            .unwrap_or_default();
+        self.state.awaited_owners = match result.strip_prefix("waiting for ") {
+            Some(names) => names.split(',').map(str::to_owned).collect(),
+            None => Vec::new(),
+        };
+        Ok(())
+    }
+
+    /// A partner that runs the command before the owner signs with its own key, and is denied.
+    fn explain_denial(&self, error: Error<S::Error>) -> Error<S::Error> {
+        if let Error::Rejected(rejection) = &error
+            && matches!(rejection.denial.as_deref(), Some(Denial::NotOwner))
+            && !self.state.options.is_cancellation
+            && let Some(owner) = self.state.owner.clone()
+        {
+            return Error::NotOwner { owner };
+        }
+        error
+    }
+
+    pub(super) async fn vote(
+        &mut self,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error<S::Error>> {
+        let voters = self.signers.voters().map_err(Error::Signer)?;
+        let act = votes::application_motion(self.ledger, encode(&self.operation())?)?;
+        let decision = votes::propose_act(self.ledger, &voters, &act).await?;
+
+        self.height = self.height.max(decision.height);
+        self.state.is_ballot_open = matches!(decision.done, Done::Open { .. });
+        let name = act.name();
+        report(Event::Voted { name, decision });
+        Ok(())
+    }
+
+    /// Agrees to the waiting request as `member`.
+    pub(super) async fn agree(&mut self, member: &Member) -> Result<(), Error<S::Error>> {
+        let operation = Operation::AgreeToClosing(self.state.options.prefix.clone());
+        self.submit(votes::identity(&member.dir)?, &operation)
+            .await?;
+        Ok(())
+    }
+
+    /// Tells the ledger that `member` agrees, and where its copy is.
+    pub(super) async fn confirm(&mut self, member: &Member) -> Result<(), Error<S::Error>> {
+        let operation = Operation::ConfirmClosing {
+            prefix: self.state.options.prefix.clone(),
+            content: self.closing().content.expect("sealing has ended"),
+            location: self.state.location_for(member),
+        };
+
+        // This code means that the member's `archive` job has just confirmed the same copy.
+        match self.submit(votes::identity(&member.dir)?, &operation).await {
+            Err(Error::Rejected(rejection)) if rejection.code() == Some(Code::Closed) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    /// Submits `operation`, and fails if it is rejected.
+    async fn submit(
+        &mut self,
+        secret: SecretKey,
+        operation: &Operation,
+    ) -> Result<Submitted, Error<S::Error>> {
+        let operation = encode(operation)?;
+        let client = self
+            .ledger
+            .client(secret)
+            .await
+            .map_err(AccessError::from)?;
+        let submitted = client.submit(operation.clone(), Until::Durable).await;
+        let submitted = submitted.map_err(|error| AccessError::Request(error.into()))?;
+        self.height = self.height.max(submitted.height);
+
+        let judged = judge(&client, &operation, &submitted).await;
+        judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))?;
+        Ok(submitted)
+    }
+}
+
+fn encode<E>(operation: &Operation) -> Result<Bytes, Error<E>> {
+    operation.to_bytes().map(Bytes::from).map_err(Error::Prefix)
+}

@@ -1,0 +1,28 @@
+//! The keys with which tests close a prefix.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use consortium_crypto::SecretKey;
+
+use crate::closing::{Member, Signers};
+use crate::votes;
+
+/// Signs as the first of some members, and votes with all of them.
+pub(crate) struct Local(pub(crate) Vec<Member>);
+
+impl Signers for Local {
+    type Error = Infallible;
+
+    fn owner(&self, _: &str) -> Result<SecretKey, Infallible> {
+        self.submitter()
+    }
+
+    fn voters(&self) -> Result<Vec<PathBuf>, Infallible> {
+        Ok(self.0.iter().map(|member| member.dir.clone()).collect())
+    }
+
+    fn submitter(&self) -> Result<SecretKey, Infallible> {
+        Ok(votes::identity(&self.0[0].dir).unwrap())
+    }
+}
