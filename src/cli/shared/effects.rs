@@ -20,7 +20,7 @@ pub(crate) fn show(effect: &Effect) {
     print_stderr(&terminal::block(&describe(effect)));
 }
 
-/// Lets a person at a terminal stop before a permanent step. A script always goes on.
+/// Lets a person at a terminal stop before a permanent step. A script always continues.
 pub(crate) fn confirm(question: &str) -> bool {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return true;

@@ -107,8 +107,8 @@ impl State {
         }
     }
 
-    /// Takes over a newer reading. What the run has seen before may have been cancelled since, and
-    /// the owner may even have begun again.
+    /// Stores a newer reading. The closing or request that the run saw before may have been
+    /// cancelled since, and the owner may even have begun another one.
     pub(super) fn update(&mut self, closing: Option<Closing>, request: Option<ClosingRequest>) {
         if let Some(known) = &self.closing {
             let closed_by = closing.as_ref().map(|closing| &closing.closed_by);

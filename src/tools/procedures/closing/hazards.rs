@@ -1,8 +1,8 @@
 //! Finds what makes a closing unsafe on a ledger of format 4.
 //!
 //! That format freezes a prefix without asking its other writers, cannot cancel a closing, and
-//! forgets when a closed key was written. What it computes cannot change, so the procedure refuses
-//! such closings instead.
+//! forgets when a closed key was written. The format is frozen, so the procedure refuses such
+//! closings instead.
 
 use consortium_application::records::{Space, Who};
 

@@ -105,7 +105,7 @@ async fn count_removed(
 }
 
 /// Finds out whose values the erased books have. Members usually do not serve closed keys, so a
-/// failure is no gap, and the other books are not tried after it.
+/// failure does not count as a gap, and the other books are not tried after it.
 async fn count_books(scan: &Scan<'_>, effect: &mut Effect) {
     for book in &mut effect.erased_books {
         let mut entries = Tally::default();
