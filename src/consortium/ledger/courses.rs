@@ -10,9 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::{Outcome, Signers};
 use consortium_committee::Height;
-use consortium_membership::register::{Course, Draft, Drafted, Register};
+use consortium_membership::register::{Course, Draft, Drafted, LimitRefusal, Register};
 
 use super::Ledger;
+use super::ids::ReplacedKeys;
 use super::verdicts::Fresh;
 
 /// The transactions of a block that the ledger handles itself.
@@ -47,8 +48,16 @@ pub(super) fn sort(
     let mut operations = Vec::with_capacity(fresh.len());
     let mut signers = Vec::with_capacity(fresh.len());
     let mut places = Vec::new();
+    let mut replaced = ReplacedKeys::default();
     for (place, fresh) in fresh.iter().enumerate() {
-        match draft.take(&fresh.name.0, &fresh.operation) {
+        let key = &fresh.name.0;
+        match draft.take(key, &fresh.operation) {
+            // The key's replacement may already have executed the same id.
+            Course::Application(..)
+                if fresh.id_account.is_some() && replaced.contains(ledger, key) =>
+            {
+                places.push((place, Some(LimitRefusal::Replaced.with(Bytes::new()))));
+            }
             Course::Application(operation, signer) => {
                 operations.push(operation);
                 signers.push(signer);

@@ -51,7 +51,7 @@ use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
 pub(crate) use self::ids::CHUNK_BYTES_MAX;
-pub use self::ids::{IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
+pub use self::ids::{EarlierKey, IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
 #[doc(hidden)]
 pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
 pub use self::memory::{Entries, Memory};

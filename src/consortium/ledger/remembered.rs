@@ -68,6 +68,9 @@ impl Ledger {
         {
             return Some(verdict);
         }
+        if is_alone && let Some(verdict) = self.recall_id_of_earlier_key(client, transaction) {
+            return Some(verdict);
+        }
 
         let most = height.plus(self.parameters.expiry_blocks_max.into());
         let is_inherited = self.inherited.get(&name).is_some_and(|last| *last > height);

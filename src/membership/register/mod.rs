@@ -73,7 +73,8 @@ pub use self::invitation::Invitation;
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
 pub use self::member::{Certified, Member, Status};
 pub use self::names::{
-    CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, NameChange, Named, is_signer_name,
+    CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, NameChange, NameHolder, Named,
+    is_signer_name,
 };
 use self::times_and_limits::TimesAndLimits;
 use consortium_util::Reader;

@@ -58,6 +58,20 @@ pub struct NameChange<'a> {
     pub key: &'a PublicKey,
 }
 
+/// A key that has or had a name. Holders are ordered by when they lost their names.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct NameHolder<'a> {
+    /// The height at which the key lost the name, or `u64::MAX` if it still has it.
+    pub until: Height,
+    index: u32,
+    pub member: &'a str,
+    /// The client's name, or `None` for the member's own identity key.
+    pub client: Option<&'a str>,
+    pub key: &'a PublicKey,
+}
+
 /// The position of an executed transaction in the chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Moment {
@@ -483,6 +497,26 @@ impl Register {
                 client,
                 key,
             })
+        })
+    }
+
+    /// Returns every key that has a name, and the retained former names, unsorted.
+    #[doc(hidden)]
+    pub fn name_holders(&self) -> impl Iterator<Item = NameHolder<'_>> {
+        let all = self.roster.iter().flat_map(|roster| {
+            let never = Moment::start(Height(u64::MAX));
+            let former = roster.names.former.iter();
+            let former = former.map(|((key, until), holder)| (key, holder, *until));
+            let present = roster.names.present.iter();
+            former.chain(present.map(move |(key, holder)| (key, holder, never)))
+        });
+
+        all.map(|(key, holder, until)| NameHolder {
+            until: until.height,
+            index: until.index,
+            member: &holder.member,
+            client: holder.client.as_deref(),
+            key,
         })
     }
 

@@ -94,7 +94,7 @@ impl Refusal {
     }
 }
 
-/// The reasons for a rejection that format 4 added. A rejected operation changes nothing.
+/// The reasons for a rejection that formats 4 and 5 added. A rejected operation changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 #[repr(u16)]
@@ -110,11 +110,19 @@ pub enum LimitRefusal {
     /// The signer is a client whose limit does not permit the operation.
     #[error("the signer is read-only, or is limited to other prefixes")]
     Limited = 286,
+    /// From format 5, the transaction has an id, and its key's name has passed to another key.
+    #[error("this key was replaced, so repeat the write with the new key and the same id")]
+    Replaced = 287,
 }
 
 impl LimitRefusal {
     /// All variants, in order of code.
-    pub const ALL: &'static [Self] = &[Self::TooManyViews, Self::OtherAddress, Self::Limited];
+    pub const ALL: &'static [Self] = &[
+        Self::TooManyViews,
+        Self::OtherAddress,
+        Self::Limited,
+        Self::Replaced,
+    ];
 
     /// Returns the code that appears in the transaction's outcome.
     pub const fn code(self) -> u16 {

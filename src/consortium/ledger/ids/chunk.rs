@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::{NAME_BYTES_MAX, is_name};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 use consortium_util::Reader;
 
 use crate::contract::Executed;
@@ -17,6 +18,13 @@ pub(super) const CHUNK_RECORDS: usize = 1_024;
 const RECORD_BYTES: usize = 24;
 /// The size of the longest encoding of a chunk, in which every record has its own account.
 pub(crate) const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
+
+/// The most inherited keys in a chunk.
+pub(super) const CHUNK_KEYS: usize = 128;
+const _: () = assert!(32 + CHUNK_KEYS * (40 + 2 * NAME_BYTES_MAX) <= CHUNK_BYTES_MAX);
+
+/// The value of [`IdChunk::due`] while a chunk is held back from its grace period.
+pub(super) const HELD: Height = Height(u64::MAX);
 
 /// The serial number of the member that pays for an id, or one of the two values below.
 pub(super) type Account = u32;
@@ -75,17 +83,52 @@ impl IdRecord {
     }
 }
 
-/// Up to 1,024 consecutive records of ids.
+/// A key that had a name on a predecessor ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct InheritedKey {
+    pub(super) key: PublicKey,
+    pub(super) member: String,
+    /// The client's name, or `None` for the member's own identity key.
+    pub(super) client: Option<String>,
+}
+
+impl InheritedKey {
+    fn write(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(self.key.as_bytes());
+        for name in [&self.member, self.client.as_deref().unwrap_or_default()] {
+            bytes.extend_from_slice(&(name.len() as u32).to_le_bytes());
+            bytes.extend_from_slice(name.as_bytes());
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        let key = PublicKey(Digest(reader.array().ok()?));
+        let member = str::from_utf8(reader.prefixed().ok()?).ok()?;
+        let client = str::from_utf8(reader.prefixed().ok()?).ok()?;
+
+        let is_valid = is_name(member) && (client.is_empty() || is_name(client));
+        is_valid.then(|| Self {
+            key,
+            member: member.to_owned(),
+            client: (!client.is_empty()).then(|| client.to_owned()),
+        })
+    }
+}
+
+/// Up to 1,024 consecutive records of ids, or some of the keys that a successor ledger has
+/// inherited with such records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdChunk {
     pub(super) number: u64,
-    /// The time of the block that added the last record.
+    /// The time of the block that added the last record, or a later one if the chunk was held.
     pub(super) last_us: u64,
-    /// The block in which the lifetime of the last record was found to be over.
+    /// The block in which the lifetime of the last record was found to be over, or [`HELD`].
     pub(super) due: Option<Height>,
     /// The number of records for which each account pays.
     pub(super) accounts: BTreeMap<Account, u32>,
     pub(super) records: Vec<IdRecord>,
+    /// A chunk has either records or keys.
+    pub(super) keys: Vec<InheritedKey>,
 }
 
 impl IdChunk {
@@ -96,12 +139,22 @@ impl IdChunk {
             due: None,
             accounts: BTreeMap::new(),
             records: Vec::new(),
+            keys: Vec::new(),
         }
+    }
+
+    /// Returns whether a retry that is signed now must still find this chunk's ids.
+    pub(super) fn is_promised(&self) -> bool {
+        self.due.is_none_or(|due| due == HELD)
     }
 
     /// Returns the chunk as a successor ledger inherits it. Heights and members' numbers have no
     /// meaning there.
     pub(super) fn inherited(&self) -> Self {
+        if self.records.is_empty() {
+            return self.clone();
+        }
+
         let height = [0; 6];
         let records = self
             .records
@@ -110,6 +163,7 @@ impl IdChunk {
         Self {
             accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
             records: records.collect(),
+            keys: Vec::new(),
             ..*self
         }
     }
@@ -139,6 +193,13 @@ impl IdChunk {
             bytes.extend_from_slice(&record.operation);
             bytes.extend_from_slice(&record.height);
             bytes.extend_from_slice(&record.code);
+        }
+
+        if self.records.is_empty() {
+            bytes.extend_from_slice(&(self.keys.len() as u32).to_le_bytes());
+            for key in &self.keys {
+                key.write(&mut bytes);
+            }
         }
         bytes
     }
@@ -179,6 +240,15 @@ impl IdChunk {
             });
         }
 
-        (total > 0).then_some(chunk)
+        if total == 0 {
+            let count = reader.u32().ok()? as usize;
+            if !(1..=CHUNK_KEYS).contains(&count) {
+                return None;
+            }
+            for _ in 0..count {
+                chunk.keys.push(InheritedKey::read(reader)?);
+            }
+        }
+        Some(chunk)
     }
 }

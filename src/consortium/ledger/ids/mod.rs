@@ -10,16 +10,21 @@
 //! the earlier blocks that this member has applied. What those formats compute cannot change, so
 //! it only lets a member answer a retry instead of ordering it.
 //!
+//! An id belongs to a key. The module `names` lets it protect the next key with the same name too.
+//!
 //! Invariants:
 //! - From format 4, a marked transaction of a key that may write is recorded or does not execute.
 //!   Tested by `a_flood_of_ids_takes_neither_a_share_nor_the_writes_without_an_id`.
 //! - An id stays for [`LIFETIME_US`] of block time, and then until every retry that was signed in
 //!   that time has expired. Tested by
 //!   `a_retry_that_was_signed_in_time_expires_before_its_id_is_forgotten`.
+//! - From format 5, one jump of the block time, of any length, shortens no id's protection. Tested
+//!   by `from_format_5_an_id_outlives_a_jump_of_the_block_time`.
 //! - No header, digest or snapshot depends on the local table. Tested by
 //!   `before_format_4_a_member_recognises_a_late_retry_but_computes_the_same`.
 
 mod chunk;
+mod names;
 mod room;
 mod table;
 
@@ -32,15 +37,19 @@ use consortium_membership::register::is_own;
 
 pub(crate) use self::chunk::CHUNK_BYTES_MAX;
 pub use self::chunk::IdChunk;
-use self::chunk::IdRecord;
+use self::chunk::{HELD, IdRecord};
+pub use self::names::EarlierKey;
+pub(super) use self::names::ReplacedKeys;
 pub(super) use self::room::IdRoom;
 pub use self::room::{id_shares, ids_limit};
 use self::table::IdTable;
 use super::{Ledger, Name, RestoreError, UnderWay};
 use crate::contract::{Completed, Executed, Verdict};
 
-/// How long an id is kept. The promise is 24 hours, and the extra hour allows for blocks whose time
-/// is behind the clients' clocks.
+/// How long an id is promised to protect a retry.
+const PROMISED_US: u64 = 24 * 3_600 * 1_000_000;
+/// How long an id is kept. The extra hour allows for blocks whose time is behind the clients'
+/// clocks.
 const LIFETIME_US: u64 = 25 * 3_600 * 1_000_000;
 /// How many blocks an id stays after its lifetime. A faulty member could hold back a retry that was
 /// signed in time, so this exceeds the 6,000 blocks for which clients sign by default.
@@ -158,8 +167,16 @@ impl Ledger {
 
     /// Returns the chunks of ids with which a successor of this ledger starts.
     pub fn ids_for_successor(&self) -> Vec<Arc<IdChunk>> {
-        let alive = self.ids.agreed.chunks().filter(|chunk| chunk.due.is_none());
-        alive.map(|chunk| Arc::new(chunk.inherited())).collect()
+        let promised = self.ids.agreed.promised();
+        let mut chunks = Vec::from_iter(promised.map(|chunk| Arc::new(chunk.inherited())));
+
+        if self.rules_in_effect().has(Feature::StableIds)
+            && let Some(last) = chunks.last()
+        {
+            let keys = self.key_chunks_after(last);
+            chunks.extend(keys);
+        }
+        chunks
     }
 
     /// Returns the height at which a transaction with an id executed, if the id is remembered. It
@@ -170,7 +187,7 @@ impl Ledger {
 
     /// Returns the verdict for a transaction that was signed alone, if a table has its name.
     /// Earlier formats let another operation reuse a name, so the local table reports no conflict.
-    pub(super) fn recall_id(&self, name: &Name, transaction: &Transaction) -> Option<Verdict> {
+    pub fn recall_id(&self, name: &Name, transaction: &Transaction) -> Option<Verdict> {
         let verdict = |record: IdRecord| {
             record
                 .completed(transaction.digest())
@@ -185,11 +202,17 @@ impl Ledger {
     /// Ages both tables, and records the ids of `block`, whose results are `executed`.
     pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
         let grace_blocks = GRACE_BLOCKS.min(self.parameters.expiry_blocks_max.into());
+        let holds_chunks = self.rules_in_effect().has(Feature::StableIds);
         let Ids { agreed, local } = &mut self.ids;
         let mut changes = Vec::new();
 
         for table in local.iter_mut().chain([&mut *agreed]) {
-            table.mark_due(block.timestamp_us, block.height, &mut changes);
+            if holds_chunks {
+                table.mark_due(block.timestamp_us, HELD, &mut changes);
+                table.release(block.timestamp_us, block.height, &mut changes);
+            } else {
+                table.mark_due(block.timestamp_us, block.height, &mut changes);
+            }
             table.drop_due_before(block.height.minus(grace_blocks), &mut changes);
         }
 

@@ -3,9 +3,16 @@
 //! Ids are added at the end and forgotten from the start, a chunk at a time. The chunks between do
 //! not change, so snapshots and the database share them with the ledger and write them only once.
 //!
+//! A chunk is *due* after its lifetime in block time, and its accounts then get their room back.
+//! Block time can jump, for example when a correct leader follows one with a slow clock, and the
+//! ledger cannot tell a jump from a pause. From format 5, a due chunk is therefore *held* until the
+//! promised time has passed even without the longest pause. Only then does its grace period begin.
+//! A ledger that fills a chunk every hour has no such pause, and needs no more memory for this.
+//!
 //! Invariants:
 //! - The chunks have consecutive numbers. Asserted in `drop_due_before`.
 //! - The chunks that are due come first. Asserted in `mark_due`.
+//! - Of those, the held ones come last. Asserted in `release`.
 //! - No chunk is empty. Asserted in `change`.
 //! - No two records have the same name. Enforced by `append`, and for stored chunks by `restore`.
 
@@ -14,13 +21,15 @@ use std::sync::Arc;
 
 use consortium_committee::Height;
 
-use super::chunk::{Account, CHUNK_RECORDS, Fingerprint, IdChunk, IdRecord, fingerprint};
-use super::{IdChange, IdScope, LIFETIME_US};
+use super::chunk::{
+    Account, CHUNK_RECORDS, Fingerprint, HELD, IdChunk, IdRecord, InheritedKey, fingerprint,
+};
+use super::{IdChange, IdScope, LIFETIME_US, PROMISED_US};
 use crate::ledger::Name;
 use crate::lookup::Finder;
 
-/// The most chunks that one block marks as due, and the most that it drops. It bounds the work of
-/// the first blocks after a pause.
+/// The most chunks that one block marks as due, releases or drops. It bounds the work of the first
+/// blocks after a pause.
 const CHUNKS_PER_BLOCK: usize = 16;
 
 /// The number of a record, counted from the start of chunk 0, modulo 2^32. A table has far fewer
@@ -32,6 +41,8 @@ pub(super) struct IdTable {
     scope: IdScope,
     chunks: VecDeque<Arc<IdChunk>>,
     index: Finder<Position>,
+    /// The chunks of inherited keys that are still promised.
+    key_chunks: VecDeque<Arc<IdChunk>>,
     /// The number of records for which each account pays. No count is zero. A chunk that is due is
     /// free, because a quiet ledger can take long to produce the blocks after which it is dropped.
     accounts: BTreeMap<Account, u64>,
@@ -55,6 +66,7 @@ impl IdTable {
             scope,
             chunks: VecDeque::new(),
             index: Finder::default(),
+            key_chunks: VecDeque::new(),
             accounts: BTreeMap::new(),
             len: 0,
         }
@@ -71,12 +83,16 @@ impl IdTable {
             let continues = |last: &Arc<IdChunk>| {
                 last.number.checked_add(1) == Some(chunk.number)
                     && (last.due.is_some() || chunk.due.is_none())
+                    && (!last.is_promised() || chunk.is_promised())
             };
             if !table.chunks.back().is_none_or(continues) {
                 return Err(chunk.number);
             }
 
             table.chunks.push_back(Arc::clone(&chunk));
+            if !chunk.keys.is_empty() && chunk.is_promised() {
+                table.key_chunks.push_back(Arc::clone(&chunk));
+            }
             for (offset, record) in chunk.records.iter().enumerate() {
                 if table.find(record.name).is_some() {
                     return Err(chunk.number);
@@ -95,6 +111,20 @@ impl IdTable {
 
     pub(super) fn chunks(&self) -> impl Iterator<Item = &Arc<IdChunk>> {
         self.chunks.iter()
+    }
+
+    /// Returns the chunks whose grace period has not begun.
+    pub(super) fn promised(&self) -> impl Iterator<Item = &Arc<IdChunk>> {
+        self.chunks.range(self.first_promised()..)
+    }
+
+    fn first_promised(&self) -> usize {
+        self.chunks.partition_point(|chunk| !chunk.is_promised())
+    }
+
+    /// Returns the keys of predecessor ledgers, in the order in which they lost their names.
+    pub(super) fn inherited_keys(&self) -> impl Iterator<Item = &InheritedKey> {
+        self.key_chunks.iter().flat_map(|chunk| &chunk.keys)
     }
 
     pub(super) fn accounts(&self) -> &BTreeMap<Account, u64> {
@@ -140,8 +170,10 @@ impl IdTable {
             }
 
             let last = self.chunks.back();
-            if last.is_none_or(|chunk| chunk.due.is_some() || chunk.records.len() == CHUNK_RECORDS)
-            {
+            let has_room = |chunk: &Arc<IdChunk>| {
+                chunk.due.is_none() && chunk.keys.is_empty() && chunk.records.len() < CHUNK_RECORDS
+            };
+            if !last.is_some_and(has_room) {
                 let number = last.map_or(0, |chunk| chunk.number + 1);
                 self.chunks.push_back(Arc::new(IdChunk::new(number)));
             }
@@ -167,20 +199,56 @@ impl IdTable {
     }
 
     /// Marks the chunks whose lifetime is over in the block at `height`, whose time is `now_us`.
+    /// With [`HELD`] in place of the height, they wait for [`IdTable::release`].
     pub(super) fn mark_due(&mut self, now_us: u64, height: Height, changes: &mut Vec<IdChange>) {
         let first = self.chunks.partition_point(|chunk| chunk.due.is_some());
+        let mut pause_us = None;
         for index in (first..self.chunks.len()).take(CHUNKS_PER_BLOCK) {
             if now_us.saturating_sub(self.chunks[index].last_us) < LIFETIME_US {
                 break;
             }
 
+            let mut last_us = self.chunks[index].last_us;
+            if height == HELD {
+                let pause_us = pause_us.get_or_insert_with(|| self.longest_pause_us(first, now_us));
+                last_us = last_us.saturating_add(*pause_us).min(now_us);
+            }
+
             let chunk = Arc::make_mut(&mut self.chunks[index]);
             assert!(chunk.due.is_none(), "due chunks must come first");
             chunk.due = Some(height);
+            chunk.last_us = last_us;
             for (account, count) in &chunk.accounts {
                 *self.accounts.entry(*account).or_default() -= u64::from(*count);
             }
             self.accounts.retain(|_, count| *count > 0);
+            changes.push(self.change(index));
+        }
+    }
+
+    /// Returns the longest step from one chunk's time to the next, or from the last to `now_us`,
+    /// starting at the index `first`. No jump of the block time since then can have been longer.
+    fn longest_pause_us(&self, first: usize, now_us: u64) -> u64 {
+        let times_us = self.chunks.range(first..).map(|chunk| chunk.last_us);
+        let later_us = times_us.clone().skip(1).chain([now_us]);
+        let pairs = times_us.zip(later_us);
+        let pauses_us = pairs.map(|(from_us, to_us)| to_us.saturating_sub(from_us));
+        pauses_us.max().unwrap_or(0)
+    }
+
+    /// Begins the grace period of the held chunks whose promised time is over in the block at
+    /// `height`, whose time is `now_us`.
+    pub(super) fn release(&mut self, now_us: u64, height: Height, changes: &mut Vec<IdChange>) {
+        for index in (self.first_promised()..self.chunks.len()).take(CHUNKS_PER_BLOCK) {
+            let chunk = &mut self.chunks[index];
+            assert!(chunk.is_promised(), "released chunks must come first");
+            if chunk.due.is_none() || now_us.saturating_sub(chunk.last_us) < PROMISED_US {
+                break;
+            }
+
+            Arc::make_mut(chunk).due = Some(height);
+            let number = chunk.number;
+            self.key_chunks.pop_front_if(|keys| keys.number == number);
             changes.push(self.change(index));
         }
     }
@@ -216,7 +284,10 @@ impl IdTable {
 
     fn change(&self, index: usize) -> IdChange {
         let chunk = &self.chunks[index];
-        assert!(!chunk.records.is_empty(), "a chunk must not be empty");
+        assert!(
+            !chunk.records.is_empty() || !chunk.keys.is_empty(),
+            "a chunk must not be empty"
+        );
 
         IdChange {
             scope: self.scope,

@@ -2,9 +2,10 @@
 
 use consortium_blocks::WriteLimit;
 use consortium_blocks::quota::{Resource, UNNAMED};
+use consortium_crypto::internal::simulated_verifier;
 use consortium_membership::register::{Act, Consent, ShareChange};
 
-use super::own::{founded, of, secret};
+use super::own::{WORLD, founded, of, secret};
 use super::signers::through_a_snapshot;
 use super::*;
 
@@ -13,9 +14,9 @@ const HOUR_US: u64 = 3_600 * 1_000_000;
 const EXPIRY_BLOCKS: u64 = 100;
 const STRANGER: u8 = 99;
 
-struct Run {
+pub(super) struct Run {
     genesis: Genesis,
-    ledger: Ledger,
+    pub(super) ledger: Ledger,
     now_us: u64,
     /// What a store would contain that has applied all changes.
     stored: BTreeMap<(IdScope, u64), Vec<u8>>,
@@ -23,7 +24,7 @@ struct Run {
 
 impl Run {
     /// With four members, the limit of 2,040 ids gives shares of 120 and 30, and 1,530 in common.
-    fn new(version: u8) -> Self {
+    pub(super) fn new(version: u8) -> Self {
         let mut genesis = founded(Clients::Open);
         genesis.version = version;
         genesis.parameters.remembered_max = 170;
@@ -37,7 +38,7 @@ impl Run {
     }
 
     /// Signs a transaction with an id, which expires within five blocks.
-    fn with_id(&self, who: u8, id: u64, operation: &'static str) -> Group {
+    pub(super) fn with_id(&self, who: u8, id: u64, operation: &'static str) -> Group {
         let expiry = self.ledger.height().next().0.next_multiple_of(5);
         Group {
             client: secret(who).public(),
@@ -45,14 +46,14 @@ impl Run {
         }
     }
 
-    fn without_id(&self, who: u8, sequence: u64) -> Group {
+    pub(super) fn without_id(&self, who: u8, sequence: u64) -> Group {
         let mut group = self.with_id(who, sequence, "x");
         group.transactions[0].expiry.0 += 1;
         group
     }
 
     /// Applies a block, in which the operation `fail` fails and `later` is postponed.
-    fn apply(&mut self, groups: Vec<Group>) -> Applied {
+    pub(super) fn apply(&mut self, groups: Vec<Group>) -> Applied {
         let proposed_us = self.now_us;
         let work = self.ledger.begin(Decided {
             proposed_us,
@@ -77,15 +78,15 @@ impl Run {
         applied
     }
 
-    fn send(&mut self, who: u8, id: u64, operation: &'static str) -> &'static str {
+    pub(super) fn send(&mut self, who: u8, id: u64, operation: &'static str) -> &'static str {
         kinds(&self.apply(vec![self.with_id(who, id, operation)]))[0]
     }
 
-    fn recall(&self, group: &Group) -> Option<Verdict> {
+    pub(super) fn recall(&self, group: &Group) -> Option<Verdict> {
         Some(self.ledger.recall(group)?.remove(0).verdict)
     }
 
-    fn pass(&mut self, hours: u64, blocks: u64) {
+    pub(super) fn pass(&mut self, hours: u64, blocks: u64) {
         self.now_us += hours * HOUR_US;
         (0..blocks).for_each(|_| drop(self.apply(Vec::new())));
     }
@@ -106,7 +107,7 @@ impl Run {
         }
     }
 
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         let (old, genesis) = (&self.ledger, &self.genesis);
         let register = Some(Register::clone(old.register()));
         let mut new = Ledger::restore(genesis, old.parts().clone(), register, old.all_executed());
@@ -118,7 +119,23 @@ impl Run {
         let new = new.expect("the state is consistent");
         assert_eq!(new.digest(), old.digest());
         assert_eq!(new.ids_by_account(), old.ids_by_account());
-        self.ledger = new;
+        self.ledger = new.with_verifier(simulated_verifier(WORLD));
+    }
+
+    /// Returns a successor with the same founders, whose ids have passed through their encoding.
+    pub(super) fn successor(&self) -> Self {
+        let mut new = Self::new(self.genesis.version);
+        new.now_us = self.now_us;
+        for chunk in self.ledger.ids_for_successor() {
+            let key = (IdScope::Agreed, chunk.number());
+            new.stored.insert(key, chunk.to_bytes());
+        }
+
+        let chunks = self.ledger.ids_for_successor();
+        let ledger = new.ledger.with_ids(IdScope::Agreed, chunks);
+        new.ledger = ledger.expect("the chunks fit");
+        new.restart();
+        new
     }
 }
 
@@ -165,6 +182,59 @@ fn a_retry_that_was_signed_in_time_expires_before_its_id_is_forgotten() {
     assert_eq!(run.send(0, 2, "new"), "completed", "it is in a new chunk");
     run.pass(26, EXPIRY_BLOCKS + 2);
     assert_eq!((run.ledger.id_chunks(), run.stored.len()), (vec![], 0));
+}
+
+#[test]
+fn from_format_5_an_id_outlives_a_jump_of_the_block_time() {
+    // The block of the id is slow, and a correct leader follows some real hours later.
+    for (slow_hours, corrected_after_hours) in [(3, 0), (10, 20), (30, 0), (30, 23), (9_000, 5)] {
+        for (version, expected) in [(4, "executed"), (5, "completed")] {
+            let mut run = Run::new(version);
+            assert_eq!(run.send(0, 1, "open"), "executed");
+            for hour in 0..24 {
+                if hour == corrected_after_hours {
+                    run.pass(slow_hours, 1);
+                }
+                run.pass(u64::from(hour < 23), 1);
+            }
+
+            run.pass(0, 2 * EXPIRY_BLOCKS);
+            run.restart();
+            run.ledger = through_a_snapshot(&run.genesis, &run.ledger);
+            let case = format!("format {version}, {slow_hours} hours slow");
+            assert_eq!(run.ledger.ids_by_account(), BTreeMap::new(), "{case}");
+            assert_eq!(run.successor().send(0, 1, "open"), expected, "{case}");
+            assert_eq!(run.send(0, 1, "open"), expected, "{case}");
+
+            run.pass(26, 1);
+            run.pass(24, EXPIRY_BLOCKS + 2);
+            assert_eq!((run.ledger.id_chunks(), run.stored.len()), (vec![], 0));
+        }
+    }
+}
+
+#[test]
+fn a_ledger_that_fills_a_chunk_every_hour_holds_no_id_for_longer() {
+    let [format_4, format_5] = [4, 5].map(|version| {
+        let mut genesis = founded(Clients::Open);
+        genesis.version = version;
+        genesis.parameters.expiry_blocks_max = EXPIRY_BLOCKS as u32;
+        let mut run = Run {
+            ledger: of(&genesis),
+            genesis,
+            ..Run::new(version)
+        };
+
+        for hour in 0..26 {
+            let ids = hour * 1_024..(hour + 1) * 1_024;
+            let groups = ids.map(|id| run.with_id(0, id, "x")).collect();
+            assert_eq!(run.apply(groups).receipts.len(), 1_024);
+            run.pass(1, 6);
+        }
+        run.pass(0, 2 * EXPIRY_BLOCKS);
+        run.ledger.id_chunks().len()
+    });
+    assert_eq!((format_4, format_5), (24, 24));
 }
 
 #[test]
@@ -278,9 +348,7 @@ fn a_successor_inherits_the_ids_that_are_not_due() {
     old.send(0, 1, "old");
     old.pass(26, 1);
     old.send(0, 2, "recent");
-    let mut new = Run::new(4);
-    let ledger = (new.ledger).with_ids(IdScope::Agreed, old.ledger.ids_for_successor());
-    (new.ledger, new.now_us) = (ledger.expect("the chunks fit"), old.now_us);
+    let mut new = old.successor();
     let name = (secret(0).public(), 2);
     assert_eq!(new.ledger.height_of_id(&name), Some(Height(0)));
     assert_eq!(new.send(0, 2, "recent"), "completed");

@@ -2,6 +2,7 @@
 
 mod groups;
 mod ids;
+mod ids_of_names;
 mod own;
 mod shares;
 mod signers;

@@ -1,0 +1,204 @@
+//! Lets an id protect a retry that is signed by the next key with the same name.
+//!
+//! A transaction does not contain its id, but only a hash of the id and the key. The ledger
+//! therefore cannot see that two keys have used one id, and the derivation cannot change, because
+//! earlier clients must keep recognising the attempts of later ones. So whoever knows the id, which
+//! is the client or the member that signs for it, looks it up under the name's earlier keys.
+//!
+//! From format 5, the ledger makes that lookup reliable in two ways. It rejects the further ids of
+//! a *replaced* key, whose name has passed to another key, so an attempt that the lookup did not
+//! find can never take effect. And a successor ledger inherits the keys of all names with its ids.
+//!
+//! Invariants:
+//! - From format 5, no transaction of a replaced key reaches the application if it has an id.
+//!   Tested by `from_format_5_the_further_ids_of_a_replaced_key_are_rejected`.
+//! - A key is related only to keys that have had its own name, to which each has consented, and
+//!   never to a later one while it has no name. Tested by
+//!   `another_member_gains_nothing_from_the_same_client_name_or_a_former_key`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use consortium_blocks::{Feature, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
+
+use super::chunk::{CHUNK_KEYS, IdChunk, InheritedKey};
+use crate::contract::Verdict;
+use crate::ledger::Ledger;
+
+/// The most earlier keys under which an id is looked up, because each costs a client a request.
+const EARLIER_KEYS_MAX: usize = 8;
+
+/// A key that has had the name of another key before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EarlierKey {
+    /// The public key.
+    pub key: PublicKey,
+    /// The height at which it lost the name, or 0 if it had the name on a predecessor ledger.
+    pub until: Height,
+    /// Whether the ledger still promises any id from before that height, of whichever key.
+    pub may_have_ids: bool,
+}
+
+/// The name of a member, and that of its client unless the key is the member's own.
+type SignerName<'a> = (&'a str, Option<&'a str>);
+
+/// A key that has or had a name, on this ledger or on a predecessor.
+struct Holder<'a> {
+    name: SignerName<'a>,
+    key: &'a PublicKey,
+    until: Height,
+}
+
+/// The replaced keys at the start of a block, which are found when the block first needs them.
+#[derive(Default)]
+pub(in crate::ledger) struct ReplacedKeys(Option<BTreeSet<PublicKey>>);
+
+impl ReplacedKeys {
+    /// Returns whether `key` has no name, and the last one that it had has passed to another key.
+    pub(in crate::ledger) fn contains(&mut self, ledger: &Ledger, key: &PublicKey) -> bool {
+        let register = &ledger.register;
+        if !ledger.rules_in_effect().has(Feature::StableIds) || register.account_of(key).is_some() {
+            return false;
+        }
+
+        if let Some(keys) = &self.0 {
+            return keys.contains(key);
+        }
+
+        // Finding the keys visits every name, which most keys without a name do not need.
+        let has_inherited = ledger.ids.agreed.inherited_keys().next().is_some();
+        (has_inherited || register.lost_name(key).is_some())
+            && self.0.insert(ledger.replaced_keys()).contains(key)
+    }
+}
+
+impl Ledger {
+    /// Returns the keys that have had the name of `key` before it, newest first.
+    pub fn earlier_keys(&self, key: &PublicKey) -> Vec<EarlierKey> {
+        let signer = self.register.signer(key, self.height().next());
+        let name = signer.name();
+
+        let holders = if let Some(name) = &name {
+            let name = match name.split_once('/') {
+                Some((member, client)) => (member, Some(client)),
+                None => (name.as_str(), None),
+            };
+            self.holders(|other| other == name)
+        } else {
+            self.holders_before_restore(key)
+        };
+
+        let mut records = self.ids.agreed.promised().flat_map(|chunk| &chunk.records);
+        let oldest = records.next().map(|record| record.height());
+
+        // A key can have had the name several times.
+        let mut seen = BTreeSet::from([key]);
+        let distinct = holders
+            .iter()
+            .rev()
+            .filter(|holder| seen.insert(holder.key));
+        let earlier = distinct.map(|holder| EarlierKey {
+            key: *holder.key,
+            until: holder.until,
+            may_have_ids: holder.until == Height(0)
+                || oldest.is_some_and(|oldest| oldest <= holder.until),
+        });
+        earlier.take(EARLIER_KEYS_MAX).collect()
+    }
+
+    /// Returns the keys that had the name of `key` before it on a predecessor ledger. A client has
+    /// no name on a successor until its member registers it again, and it may retry before that.
+    fn holders_before_restore(&self, key: &PublicKey) -> Vec<Holder<'_>> {
+        let mut holders = Vec::from_iter(self.inherited_holders());
+        let Some(own) = holders.iter().rposition(|holder| holder.key == key) else {
+            return Vec::new();
+        };
+
+        let name = holders[own].name;
+        holders.truncate(own);
+        holders.retain(|holder| holder.name == name);
+        holders
+    }
+
+    fn inherited_holders(&self) -> impl Iterator<Item = Holder<'_>> {
+        self.ids.agreed.inherited_keys().map(|inherited| Holder {
+            name: (&inherited.member, inherited.client.as_deref()),
+            key: &inherited.key,
+            until: Height(0),
+        })
+    }
+
+    /// Returns the holders of the wanted names in the order in which they lost them, followed by
+    /// the present holders.
+    fn holders(&self, is_wanted: impl Fn(SignerName<'_>) -> bool) -> Vec<Holder<'_>> {
+        let own = self.register.name_holders();
+        let mut own =
+            Vec::from_iter(own.filter(|holder| is_wanted((holder.member, holder.client))));
+        own.sort();
+
+        let own = own.into_iter().map(|holder| Holder {
+            name: (holder.member, holder.client),
+            key: holder.key,
+            until: holder.until,
+        });
+        let inherited = self.inherited_holders();
+        let inherited = inherited.filter(|holder| is_wanted(holder.name));
+        inherited.chain(own).collect()
+    }
+
+    /// Returns the keys that are not the last holder of the last name that they have had.
+    fn replaced_keys(&self) -> BTreeSet<PublicKey> {
+        let mut replaced = BTreeSet::new();
+        let mut last_holders = BTreeMap::new();
+        let mut seen = BTreeSet::new();
+
+        for holder in self.holders(|_| true).iter().rev() {
+            let last_holder = *last_holders.entry(holder.name).or_insert(holder.key);
+            if seen.insert(holder.key) && last_holder != holder.key {
+                replaced.insert(*holder.key);
+            }
+        }
+        replaced
+    }
+
+    /// Returns the chunks that tell a successor the keys of this ledger's names. They follow
+    /// `last`, the newest chunk that it inherits, and expire with that.
+    pub(super) fn key_chunks_after(&self, last: &IdChunk) -> Vec<Arc<IdChunk>> {
+        let mut holders = Vec::from_iter(self.register.name_holders());
+        holders.sort();
+
+        let mut chunks = Vec::new();
+        for (number, holders) in (last.number + 1..).zip(holders.chunks(CHUNK_KEYS)) {
+            let keys = holders.iter().map(|holder| InheritedKey {
+                key: *holder.key,
+                member: holder.member.to_owned(),
+                client: holder.client.map(str::to_owned),
+            });
+            chunks.push(Arc::new(IdChunk {
+                last_us: last.last_us,
+                keys: keys.collect(),
+                ..IdChunk::new(number)
+            }));
+        }
+        chunks
+    }
+
+    /// Answers a *probe* of `client` for an id of one of its earlier keys. A probe has the expiry
+    /// 0, so it never executes. It lets a client compare a retry with an attempt whose block is
+    /// gone, and whose key it no longer has.
+    pub(in crate::ledger) fn recall_id_of_earlier_key(
+        &self,
+        client: &PublicKey,
+        transaction: &Transaction,
+    ) -> Option<Verdict> {
+        if transaction.expiry != Height(0) {
+            return None;
+        }
+
+        let mut keys = self.earlier_keys(client).into_iter();
+        keys.find_map(|earlier| self.recall_id(&(earlier.key, transaction.sequence), transaction))
+    }
+}
