@@ -25,7 +25,7 @@ impl FormerKeys {
 pub struct FormerKey {
     /// The public key.
     pub key: PublicKey,
-    /// The height at which it lost the name.
+    /// The height at which it lost the name, or 0 if it had the name on a predecessor ledger.
     pub until: Height,
 }
 

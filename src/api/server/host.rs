@@ -121,6 +121,18 @@ pub trait Host: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Submits what this member has signed for a caller, unless a former key of the signer's name
+    /// has executed the caller's `id`.
+    #[doc(hidden)]
+    fn submit_for_caller(
+        &self,
+        group: SignedGroup,
+        _id: Option<String>,
+        wait: Wait,
+    ) -> Answer<'_, Answers> {
+        self.submit(group, wait)
+    }
+
     /// Returns the member's current status. Must respond from memory.
     fn status(&self) -> Answer<'_, Status>;
 

@@ -386,3 +386,29 @@ fn a_sign_as_token_stops_working_when_its_client_is_struck() {
         .operate(write)
         .is(403, "not_allowed", "does not sign");
 }
+
+#[test]
+fn a_member_that_signs_recognises_the_id_of_a_replaced_key() {
+    let place = Place::new();
+    place.done(&words("init --names alice --dir ledger"));
+    let _member = place.start(DIR);
+    let send = |caller: &mut Caller, id: &str, value: &str| {
+        let body = json!({"id": id, "operation": {"put": {"key": "a", "value": value}}});
+        let body = body.to_string().into_bytes();
+        let sent = caller.try_send("POST", "/v1/transactions", "application/json", &body);
+        sent.expect("a response")
+    };
+
+    run(&place, "client add shop");
+    let first = send(&mut holder(&place, "old", "sign-as:shop"), "17", "1").ok();
+    run(&place, "token revoke old");
+    run(&place, "client replace shop");
+
+    let shop = &mut holder(&place, "new", "sign-as:shop");
+    let retry = send(shop, "17", "1").ok();
+    for field in ["client", "height", "result"] {
+        assert_eq!(retry[field], first[field], "{field}");
+    }
+    send(shop, "17", "2").is(409, "conflict", "");
+    assert_ne!(send(shop, "18", "2").ok()["client"], first["client"]);
+}

@@ -1,103 +1,49 @@
-//! Builds the response to `GET /v1/former-keys/{client}`.
+//! Lists the keys that have had a signer's name, and looks an id up under them.
 //!
-//! The ledger remembers an id under the key that signed it. A client whose key has just replaced
-//! another one must therefore look each id up under the old key too. A key is listed only while its
-//! ids are promised, because those lookups slow down the client's writes.
+//! The ledger remembers an id under the key that signed it. Whoever signs with a key that has just
+//! replaced another one must therefore look each id up under the old key too. Clients get the list
+//! from `GET /v1/former-keys/{client}`. A key is listed only while it may have ids, because those
+//! lookups slow down the client's writes.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-
-use consortium_api::{FormerKey, FormerKeys, Refusal};
-use consortium_blocks::{Header, Signer};
-use consortium_committee::{Height, MemberId, ViewId};
+use consortium_api::{self as api, Answers, FormerKey, FormerKeys, Refusal};
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_datadir::store::proofs::LookupError;
-use consortium_datadir::store::view_chain::{self, Opened};
-use consortium_membership::register::Register;
+use consortium_replica::{Completed, Verdict};
 
-use super::retention;
-use crate::handle::Parts;
+use super::block_readers::TRANSACTIONS;
+use super::host::refusal;
+use super::{answers, late_retries, retention, signed_operations};
+use crate::handle::{Handle, Parts};
+use crate::threads::messages::ToReplica;
 
-/// How long a key is listed, in block time. The ledger keeps an id for as long.
+/// How long a key is listed at least, in block time. It may have used ids after it lost its name.
 const LISTED_US: u64 = 25 * 3_600 * 1_000_000;
-/// The number of views before a replacement that are searched for earlier identity keys.
-const VIEWS_MAX: usize = 16;
 
 /// Returns the keys that have recently had the name that `key` has now.
-pub(super) fn of(parts: &Parts, key: &PublicKey) -> Result<FormerKeys, Refusal> {
-    let (height, register) = parts.shared_status.register();
-    let signer = register.signer(key, height.next());
+pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Refusal> {
+    // The name is read first, because clients cache the list of a named key.
+    let (height, register) = handle.parts.shared_status.register();
     let mut found = FormerKeys::default();
-    found.name = signer.name();
+    found.name = register.signer(&key, height.next()).name();
 
-    let missing = |error| retention::missing(parts, "a former key", height, error);
-    let mut keys = if let Signer::Client { member, name, .. } = &signer {
-        of_client(&register, member, name)
-    } else if let Some(member) = signer.member() {
-        of_member(parts, &register, key, member).map_err(missing)?
-    } else {
-        Vec::new()
-    };
-    keys.sort_by_key(|former| Reverse(former.until));
+    let earlier = handle.ask_replica(|reply| ToReplica::EarlierKeys(key, reply));
+    let earlier = earlier.await.map_err(refusal)?;
+    if earlier.is_empty() {
+        return Ok(found);
+    }
 
-    // A key can have had the name several times.
-    let mut seen = BTreeSet::from([*key]);
-    keys.retain(|former| seen.insert(former.key));
-    for former in keys.into_iter().take(FormerKeys::KEYS_MAX) {
-        if !is_recent(parts, former.until).map_err(missing)? {
-            break;
+    let read = move |parts: &Parts| {
+        let missing = |error| retention::missing(parts, "a former key", height, error);
+        for former in earlier.into_iter().take(FormerKeys::KEYS_MAX) {
+            if former.may_have_ids || is_recent(parts, former.until).map_err(missing)? {
+                found.keys.push(FormerKey::new(former.key, former.until));
+            }
         }
-        found.keys.push(former);
-    }
-    Ok(found)
-}
-
-fn of_client(register: &Register, member: &str, client: &str) -> Vec<FormerKey> {
-    register
-        .name_changes()
-        .filter(|change| !change.is_named && change.member == member && change.client == client)
-        .map(|change| FormerKey::new(*change.key, change.height))
-        .collect()
-}
-
-/// Returns the former identity keys of `member`, whose current one is `key`. The register tells
-/// only their ids, which are hashes, so the keys come from the views before the replacement.
-fn of_member(
-    parts: &Parts,
-    register: &Register,
-    key: &PublicKey,
-    member: &str,
-) -> Result<Vec<FormerKey>, LookupError> {
-    let own_id = MemberId::of(key);
-    let mut assigned = register.assigned_names();
-    if !assigned.any(|(id, name)| name == member && id != own_id) {
-        return Ok(Vec::new());
-    }
-
-    let mut named = register.named().into_iter();
-    let own = named.find(|named| named.signer.key() == Some(key));
-    let since = own.map_or(Height(0), |named| named.since);
-    if !is_recent(parts, since)? {
-        return Ok(Vec::new());
-    }
-
-    let header = header_at(parts, since.minus(1))?;
-    let last = Opened::of(&header.unwrap_or_else(|| parts.shared_status.tip().header));
-    let first = ViewId(last.view.0.saturating_sub(VIEWS_MAX as u64) + 1);
-    let steps = view_chain::steps(&parts.index, first, last, (VIEWS_MAX, usize::MAX))?;
-
-    let listed = steps.iter().flat_map(|step| &step.body.members);
-    let founders = parts.who.genesis.founders.iter();
-    let identities: BTreeSet<PublicKey> = listed
-        .map(|listed| listed.identity)
-        .chain(founders.map(|founder| founder.identity))
-        .collect();
-
-    let former = |identity: PublicKey| {
-        let (signer, until) = register.lost_name(&identity)?;
-        (signer.name()? == member).then(|| FormerKey::new(identity, until))
+        Ok(found)
     };
-    Ok(identities.into_iter().filter_map(former).collect())
+    handle.read(read).await
 }
 
 /// Returns whether the block at `height` may be younger than [`LISTED_US`].
@@ -108,13 +54,91 @@ fn is_recent(parts: &Parts, height: Height) -> Result<bool, LookupError> {
     }
 
     // A pruned block is at least as old as the oldest one that is retained.
-    let time_us = match header_at(parts, height)? {
-        Some(header) => Some(header.timestamp_us),
+    let time_us = match parts.index.block_at(height)? {
+        Some(block) => Some(block.header.timestamp_us),
         None => retention::first_time_us(parts),
     };
     Ok(time_us.is_none_or(|time_us| tip.timestamp_us.saturating_sub(time_us) < LISTED_US))
 }
 
-fn header_at(parts: &Parts, height: Height) -> Result<Option<Header>, LookupError> {
-    Ok(parts.index.block_at(height)?.map(|block| block.header))
+/// Answers `group`, which this member has signed for a caller, if a former key of the signer's
+/// name has executed `id`. The group must then not be submitted.
+pub(super) async fn earlier_answer(
+    handle: &Handle,
+    group: &SignedGroup,
+    id: &str,
+) -> Result<Option<Answers>, Refusal> {
+    let signer = group.client;
+    let earlier = handle.ask_replica(|reply| ToReplica::EarlierKeys(signer, reply));
+    let earlier = earlier.await.map_err(refusal)?;
+    if earlier.is_empty() {
+        return Ok(None);
+    }
+
+    let bounds = handle.parts.who.genesis.parameters.bounds();
+    let Some(retry) = group.transactions(&bounds).into_iter().flatten().next() else {
+        return Ok(None);
+    };
+    if judge(handle, signer, retry.clone()).await?.is_some() {
+        return Ok(None);
+    }
+
+    for former in earlier {
+        let sequence = signed_operations::sequence(&former.key, Some(id))?;
+        let attempt = Transaction {
+            sequence,
+            ..retry.clone()
+        };
+
+        let first = match judge(handle, former.key, attempt).await? {
+            None => continue,
+            Some(Verdict::Completed(first)) => first,
+            Some(_) => return Err(Refusal::Conflict),
+        };
+
+        // A key that had lost the name was probably rejected for just that reason.
+        if first.code != 0 && first.height > Height(0) && first.height >= former.until {
+            continue;
+        }
+
+        let read = move |parts: &Parts| {
+            Ok(Some(Answers {
+                certificate: None,
+                transactions: vec![first_answer(parts, former.key, sequence, first)?],
+            }))
+        };
+        return handle.read_in_turn(&TRANSACTIONS, read).await;
+    }
+    Ok(None)
+}
+
+async fn judge(
+    handle: &Handle,
+    signer: PublicKey,
+    transaction: Transaction,
+) -> Result<Option<Verdict>, Refusal> {
+    let verdict = handle.ask_replica(|reply| ToReplica::JudgeId(signer, transaction, reply));
+    verdict.await.map_err(refusal)
+}
+
+/// Returns the result of the `first` attempt, or only whether it succeeded if its block is gone.
+fn first_answer(
+    parts: &Parts,
+    client: PublicKey,
+    sequence: u64,
+    first: Completed,
+) -> Result<api::Settled, Refusal> {
+    let Ok(executed) = late_retries::first_result(parts, &(client, sequence), first.height) else {
+        return Ok(api::Settled::Refused(api::Refused {
+            client,
+            sequence,
+            error: late_retries::without_result(first),
+        }));
+    };
+
+    if executed.operation != first.operation {
+        return Err(Refusal::Conflict);
+    }
+    let found = answers::transaction(parts, client, sequence, &executed, false)?;
+    Ok(api::Settled::Done(Box::new(found.submitted)))
 }

@@ -25,7 +25,7 @@ use super::group_proof::Origin;
 use super::readiness::{behind, refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
-use super::{metrics, overlay, peer_warnings, records, responses, retention};
+use super::{former_keys, metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
 use crate::threads::messages::ToReplica;
@@ -89,6 +89,23 @@ impl api::Host for Handle {
     fn submit_operation(&self, operation: api::Operation, wait: Wait) -> Answer<'_, Answers> {
         Box::pin(async move {
             let group = sign(&self.parts, &operation)?;
+            self.submit_for_caller(group, operation.id, wait).await
+        })
+    }
+
+    fn submit_for_caller(
+        &self,
+        group: SignedGroup,
+        id: Option<String>,
+        wait: Wait,
+    ) -> Answer<'_, Answers> {
+        Box::pin(async move {
+            refuse_if_removed(&self.parts)?;
+            if let Some(id) = id
+                && let Some(answers) = former_keys::earlier_answer(self, &group, &id).await?
+            {
+                return Ok(answers);
+            }
             api::Host::submit(self, group, wait).await
         })
     }
@@ -285,7 +302,7 @@ impl api::Host for Handle {
     }
 
     fn former_keys(&self, client: PublicKey) -> Answer<'_, api::FormerKeys> {
-        self.read(move |parts| super::former_keys::of(parts, &client))
+        Box::pin(former_keys::of(self, client))
     }
 
     fn directory(&self) -> Answer<'_, api::statements::Directory> {
@@ -461,7 +478,7 @@ impl Handle {
     }
 
     /// Like [`Handle::read`], but waits for its turn in `queue`.
-    fn read_in_turn<T: Send + 'static>(
+    pub(super) fn read_in_turn<T: Send + 'static>(
         &self,
         queue: &'static BlockReaders,
         read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,

@@ -136,7 +136,7 @@ fn expiry(height: Height, parameters: &Parameters, has_id: bool) -> Height {
 }
 
 /// Derives the sequence number from the client key and the request id, or else picks it at random.
-fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
+pub(super) fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
     let bytes = match id {
         Some(id) => {
             let mut hasher = Hasher::new(Domain::Operation);

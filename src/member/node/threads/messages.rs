@@ -31,7 +31,7 @@
 use std::sync::Arc;
 
 use consortium_application as application;
-use consortium_blocks::{Call, Group, SignedGroup};
+use consortium_blocks::{Call, Group, SignedGroup, Transaction};
 use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
 use consortium_crypto::{Digest, PublicKey, Verified};
@@ -42,11 +42,11 @@ use consortium_machine::{Input, Span};
 use consortium_membership::register::Register;
 use consortium_overlays::{Notice, UserEvent};
 use consortium_replica::hosted::Job;
-use consortium_replica::ledger::Base;
+use consortium_replica::ledger::{Base, EarlierKey};
 use consortium_replica::log_records::Name;
 use consortium_replica::{
     Answer, Applied, Command, Consortium, Event, Execute, Executed, Execution, Message, Standing,
-    Wanted,
+    Verdict, Wanted,
 };
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
@@ -92,6 +92,10 @@ pub(crate) enum ToReplica {
     Recall(PublicKey, u64, oneshot::Sender<Option<Executed>>),
     /// Requests the height at which a client's transaction with an id executed.
     RecallId(PublicKey, u64, oneshot::Sender<Option<Height>>),
+    /// Requests what the table of ids says about a transaction of this key.
+    JudgeId(PublicKey, Transaction, oneshot::Sender<Option<Verdict>>),
+    /// Requests the keys that have had this key's name before it.
+    EarlierKeys(PublicKey, oneshot::Sender<Vec<EarlierKey>>),
     /// A relayed read needs links to the committee.
     LinkCommittee,
     /// A notice for the overlay.

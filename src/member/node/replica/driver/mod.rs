@@ -288,6 +288,14 @@ impl Driver {
                 let height = self.replica.ledger().height_of_id(&(client, sequence));
                 reply.send(height).ok();
             }
+            ToReplica::JudgeId(client, transaction, reply) => {
+                let name = (client, transaction.sequence);
+                let verdict = self.replica.ledger().recall_id(&name, &transaction);
+                reply.send(verdict).ok();
+            }
+            ToReplica::EarlierKeys(key, reply) => {
+                reply.send(self.replica.ledger().earlier_keys(&key)).ok();
+            }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
             ToReplica::Executed(execution, extra_work) => {
                 self.replica.charge(extra_work);
