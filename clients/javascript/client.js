@@ -116,6 +116,7 @@ export class Client {
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
       formerAttempt: (id) => formerKeys.attempt(id),
+      formerKeys: () => formerKeys.listed(),
       send: (signed) => this.#send(signed),
       submit: (operation, once) => this.submit(operation, once),
       submitUnchecked: async (key, operation) =>
@@ -376,12 +377,28 @@ export class Client {
     const guard = this.#connection.guard();
     await guard.check(operation);
     const height = await guard.height();
-    const former = id === undefined ? undefined : await this.#connection.formerAttempt(id);
+    if (id === undefined) return this.#sign(key, operation, height, sequence);
+
+    let former;
+    try {
+      former = await this.#connection.formerAttempt(id);
+    } catch (error) {
+      if (!(error instanceof LedgerError) || error.code !== "id_in_use") throw error;
+      return this.#recalledOr(error, id, operation);
+    }
     if (!former) return this.#sign(key, operation, height, sequence);
     if (same(former.operation, operation)) return former;
 
     // The id also has another operation, but this key may have executed it with this one.
-    const outcome = (await recall(this.#connection, id, operation)) ?? conflict();
+    return this.#recalledOr(conflict(), id, operation);
+  }
+
+  /**
+   * Returns the result of `operation` with `id`, and throws `error` if no member tells it.
+   * @param {LedgerError} error @param {string} id @param {Uint8Array} operation
+   */
+  async #recalledOr(error, id, operation) {
+    const outcome = (await recall(this.#connection, id, operation)) ?? error;
     if (outcome instanceof LedgerError) throw outcome;
     return outcome;
   }

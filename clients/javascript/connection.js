@@ -39,6 +39,7 @@
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
  * @property {(id: string) => Promise<ProvedTransaction | undefined>} formerAttempt Returns what a
  *   former key of the client's name has executed with this id.
+ * @property {() => Promise<string[]>} formerKeys Returns the keys that may have had that name.
  * @property {(signed: Uint8Array<ArrayBuffer>) => Promise<ProvedTransaction>} send
  * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
  * @property {(key: Key, operation: Uint8Array) => Promise<ProvedTransaction>} submitUnchecked

@@ -26,6 +26,9 @@ import { isRefusal } from "./members.js";
  */
 /** @typedef {{signer: string, operation: Uint8Array, outcome: Outcome}} FirstAttempt */
 
+/** The most versions of a key that are tried as the result of the first attempt. */
+export const GUESSES_MAX = 8;
+
 /** @param {Promise<ProvedTransaction>} write @returns {Promise<Outcome>} */
 export function outcomeOf(write) {
   return write.catch((error) => {
@@ -48,14 +51,40 @@ export const hasExecuted = ({ code }) =>
   typeof code === "number" || code === "already_executed" || code === "already_rejected";
 
 /**
- * Asks what `operation` would get with `id`, without letting it execute. Returns nothing if the
+ * Asks what `operation` would get with `id` under this key or a former one. Returns nothing if the
  * ledger does not remember the id, or the members do not tell.
  * @param {Connection} ledger @param {string} id @param {Uint8Array} operation
  */
 export async function recall(ledger, id, operation) {
-  const key = ledger.ownKey();
-  const probe = { sequence: sequenceOf(unhex(key.public), id), expiry: 0, operation };
-  const { encoded } = await signGroup(key, ledger.verifier.genesis.chain, [probe]);
+  const own = await probe(ledger, ledger.ownKey().public, id, operation);
+  return own ?? (await recallOfFormerKey(ledger, id, operation))?.outcome;
+}
+
+/**
+ * Returns the former key whose use of `id` decides the write, and what `operation` gets.
+ * @param {Connection} ledger @param {string} id @param {Uint8Array} operation
+ * @returns {Promise<FirstAttempt | undefined>}
+ */
+async function recallOfFormerKey(ledger, id, operation) {
+  let deciding;
+  for (const signer of await ledger.formerKeys()) {
+    const outcome = await probe(ledger, signer, id, operation);
+    if (!outcome) continue;
+    if (hasSucceeded(outcome)) return { signer, operation, outcome };
+    // A rejected attempt decides least, because a later key may have tried again.
+    if (!deciding || outcome.code === "conflict") deciding = { signer, operation, outcome };
+  }
+  return deciding;
+}
+
+/**
+ * Asks about the transaction that `signer` has executed with `id`, and executes nothing.
+ * @param {Connection} ledger @param {string} signer @param {string} id
+ * @param {Uint8Array} operation
+ */
+async function probe(ledger, signer, id, operation) {
+  const expired = { sequence: sequenceOf(unhex(signer), id), expiry: 0, operation };
+  const { encoded } = await signGroup(ledger.ownKey(), ledger.verifier.genesis.chain, [expired]);
 
   const outcome = await outcomeOf(ledger.send(encoded));
   // With `pruned`, the members have accepted the probe as a duplicate, but cannot prove that.
@@ -79,11 +108,21 @@ export async function findFirst(ledger, id, guesses) {
 
   let isTaken = false;
   for (const operation of guesses) {
-    const outcome = await recall(ledger, id, operation);
+    const outcome = await probe(ledger, ledger.ownKey().public, id, operation);
     if (outcome?.code === "conflict") isTaken = true;
     else if (outcome) return { signer: ledger.ownKey().public, operation, outcome };
   }
+  if (isTaken) return undefined;
 
-  const former = isTaken ? undefined : await ledger.formerAttempt(id);
-  return former && { signer: former.client, operation: former.operation, outcome: former };
+  try {
+    const former = await ledger.formerAttempt(id);
+    return former && { signer: former.client, operation: former.operation, outcome: former };
+  } catch (error) {
+    if (!(error instanceof LedgerError) || error.code !== "id_in_use") throw error;
+    for (const operation of guesses) {
+      const first = await recallOfFormerKey(ledger, id, operation);
+      if (first && hasExecuted(first.outcome)) return first;
+    }
+    throw error;
+  }
 }

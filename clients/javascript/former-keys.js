@@ -54,6 +54,11 @@ export class FormerKeys {
     return undefined;
   }
 
+  /** Returns the keys that may have had the client's name. */
+  async listed() {
+    return (await this.#keys()).map(({ key }) => key);
+  }
+
   /**
    * Returns the attempt of a former key that has decided the write with `id`.
    * @param {FormerKey} former @param {string} id

@@ -2,12 +2,14 @@
 // Compares the retry of a forgettable put with a first attempt that has another salted digest.
 //
 // A digest belongs to a value if this key derives its salt, on this chain or on the one from which
-// the ledger was restored. A former key's salts cannot be derived, so its value is downloaded
-// instead. A value that the ledger no longer has counts as equal, because the id and the key are.
+// the ledger was restored. The salts of a former key or an earlier chain cannot be derived, so such
+// a value is downloaded instead. A value that the ledger no longer has counts as equal, because the
+// id and the key are.
 
+import { AccessError } from "./access.js";
 import { same } from "./bytes.js";
 import { isSizeClass } from "./erasable.js";
-import { findFirst, hasSucceeded } from "./first-attempt.js";
+import { findFirst, GUESSES_MAX, hasSucceeded } from "./first-attempt.js";
 import { deriveSalt, fetchSalted, GONE } from "./forgettable.js";
 import { stepsOf } from "./format3.js";
 import { poll } from "./former-keys.js";
@@ -35,7 +37,8 @@ export async function recogniseSalted(ledger, id, saltId, given) {
 
   // An attempt has no size class before format 4, or if an older client has signed it.
   const digests = salts.map((salt) => standIn(key, salt, value));
-  const guesses = digests.flatMap((held) => [sizedPut(key, held, value.length), put(key, held)]);
+  const tried = [...digests, ...(await newestDigests(ledger, key))];
+  const guesses = tried.flatMap((held) => [sizedPut(key, held, value.length), put(key, held)]);
   const first = await findFirst(ledger, id, guesses);
   // The genesis file names only the last of the ledgers from which this one descends.
   if (!first) throw predecessor || !isDerived ? idInUse() : conflict();
@@ -44,6 +47,18 @@ export async function recogniseSalted(ledger, id, saltId, given) {
   const known = salts[digests.findIndex((digest) => same(digest, held))];
   const salt = known ?? (await downloadSalt(ledger, first, held, given, isDerived));
   return { outcome: first.outcome, salt };
+}
+
+/**
+ * Returns the salted digests in the history of `key`, unless it is closed or may not be read.
+ * @param {Connection} ledger @param {Uint8Array} key
+ */
+async function newestDigests(ledger, key) {
+  const history = ledger.page({ name: "history", key, from: null, limit: GUESSES_MAX });
+  const page = await history.catch((error) => {
+    if (!isRefusal(error) && !(error instanceof AccessError)) throw error;
+  });
+  return (page?.entries ?? []).flatMap(({ value }) => (value && digestIn(value) ? [value] : []));
 }
 
 /**
@@ -75,8 +90,10 @@ export async function downloadSalt(ledger, first, held, { key, value }, isDerive
   if (stored && !same(stored.value, value)) throw conflict();
   if (stored) return stored.salt;
 
-  // This key would have derived the salt of the same value.
-  if (isDerived && first.signer === ledger.ownKey().public) throw conflict();
+  // This key would have derived the salt of the same value, unless the write succeeded on a chain
+  // that the client does not know.
+  const isOwn = first.signer === ledger.ownKey().public;
+  if (isDerived && isOwn && first.outcome.code !== "already_executed") throw conflict();
   // The value was never uploaded, or the client may not read it.
   const gone = answers.filter((answer) => typeof answer === "string" && GONE.includes(answer));
   if (gone.length < ledger.convincing() && hasSucceeded(first.outcome)) throw idInUse();

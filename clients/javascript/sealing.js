@@ -32,6 +32,7 @@ import {
 import { LedgerError } from "./errors.js";
 import {
   findFirst,
+  GUESSES_MAX,
   hasExecuted,
   hasSucceeded,
   outcomeOf,
@@ -81,8 +82,8 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 
 /** No key ever has this version, so a condition on it is false. */
 const NO_VERSION = 2n ** 64n - 1n;
-/** The most versions of a key that are tried as the result of a write's first attempt. */
-const GUESSES_MAX = 8;
+/** How many epochs are tried for a forgettable value, whose history does not show its epoch. */
+const EPOCHS_MAX = 3;
 /** The tag of the operation that only reads a key. */
 const GET = 2;
 
@@ -213,7 +214,7 @@ export class Sealer {
   }
 
   /**
-   * Returns what `sealed` would be if it had made one of this key's newest versions.
+   * Returns what `sealed` would be if it had made one of this name's newest versions.
    * @param {Uint8Array} sealed
    */
   async #guesses(sealed) {
@@ -226,18 +227,19 @@ export class Sealer {
       if (!isRefusal(error) && !(error instanceof AccessError)) throw error;
     });
 
-    // The ledger stores a stand-in without the epoch that follows it in an operation.
-    const epoch = ours.subarray((standInOf(ours) ?? ours).length);
+    const signers = [this.#ledger.ownKey().public, ...(await this.#ledger.formerKeys())];
     const own = (page?.entries ?? []).filter(
-      (entry) => entry.value && entry.client === this.#ledger.ownKey().public,
+      (entry) => entry.value && signers.some((signer) => signer === entry.client),
     );
-    return own.slice(0, GUESSES_MAX).map(({ value, version }) => {
-      const change = { key, value: join([/** @type {Uint8Array} */ (value), epoch]) };
+    return own.slice(0, GUESSES_MAX).flatMap(({ value, version }) => {
       const before = { key, version: BigInt(version ?? 1) - 1n };
       const isOnVersion = (/** @type {Step} */ other) => same(other.key, key) && "version" in other;
-      return assemble(sealed, {
-        if: steps.if.map((other) => (isOnVersion(other) ? before : other)),
-        do: steps.do.map((other) => (other === step ? change : other)),
+      return epochSuffixes(ours).map((suffix) => {
+        const change = { key, value: join([/** @type {Uint8Array} */ (value), bytes(suffix)]) };
+        return assemble(sealed, {
+          if: steps.if.map((other) => (isOnVersion(other) ? before : other)),
+          do: steps.do.map((other) => (other === step ? change : other)),
+        });
       });
     });
   }
@@ -467,4 +469,15 @@ function assemble(like, sealed) {
 /** Reports a false condition as a plain `compareAndSet` does. @param {LedgerError} it */
 function mismatch({ help, proved }) {
   return Object.assign(new LedgerError("mismatch", "mismatch: nothing changed", help), { proved });
+}
+
+/**
+ * Returns what may have followed the stored form of `value` in the first attempt. The ledger stores
+ * a stand-in without the epoch that follows it in an operation.
+ * @param {Uint8Array} value
+ */
+function epochSuffixes(value) {
+  const current = standInOf(value) && sealedEpoch(value);
+  if (!current) return [""];
+  return Array.from({ length: Math.min(current, EPOCHS_MAX) }, (_, age) => `@${current - age}`);
 }

@@ -439,14 +439,24 @@ class Client:
             return key.sign(self.genesis.chain, operation, present, ahead, None)
 
         saved = key.saved_operation(self.genesis.chain, id)
-        former = attempt_of_former_key(self, id)
+        try:
+            former = attempt_of_former_key(self, id)
+        except Refused as error:
+            if error.code != "id_in_use":
+                raise
+            return self._recalled_or(error, id, operation)
+
         if former and former.operation == operation:
             return former
         if not former and saved in (b"", operation):
             return key.sign(self.genesis.chain, operation, present, ahead, id)
 
         # The id also has another operation, but this key may have executed it with this one.
-        outcome = recall(self, id, operation) or ids.conflict()
+        return self._recalled_or(ids.conflict(), id, operation)
+
+    def _recalled_or(self, error: Refused, id: str, operation: bytes) -> Result:
+        """Returns the result of `operation` with `id`. Raises `error` if no member tells it."""
+        outcome = recall(self, id, operation) or error
         if isinstance(outcome, Refused):
             raise outcome
         return outcome

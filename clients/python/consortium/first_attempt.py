@@ -15,11 +15,15 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from . import ids
+from .encoding import fixed
 from .errors import AccessError, Refused, Rejected
-from .former_keys import attempt_of_former_key
+from .former_keys import attempt_of_former_key, listed_keys
 from .interface import ClientInterface
-from .keys import Unsigned
+from .keys import Unsigned, sequence_of
 from .results import Result
+
+GUESSES_MAX = 8
+"""The most versions of a key that are tried as the result of the first attempt."""
 
 Outcome = Result | Refused
 """The result of a write, which may be a rejection, or the reason why it has none."""
@@ -72,14 +76,35 @@ def may_be_fixed(outcome: Outcome) -> bool:
 
 
 def recall(client: ClientInterface, id: str, operation: bytes) -> Outcome | None:
-    """Asks what `operation` would get with `id`, without letting it execute.
+    """Asks what `operation` would get with `id` under this key or a former one.
 
     Returns None if the ledger does not remember the id, or the members do not tell.
     """
-    key = client._own_key()
-    probe = key._group(client.genesis.chain, [Unsigned(key._sequence(id), 0, operation)])
+    if outcome := probe(client, client._own_key().public, id, operation):
+        return outcome
+    former = recall_of_former_key(client, id, operation)
+    return former.outcome if former else None
+
+
+def recall_of_former_key(client: ClientInterface, id: str, operation: bytes) -> FirstAttempt | None:
+    """Returns the former key whose use of `id` decides the write, and what `operation` gets."""
+    deciding = None
+    for signer in listed_keys(client):
+        outcome = probe(client, signer, id, operation)
+        if outcome and has_succeeded(outcome):
+            return FirstAttempt(signer, operation, outcome)
+        # A rejected attempt decides least, because a later key may have tried again.
+        if outcome and (not deciding or has_code(outcome, "conflict")):
+            deciding = FirstAttempt(signer, operation, outcome)
+    return deciding
+
+
+def probe(client: ClientInterface, signer: str, id: str, operation: bytes) -> Outcome | None:
+    """Asks about the transaction that `signer` has executed with `id`, and executes nothing."""
+    expired = Unsigned(sequence_of(fixed(signer), id), 0, operation)
+    signed = client._own_key()._group(client.genesis.chain, [expired])
     try:
-        outcome = outcome_of(lambda: client._send(probe))
+        outcome = outcome_of(lambda: client._send(signed))
     except AccessError:
         return None
     # With `pruned`, the members have accepted the probe as a duplicate, but cannot prove that.
@@ -96,8 +121,9 @@ def find(client: ClientInterface, id: str, guesses: Iterable[bytes] = ()) -> Fir
     saved = key.saved_operation(genesis.chain, id)
     inherited = key.saved_operation(genesis.predecessor, id) if genesis.predecessor else b""
     is_taken = False
-    for guess in dict.fromkeys(filter(None, [saved, inherited, *guesses])):
-        outcome = recall(client, id, guess)
+    tried = dict.fromkeys(filter(None, [saved, inherited, *guesses]))
+    for guess in tried:
+        outcome = probe(client, key.public, id, guess)
         if has_code(outcome, "conflict"):
             is_taken = True
         elif outcome:
@@ -105,7 +131,18 @@ def find(client: ClientInterface, id: str, guesses: Iterable[bytes] = ()) -> Fir
 
     if is_taken:
         return None
-    if former := attempt_of_former_key(client, id):
+    try:
+        former = attempt_of_former_key(client, id)
+    except Refused as error:
+        if error.code != "id_in_use":
+            raise
+        for guess in tried:
+            first = recall_of_former_key(client, id, guess)
+            if first and has_executed(first.outcome):
+                return first
+        raise
+
+    if former:
         return FirstAttempt(former.client, former.operation, former)
     return FirstAttempt(key.public, saved, None) if saved else None
 

@@ -62,6 +62,11 @@ def attempt_of_former_key(client: ClientInterface, id: str) -> Result | None:
     return None
 
 
+def listed_keys(client: ClientInterface) -> list[str]:
+    """Returns the keys that may have had the client's name."""
+    return [key for key, _ in former_keys(client)]
+
+
 def last_attempt(client: ClientInterface, former: FormerKey, id: str) -> Result | None:
     """Returns the attempt of `former` that has decided the write with `id`."""
     has_epochs = client.genesis.parameters["application"] == "records"

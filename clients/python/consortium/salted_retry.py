@@ -1,19 +1,20 @@
 """Compares the retry of a forgettable put with a first attempt that has another stand-in.
 
 A stand-in belongs to a value if this key derives its salt, on this chain or on one from which the
-ledger was restored. A former key's salts cannot be derived, so its value is downloaded instead. A
-value that the ledger no longer has counts as equal, because the id and the key are.
+ledger was restored. The salts of a former key or an unknown chain cannot be derived, so such a
+value is downloaded instead. A value that the ledger no longer has counts as equal, because the id
+and the key are.
 """
 
 from . import first_attempt, ids, terms
 from .encoding import decode
-from .errors import Refused, need
-from .first_attempt import FirstAttempt, Outcome
+from .errors import AccessError, Refused, need
+from .first_attempt import GUESSES_MAX, FirstAttempt, Outcome, has_code
 from .former_keys import poll
 from .interface import ClientInterface
 from .member import Member
 from .operations import STAND_IN, encode_put, encode_sized_put
-from .records import stand_in
+from .records import Query, stand_in
 
 CHAINS_MAX = 8
 """The most chains whose salts are tried. One id can be saved for many unrelated ledgers."""
@@ -28,8 +29,9 @@ def recognise(
     genesis, salts = client.genesis, derived_salts(client, id, salt_id, key, value)
 
     # An attempt has no size class before format 4, or if an older client has signed it.
-    guesses = [encode_sized_put(key, held, len(value)) for held in salts]
-    guesses += [encode_put(key, held) for held in salts]
+    stand_ins = [*salts, *newest_stand_ins(client, key)]
+    guesses = [encode_sized_put(key, held, len(value)) for held in stand_ins]
+    guesses += [encode_put(key, held) for held in stand_ins]
     first = first_attempt.find(client, id, guesses)
     if not first:
         # The genesis file names only the last of the ledgers from which this one descends.
@@ -38,6 +40,16 @@ def recognise(
     held = stand_in_of(first.operation, key)
     salt = salts.get(held) or download_salt(client, first, key, held, value)
     return first_attempt.repeat(client, id, first), salt
+
+
+def newest_stand_ins(client: ClientInterface, key: bytes) -> list[bytes]:
+    """Returns the stand-ins in the history of `key`, unless it is closed or may not be read."""
+    try:
+        versions = client.page(Query("history", key)).items
+    except (AccessError, Refused):
+        return []
+    stored = (version.value for version in versions)
+    return [held for held in stored if held and STAND_IN.fullmatch(held)][:GUESSES_MAX]
 
 
 def derived_salts(
@@ -90,8 +102,9 @@ def download_salt(
                 raise ids.conflict()
             return answer[0]
 
-    # This key would have derived the salt of the same value.
-    if first.signer == client._own_key().public:
+    # This key would have derived the salt of the same value, unless the write succeeded on a chain
+    # that the client does not know.
+    if first.signer == client._own_key().public and not has_code(first.outcome, "already_executed"):
         raise ids.conflict()
     # The value was never uploaded, or the client may not read it.
     needed = client._members.convincing(client.genesis.seats)

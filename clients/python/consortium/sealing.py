@@ -11,7 +11,7 @@ import hashlib
 import warnings
 from collections.abc import Mapping
 from contextlib import suppress
-from itertools import count
+from itertools import count, product
 
 from . import erasable, first_attempt, ids, terms
 from .disclosure import (
@@ -27,6 +27,7 @@ from .disclosure import (
 from .encoding import part, u
 from .errors import AccessError, EpochWarning, Refused, Rejected
 from .first_attempt import FirstAttempt, Outcome, has_executed, has_succeeded, outcome_of, settle
+from .former_keys import listed_keys
 from .guard import Guard
 from .ids import conflict
 from .interface import ClientInterface
@@ -42,8 +43,8 @@ from .terms import Step, Transaction
 
 NO_VERSION = 2**64 - 1
 """No key ever has this version, so a condition on it is false."""
-GUESSES_MAX = 8
-"""The most versions of a key that are tried as the result of a write's first attempt."""
+EPOCHS_MAX = 3
+"""How many epochs are tried for a forgettable value, whose history does not show its epoch."""
 
 
 def is_confidential(client: ClientInterface, plain: bytes) -> bool:
@@ -171,7 +172,7 @@ class Write:
 
 
 def guesses(client: ClientInterface, sealed: bytes) -> list[bytes]:
-    """Returns what `sealed` would be if it had made one of this key's newest versions."""
+    """Returns what `sealed` would be if it had made one of this name's newest versions."""
     write = terms.transaction_of(terms.decode(sealed))
     changes = write.changes if write else ()
     step = next((it for it in changes if it.key.startswith(PRIVATE) and it.value), None)
@@ -182,12 +183,11 @@ def guesses(client: ClientInterface, sealed: bytes) -> list[bytes]:
     except (AccessError, Refused):
         return []
 
-    # The ledger stores a stand-in without the epoch that follows it in an operation.
-    epoch = step.value[step.value.index(b"@") :] if SEALED_STAND_IN.fullmatch(step.value) else b""
-    own = [it for it in versions if it.client == client._own_key().public and it.value]
+    signers = [client._own_key().public, *listed_keys(client)]
+    own = [it for it in versions if it.client in signers and it.value]
     found = []
-    for version in own[:GUESSES_MAX]:
-        change = Step(step.key, version.value + epoch)
+    for version, suffix in product(own[: first_attempt.GUESSES_MAX], epoch_suffixes(step.value)):
+        change = Step(step.key, version.value + suffix)
         before = Step(step.key, None, version.version - 1)
         conditions = (
             before if it.key == step.key and it.version is not None else it
@@ -198,6 +198,16 @@ def guesses(client: ClientInterface, sealed: bytes) -> list[bytes]:
         )
         found.append(assemble(sealed, guess))
     return found
+
+
+def epoch_suffixes(value: bytes) -> list[bytes]:
+    """Returns what may have followed the stored form of `value` in the first attempt.
+
+    The ledger stores a stand-in without the epoch that follows it in an operation.
+    """
+    if found := SEALED_STAND_IN.fullmatch(value):
+        return [b"@%d" % epoch for epoch in range(int(found[2]), 0, -1)[:EPOCHS_MAX]]
+    return [b""]
 
 
 def assemble(like: bytes, sealed: Transaction) -> bytes:

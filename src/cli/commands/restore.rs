@@ -17,7 +17,7 @@ use consortium_procedures::restore::{
 };
 use serde::Serialize;
 
-use crate::blocks::{Genesis, Predecessor, time};
+use crate::blocks::{Feature, Genesis, Predecessor, time};
 use crate::cli::shared::founders::{self, CreatedMember};
 use crate::cli::shared::verification::stored::StoredLedger;
 use crate::cli::shell::failure::Failure;
@@ -87,6 +87,9 @@ struct Restored {
     /// The number of prefixes that are closed or being closed.
     closings: usize,
     losses: Vec<Loss>,
+    /// Whether the successor knows the keys that have used the ids which it inherits.
+    #[serde(skip)]
+    inherits_keys: bool,
 }
 
 pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
@@ -160,13 +163,13 @@ fn print_next_steps(
     source: StoredLedger<'_>,
     restored: &Restored,
 ) {
-    // The state records the heights at which keys were replaced, but not the times, so it does not
-    // show which names are affected.
-    say(
-        "warning: if `client replace` or `member identity` replaced a key in the old ledger's last \
-         25 hours, a retry with an id that the old key used can execute twice on the successor, so \
-         check whether such a write has executed before you repeat it",
-    );
+    if !restored.inherits_keys {
+        say(
+            "warning: before format 5, a successor knows no former keys. If a key is replaced now, \
+             or was in the old ledger's last 25 hours, a retry with an id that it used can execute \
+             twice, so check whether such a write has executed before you repeat it",
+        );
+    }
 
     let height = restored.successor_of.height;
     let lost = match source {
@@ -264,6 +267,7 @@ fn successor(
         state: PredecessorState::path(&out),
         genesis: out,
         chain: genesis.chain(),
+        inherits_keys: genesis.rules().has(Feature::StableIds),
         members: founders::created_members(&genesis),
         time: time::write(genesis.founded_us),
         name: genesis.name,

@@ -7,19 +7,22 @@
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::kv;
-use consortium_application::records::{Condition, LIMIT_MAX, Query, Version, without_epoch};
+use consortium_application::records::{
+    Condition, LIMIT_MAX, Query, Version, sealed_epoch, without_epoch,
+};
 
 use super::sealing::{Earlier, Write};
 use super::{ConfidentialError, Keyring, PRIVATE, forms, is_private};
 use crate::error::invalid;
 use crate::write::first_attempt::{
-    ALREADY_REJECTED, ID_IN_USE, Recalled, id_in_use, may_hide_retry,
+    ALREADY_REJECTED, GUESSES_MAX, ID_IN_USE, Recalled, id_in_use, may_hide_retry,
 };
 use crate::write::ids::id_of_attempt;
 use crate::{ClientError, Keystore};
 
-/// The most versions of a key that are tried as the result of the first attempt.
-const GUESSES_MAX: usize = 8;
+/// How many epochs are tried for a forgettable value, whose history does not show its epoch.
+/// Replacing a reader's key starts a new one.
+const EPOCHS_MAX: usize = 3;
 
 /// Returns the error in `outcome`, if the write may nevertheless be a retry that has executed.
 pub(super) fn doubtful(outcome: &Result<Submitted, ConfidentialError>) -> Option<ClientError> {
@@ -91,13 +94,14 @@ impl Keyring {
         Ok(!matches!(recalled, Recalled::Unknown))
     }
 
-    /// Returns what `sealed` would be if it had made one of this key's newest versions of the first
-    /// confidential key that it sets.
+    /// Returns what `sealed` would be if it had made one of the newest versions that this key or a
+    /// former one has given to the first confidential key that it sets.
     async fn guesses(&self, sealed: &Bytes) -> Vec<Bytes> {
         let client = self.client();
         let changes = forms::split(sealed).map(|(_, all)| all.changes);
         let mut changes = changes.into_iter().flatten();
-        let Some((key, _)) = changes.find(|(key, value)| is_private(key) && value.is_some()) else {
+        let written = changes.find(|(key, value)| is_private(key) && value.is_some());
+        let Some((key, Some(value))) = written else {
             return Vec::new();
         };
 
@@ -111,26 +115,47 @@ impl Keyring {
             return Vec::new();
         };
 
+        let mut signers = client.shared.listed_keys().await.unwrap_or_default();
+        signers.push(client.public());
+
         let entries = page.answer.entries.iter();
-        entries
+        let versions = entries
             .filter_map(|entry| entry.version.as_ref())
-            .filter(|version| version.client == client.public())
-            .filter_map(|version| with_version(sealed, &key, version))
-            .take(GUESSES_MAX)
-            .collect()
+            .filter(|version| signers.contains(&version.client) && version.value.is_some());
+
+        let suffixes = epoch_suffixes(&value);
+        let mut guesses = Vec::new();
+        for version in versions.take(GUESSES_MAX) {
+            for suffix in &suffixes {
+                guesses.extend(with_version(sealed, &key, version, suffix));
+            }
+        }
+        guesses
     }
 }
 
-/// Returns `sealed` with the value that `version` of `key` has, and with the condition under which
-/// that version was written.
-fn with_version(sealed: &[u8], key: &[u8], version: &Version) -> Option<Bytes> {
+/// Returns what may have followed the stored form of `value` in the first attempt. The ledger
+/// stores a stand-in without the epoch that follows it in an operation.
+fn epoch_suffixes(value: &[u8]) -> Vec<String> {
+    match sealed_epoch(value) {
+        Some(current) if without_epoch(value) != value => {
+            let epochs = (1..=current).rev().take(EPOCHS_MAX);
+            epochs.map(|epoch| format!("@{epoch}")).collect()
+        }
+        Some(_) | None => vec![String::new()],
+    }
+}
+
+/// Returns `sealed` with the value that `version` of `key` has, followed by `suffix`, and with the
+/// condition under which that version was written.
+fn with_version(sealed: &[u8], key: &[u8], version: &Version, suffix: &str) -> Option<Bytes> {
     let (form, mut all) = forms::split(sealed)?;
     let (_, value) = all.changes.iter_mut().find(|(other, _)| other == key)?;
-
-    // The ledger stores a stand-in without the epoch that follows it in an operation.
-    let ours = value.as_ref()?;
-    let epoch = &ours[without_epoch(ours).len()..];
-    *value = Some([version.value.as_deref()?, epoch].concat().into());
+    *value = Some(
+        [version.value.as_deref()?, suffix.as_bytes()]
+            .concat()
+            .into(),
+    );
 
     for (other, condition) in &mut all.conditions {
         if other == key && matches!(condition, Condition::Version(_)) {

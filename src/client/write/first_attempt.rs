@@ -11,10 +11,11 @@
 //! can never execute, so a wrong guess does no harm.
 //!
 //! Invariants:
-//! - A probe expires before the first block. Enforced by `recall`.
+//! - A probe expires before the first block. Enforced by `probe`.
 //! - A retry gets [`ClientError::Conflict`] only if the id provably has another operation, and
 //!   otherwise the code `id_in_use`. Tested by `a_retry_that_cannot_be_compared_is_refused_safely`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +35,9 @@ pub(crate) const ALREADY_EXECUTED: &str = "already_executed";
 pub(crate) const ALREADY_REJECTED: &str = "already_rejected";
 /// The code of a write whose id has an operation that can be neither matched nor told apart.
 pub(crate) const ID_IN_USE: &str = "id_in_use";
+
+/// The most versions of a key that are tried as the result of the first attempt.
+pub(crate) const GUESSES_MAX: usize = 8;
 
 /// The operation that an id was first used for.
 pub(crate) struct FirstAttempt {
@@ -153,7 +157,7 @@ impl Client {
             if tried.contains(&guess) {
                 continue;
             }
-            match shared.recall(id, guess.clone()).await? {
+            match shared.probe(&self.public(), id, guess.clone()).await? {
                 Recalled::Same(outcome) => return Ok(Some(own(guess, Some(*outcome)))),
                 Recalled::Other => is_taken = true,
                 Recalled::Unknown => {}
@@ -164,10 +168,35 @@ impl Client {
         if is_taken {
             return Ok(None);
         }
-        if let Some(former) = shared.attempt_of_former_key(id, Instant::now()).await? {
-            return Ok(Some(former.into()));
+        match shared.attempt_of_former_key(id, Instant::now()).await {
+            Ok(Some(former)) => Ok(Some(former.into())),
+            Ok(None) => Ok(saved.map(|operation| own(operation, None))),
+            Err(error) if error.has_code(ID_IN_USE) => self
+                .guessed_attempt_of_former_key(id, tried)
+                .await
+                .map(Some),
+            Err(error) => Err(error),
         }
-        Ok(saved.map(|operation| own(operation, None)))
+    }
+
+    /// Returns the one of `guesses` that a former key has executed with `id`, or else fails with
+    /// the code `id_in_use`.
+    async fn guessed_attempt_of_former_key(
+        &self,
+        id: &str,
+        guesses: Vec<Bytes>,
+    ) -> Result<FirstAttempt, ClientError> {
+        for operation in guesses {
+            let recalled = self.shared.recall_of_former_key(id, &operation).await?;
+            if let Some((signer, Recalled::Same(outcome))) = recalled {
+                return Ok(FirstAttempt {
+                    signer,
+                    operation,
+                    outcome: Some(*outcome),
+                });
+            }
+        }
+        Err(id_in_use())
     }
 
     /// Returns the chain of the ledger from which this one was restored, if there is one.
@@ -191,10 +220,33 @@ impl Client {
 }
 
 impl Shared {
-    /// Asks the members whether `operation` has executed with `id`, without letting it execute.
-    pub(crate) async fn recall(&self, id: &str, operation: Bytes) -> Result<Recalled, ClientError> {
+    /// Asks the members whether this key or a former one has executed `operation` with `id`,
+    /// without letting it execute.
+    pub(crate) async fn recall(
+        self: &Arc<Self>,
+        id: &str,
+        operation: Bytes,
+    ) -> Result<Recalled, ClientError> {
+        let own = self.secret.public();
+        let recalled = self.probe(&own, id, operation.clone()).await?;
+        if !matches!(recalled, Recalled::Unknown) {
+            return Ok(recalled);
+        }
+
+        let former = self.recall_of_former_key(id, &operation).await?;
+        Ok(former.map_or(Recalled::Unknown, |(_, recalled)| recalled))
+    }
+
+    /// Asks about the transaction that `signer`, which is this key or a former one, has executed
+    /// with `id`.
+    pub(super) async fn probe(
+        &self,
+        signer: &PublicKey,
+        id: &str,
+        operation: Bytes,
+    ) -> Result<Recalled, ClientError> {
         let probe = Transaction {
-            sequence: sequence_of(&self.secret.public(), id),
+            sequence: sequence_of(signer, id),
             expiry: Height(0),
             operation,
         };

@@ -10,21 +10,27 @@
 //! agree, and believes what f + 1 say. A member of an earlier release counts as listing no key,
 //! but such members do not end the poll while f + 1 others could still list one.
 //!
+//! If the first attempt cannot be proved, as after pruning or a restore, the client asks about its
+//! own operation with a probe (see `first_attempt`) that has the former key's sequence number.
+//!
 //! Invariants:
 //! - A write is taken as executed only if f + 1 members list the key and one proves the
-//!   transaction. Tested by `one_member_can_neither_skip_nor_block_nor_repeat_a_write`.
+//!   transaction, or if f + 1 recognise a probe. Tested by
+//!   `one_member_can_neither_skip_nor_block_nor_repeat_a_write`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consortium_api::{FormerKey, FormerKeys};
 use consortium_application::records::Code;
 use consortium_committee::Sizes;
+use consortium_crypto::PublicKey;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::first_attempt::{ProvedAttempt, id_in_use};
+use super::first_attempt::{Execution, ProvedAttempt, Recalled, id_in_use};
 use super::ids::{ATTEMPTS_MAX, id_of_attempt};
 use super::link::Link;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
@@ -112,6 +118,38 @@ impl Shared {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the keys that may have had this client's name.
+    pub(crate) async fn listed_keys(self: &Arc<Self>) -> Result<Vec<PublicKey>, ClientError> {
+        let listed = self.former_keys(Instant::now()).await?;
+        Ok(listed.iter().map(|listed| listed.former.key).collect())
+    }
+
+    /// Asks whether a former key has executed `operation` with `id`. Returns the answer that
+    /// decides the write, and the key that it is about.
+    pub(crate) async fn recall_of_former_key(
+        self: &Arc<Self>,
+        id: &str,
+        operation: &Bytes,
+    ) -> Result<Option<(PublicKey, Recalled)>, ClientError> {
+        // A rejected attempt decides least, because a later key may have tried again.
+        let mut deciding = None;
+        for key in self.listed_keys().await? {
+            match self.probe(&key, id, operation.clone()).await? {
+                Recalled::Same(outcome) => {
+                    let is_done = Execution::of(&outcome).is_some_and(|first| first.is_done);
+                    let answer = Some((key, Recalled::Same(outcome)));
+                    if is_done {
+                        return Ok(answer);
+                    }
+                    deciding = deciding.or(answer);
+                }
+                Recalled::Other => deciding = Some((key, Recalled::Other)),
+                Recalled::Unknown => {}
+            }
+        }
+        Ok(deciding)
     }
 
     /// Returns the attempt of `former` that has decided the write with `id`.

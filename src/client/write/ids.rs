@@ -29,7 +29,7 @@ use consortium_crypto::{Digest, Domain, sha256};
 use futures_util::future::try_join;
 use tokio::time::Instant;
 
-use super::first_attempt::Recalled;
+use super::first_attempt::{ID_IN_USE, Recalled};
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
 use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
@@ -109,12 +109,18 @@ impl Shared {
             }
             self.ask_current_height().await
         };
-        let ((), former) = try_join(height, self.attempt_of_former_key(id, start)).await?;
+        let former = match try_join(height, self.attempt_of_former_key(id, start)).await {
+            Ok(((), former)) => former,
+            Err(error) if error.has_code(ID_IN_USE) => {
+                return self.recalled_or(error, id, operation).await;
+            }
+            Err(error) => return Err(error),
+        };
         if let Some(former) = former {
             if former.operation == operation {
                 return Ok(former.submitted);
             }
-            return self.result_or_conflict(id, operation).await;
+            return self.recalled_or(ClientError::Conflict, id, operation).await;
         }
 
         let kept = match earlier {
@@ -125,7 +131,7 @@ impl Shared {
             }
         };
         if kept.operation != digest || kept.group.client != client {
-            return self.result_or_conflict(id, operation).await;
+            return self.recalled_or(ClientError::Conflict, id, operation).await;
         }
 
         let mut submission = self.submission(kept.group, wait, start);
@@ -139,16 +145,18 @@ impl Shared {
         }
     }
 
-    /// Answers a write whose id also has another operation, in the keystore or under a former key.
-    /// That is a conflict, unless `operation` is the one that this key has executed with the id.
-    async fn result_or_conflict(
-        &self,
+    /// Answers a write that must not be signed, because its id is already in the keystore or under
+    /// a former key. Fails with `error` if the members do not say what has executed with the id.
+    async fn recalled_or(
+        self: &Arc<Self>,
+        error: ClientError,
         id: &str,
         operation: Bytes,
     ) -> Result<Submitted, ClientError> {
         match Box::pin(self.recall(id, operation)).await? {
             Recalled::Same(outcome) => *outcome,
-            Recalled::Other | Recalled::Unknown => Err(ClientError::Conflict),
+            Recalled::Other => Err(ClientError::Conflict),
+            Recalled::Unknown => Err(error),
         }
     }
 

@@ -1,18 +1,19 @@
 //! Compares the retry of a forgettable write with a first attempt that has other salted digests.
 //!
 //! A digest belongs to a value if this key derives its salt, on this chain or on one from which the
-//! ledger was restored. A former key's salts cannot be derived, so its values are downloaded
-//! instead. A value that the ledger no longer has counts as equal, because the id, the keys and
-//! everything else are.
+//! ledger was restored. The salts of a former key or an unknown chain cannot be derived, so those
+//! values are downloaded instead. A value that the ledger no longer has counts as equal, because
+//! the id, the keys and everything else are.
 
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted, Wait};
+use consortium_application::kv;
 use consortium_application::records::{
     Condition, Operation, Transaction, digest_in, with_size_class,
 };
 use consortium_crypto::Digest;
 
-use super::first_attempt::{FirstAttempt, id_in_use};
+use super::first_attempt::{ALREADY_EXECUTED, FirstAttempt, GUESSES_MAX, id_in_use};
 use super::salting::{Salted, Salting, space_of, unmatched_key};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -45,6 +46,7 @@ impl Salting<'_> {
             // A condition may be on a value that cannot be read any more.
             guesses.extend(self.forms_on(*chain, operation).await.unwrap_or_default());
         }
+        guesses.extend(client.puts_in_history(operation).await);
 
         if let Some(first) = client.first_attempt(named, guesses).await? {
             return client.repeat(self.spaces, named, first, operation).await;
@@ -97,6 +99,39 @@ impl Client {
         };
         self.upload_after(&outcome, &values).await?;
         outcome
+    }
+
+    /// Returns what the put `operation` would be with each of its key's newest salted digests.
+    async fn puts_in_history(&self, operation: &[u8]) -> Vec<Bytes> {
+        let Ok(kv::Operation::Put { key, value }) = kv::Operation::from_bytes(operation) else {
+            return Vec::new();
+        };
+
+        // The key may be closed, or the credentials may not read its history.
+        let known = self.shared.known_height();
+        let Ok(history) = self
+            .stored_history(&Bytes::copy_from_slice(key), known)
+            .await
+        else {
+            return Vec::new();
+        };
+
+        let stored = history.versions.into_iter();
+        let stored = stored.filter_map(|version| version.value);
+        let stand_ins = stored.filter(|stored| digest_in(stored).is_some());
+
+        let mut puts = Vec::new();
+        for stand_in in stand_ins.take(GUESSES_MAX) {
+            let put = kv::Operation::Put {
+                key,
+                value: &stand_in,
+            };
+            if let Ok(put) = put.to_bytes() {
+                puts.extend(with_size_class(&put, value.len()).map(Bytes::from));
+                puts.push(put.into());
+            }
+        }
+        puts
     }
 
     /// Returns the chains on which this key may have signed a write, beginning with its own.
@@ -167,8 +202,12 @@ impl Client {
             Err(error) => return Err(self.failed(error)),
         };
 
-        // This key would have derived the salt of the same value, or of the same false condition.
-        if first.signer == self.public() && (!difference.is_condition || first.has_failed()) {
+        // This key would have derived the salt of the same value, or of the same false condition,
+        // unless the write succeeded on a chain that the client does not know.
+        let has_no_proof =
+            matches!(&first.outcome, Some(Err(error)) if error.has_code(ALREADY_EXECUTED));
+        let is_derivable = first.signer == self.public() && !has_no_proof;
+        if is_derivable && (!difference.is_condition || first.has_failed()) {
             return Err(ClientError::Conflict);
         }
         // The value was never uploaded, or the client may not read it.
@@ -248,7 +287,6 @@ fn transaction_of(operation: &[u8]) -> Option<Transaction> {
 
 #[cfg(test)]
 mod tests {
-    use consortium_application::kv;
     use consortium_application::records::stand_in;
 
     use super::*;

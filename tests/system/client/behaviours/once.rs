@@ -34,6 +34,7 @@ fn all_clients_behave_alike() {
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
         members_of_an_earlier_release_do_not_hide_a_former_key,
+        an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
 }
@@ -375,6 +376,26 @@ fn members_of_an_earlier_release_do_not_hide_a_former_key(scene: &mut Scene<'_>)
 
     scene.settle();
     scene.connect_to_all();
+    assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
+}
+
+/// A faulty member holds back the first attempt until the new key has executed the retry.
+fn an_attempt_in_flight_cannot_execute_after_its_key_was_replaced(scene: &mut Scene<'_>) {
+    let key = scene.key("in-flight");
+    let call = with_id(put(&key, "1"), &key);
+    scene.sign_as_client_of("member-0", "old-slow");
+    let name = scene.signer.clone();
+    let first = sign(scene, &call, &key, 6_000);
+
+    scene.sign_as("new-slow");
+    scene.run(&format!("client revoke {name} --as member-0"));
+    scene.run(&format!("client add {name} {} --as member-0", scene.signer));
+    scene.ok(&call);
+
+    let response = submit_together(&scene.members[0], &[first]).remove(0);
+    let result = &response["transactions"][0]["result"];
+    assert_eq!(result["code_name"], "replaced", "{response}");
+    scene.settle();
     assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
 }
 

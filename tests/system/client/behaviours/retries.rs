@@ -24,14 +24,22 @@ fn a_retry_survives_a_new_key_and_a_closing() {
 }
 
 #[test]
-fn a_retry_survives_two_restores() {
+fn a_retry_survives_restores_and_a_new_key() {
     Topic::new(&["--members", "1"])
         .prepare(announce_member)
         .then(rows![each_kind_of_write_executes])
         .restore("first")
         .then(rows![a_successor_recognises_every_retry])
         .restore("second")
-        .check(rows![a_retry_that_cannot_be_compared_is_refused_safely]);
+        .then(rows![
+            a_second_successor_recognises_every_retry,
+            the_owner_replaces_its_key,
+        ])
+        .restore("third")
+        .check(rows![
+            a_successor_recognises_the_retries_of_a_replaced_key,
+            a_retry_that_cannot_be_compared_is_refused_safely,
+        ]);
 }
 
 fn announce_member(scene: &mut Scene<'_>) {
@@ -148,6 +156,20 @@ fn each_kind_of_write_executes(scene: &mut Scene<'_>) {
     scene.connect_to_all();
 }
 
+fn the_owner_replaces_its_key(scene: &mut Scene<'_>) {
+    scene.sign_as("owner");
+    let name = scene.signer.clone();
+    scene.sign_as("heir");
+    let client = |words: &[&str]| {
+        let start = ["--dir", "ledger/member-0", "client"];
+        scene.place.done(&[&start[..], words].concat())
+    };
+
+    let consent = client(&["consent", &format!("member-0/{name}"), &scene.signer]);
+    client(&["replace", &name, consent.trim()]);
+    scene.settle();
+}
+
 fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     each_kind_of_write_executes(scene);
     let deal = scene.key("deal");
@@ -157,18 +179,7 @@ fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     );
     let agreement = scene.ok(&proposal);
 
-    let name = scene.signer.clone();
-    scene.sign_as("heir");
-    let consent = ["client", "consent", "--dir", "ledger"];
-    let signer = format!("member-0/{name}");
-    let consent = scene
-        .place
-        .done(&[&consent[..], &[&signer, &scene.signer]].concat());
-    scene.run(&format!(
-        "client replace {name} {} --as member-0",
-        consent.trim()
-    ));
-
+    the_owner_replaces_its_key(scene);
     scene.move_to_home("heir");
     assert_eq!(scene.ok(&proposal), agreement);
     for call in all_writes(scene) {
@@ -224,17 +235,9 @@ fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
     for call in all_writes(scene) {
         is_recognised(scene, &call);
     }
-    for call in other_writes(scene) {
+    for call in all_writes(scene) {
         is_refused(scene, &with_other_value(call), CONFLICT);
     }
-
-    // Only a saved transaction shows which salt the first attempt had, and JavaScript saves none.
-    let expected = if scene.name == "javascript" {
-        IN_USE
-    } else {
-        CONFLICT
-    };
-    is_refused(scene, &with_other_value(forgettable_write(scene)), expected);
 
     scene.move_to_home("first");
     for call in all_writes(scene) {
@@ -243,19 +246,42 @@ fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
     }
 }
 
-/// The genesis file names only the last predecessor, so a salt needs the keystore.
-fn a_retry_that_cannot_be_compared_is_refused_safely(scene: &mut Scene<'_>) {
+/// The genesis file names only the last predecessor, so the client cannot derive the first salt.
+fn a_second_successor_recognises_every_retry(scene: &mut Scene<'_>) {
     scene.sign_as("owner");
-    let forgettable = forgettable_write(scene);
-    if scene.name != "javascript" {
-        is_recognised(scene, &forgettable);
-    }
+    is_recognised(scene, &forgettable_write(scene));
 
     scene.move_to_home("second");
-    is_refused(scene, &forgettable, IN_USE);
-    has_executed_once(scene, &forgettable);
-    for call in other_writes(scene) {
+    for call in all_writes(scene) {
         is_recognised(scene, &call);
         has_executed_once(scene, &call);
     }
+}
+
+fn a_successor_recognises_the_retries_of_a_replaced_key(scene: &mut Scene<'_>) {
+    scene.sign_as("heir");
+    scene.move_to_home("third");
+    for call in all_writes(scene) {
+        is_recognised(scene, &call);
+        is_refused(scene, &with_other_value(call.clone()), CONFLICT);
+        has_executed_once(scene, &call);
+    }
+
+    let unused = named("put", &scene.key("unused"));
+    scene.ok(&unused);
+    has_executed_once(scene, &unused);
+}
+
+/// The client looks for the first attempt only among the eight newest versions of the key.
+fn a_retry_that_cannot_be_compared_is_refused_safely(scene: &mut Scene<'_>) {
+    scene.sign_as("heir");
+    let key = scene.key("people/1");
+    for _ in 0..8 {
+        scene.ok(&write("put_forgettable", &key, "later"));
+    }
+    scene.settle();
+
+    let history = scene.ok(&read("history", &key));
+    is_refused(scene, &forgettable_write(scene), IN_USE);
+    assert_eq!(scene.ok(&read("history", &key)), history);
 }
