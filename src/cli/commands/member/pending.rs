@@ -201,7 +201,12 @@ impl Decision {
                     advice::word(&request.prefix),
                     request.awaited.join(",")
                 ),
-                next_step: agree_to_closing(&request.prefix),
+                next_step: format!(
+                    "{}. If it needs your agreement, you can decline with `consortium space close \
+                     {} --cancel`",
+                    agree_to_closing(&request.prefix),
+                    advice::word(&request.prefix)
+                ),
                 ..Self::default()
             },
             Matter::Closing(closing) => Self {

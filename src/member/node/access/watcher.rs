@@ -116,7 +116,7 @@ struct Watcher {
 impl Watcher {
     fn check(&mut self, gate: &Gate) {
         let failed = |kept: &str, result: Result<(), AccessError>| {
-            let warning = |error: AccessError| format!("{error}; {}. {kept} in force", error.help);
+            let warning = |error: AccessError| format!("{error}. {kept} in force; {}", error.help);
             result.err().map(|error| ("access", warning(error)))
         };
 

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `/readyz` | Those that fail a check, named only by that check | Anybody |
 //! | `note` in `/v1/status` | The first that keeps the member from voting | Any credential |
-//! | `warnings` in `/v1/status` | Those with the member's machine and duties | The scope `monitor` |
+//! | `warnings` in `/v1/status` | Those with its machine and duties | The scope `monitor` |
 //! | `/v1/health`, `/readyz?verbose`, `/metrics` | All | The scope `monitor` |
 //!
 //! The first two need only the member's memory. `status` and the console show `/v1/health`.
