@@ -3,75 +3,44 @@
 //! `serde_json` keeps only the last of two equal names in a map or a `Value`. A transaction with
 //! two `if` fields would then lose a condition without any error.
 
-use std::collections::BTreeSet;
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use consortium_util::json::{Problem, Scalar, check_with};
+use serde::de::{Deserialize, Error};
 
 /// The maximum number of characters of a field name that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
+/// The most arrays and objects that `serde_json` can nest.
+const DEPTH_MAX: usize = 127;
 
 /// Parses `json` like [`serde_json::from_slice`], but fails if any object repeats a field.
 pub fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> serde_json::Result<T> {
-    serde_json::from_slice::<UniqueFields>(json)?;
-    serde_json::from_slice(json)
+    let Err(error) = check_with(json, DEPTH_MAX, fits_a_double) else {
+        return serde_json::from_slice(json);
+    };
+
+    let what = if let Problem::RepeatedField(name) = error.problem {
+        let name: String = name.escape_debug().take(SHOWN_CHARS_MAX).collect();
+        format!("duplicate field `{name}`")
+    } else {
+        // `serde_json` finds all other problems too, and says what it expected.
+        serde_json::from_slice::<serde_json::Value>(json)?;
+        "invalid JSON".to_owned()
+    };
+
+    let lines = || json[..error.offset].rsplit(|byte| *byte == b'\n');
+    let line = lines().count();
+    let column = lines().next().map_or(0, <[u8]>::len);
+    Err(Error::custom(format!(
+        "{what} at line {line} column {column}"
+    )))
 }
 
-/// Any JSON value in which no object repeats a field. The value itself is discarded.
-struct UniqueFields;
-
-impl<'de> Deserialize<'de> for UniqueFields {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Self)
-    }
-}
-
-impl<'de> Visitor<'de> for UniqueFields {
-    type Value = Self;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a JSON value")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self, A::Error> {
-        let mut names = BTreeSet::new();
-        while let Some(name) = fields.next_key::<String>()? {
-            if let Some(name) = names.replace(name) {
-                let name: String = name.escape_debug().take(SHOWN_CHARS_MAX).collect();
-                return Err(Error::custom(format!("duplicate field `{name}`")));
-            }
-            fields.next_value::<Self>()?;
+/// Rejects a number that `serde_json` cannot hold, even in a field that the caller ignores.
+fn fits_a_double(scalar: Scalar<'_>) -> Result<(), &'static str> {
+    match scalar {
+        Scalar::Number(text) if serde_json::from_str::<f64>(text).is_err() => {
+            Err("number out of range")
         }
-        Ok(self)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
-        while items.next_element::<Self>()?.is_some() {}
-        Ok(self)
-    }
-
-    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
-        Ok(self)
-    }
-
-    fn visit_unit<E>(self) -> Result<Self, E> {
-        Ok(self)
+        Scalar::Number(_) | Scalar::String(_) => Ok(()),
     }
 }
 
@@ -93,6 +62,31 @@ mod tests {
                 error.starts_with("duplicate field `if` at line 1"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn a_document_without_a_repeated_field_is_judged_as_serde_json_judges_it() {
+        let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+        for json in [
+            &nested(DEPTH_MAX),
+            &nested(DEPTH_MAX + 1),
+            &"9".repeat(308),
+            &"9".repeat(309),
+            "[1e308, 1e-999, 0e999, -0]",
+            "[1e309]",
+            r#"["\u0000", "\ud83d\ude00"]"#,
+            r#"["\ud83d"]"#,
+            "null",
+            "[1,]",
+            "{} {}",
+            "\u{feff}{}",
+            "",
+        ] {
+            let actual = parse::<serde::de::IgnoredAny>(json.as_bytes()).err();
+            let expected = serde_json::from_str::<Value>(json).err();
+            let text = |error: serde_json::Error| error.to_string();
+            assert_eq!(actual.map(text), expected.map(text), "{json}");
         }
     }
 

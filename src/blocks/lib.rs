@@ -32,7 +32,6 @@ mod proposal;
 pub mod quota;
 pub mod receipts;
 mod reconfiguration;
-mod saved;
 mod signer;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -55,6 +54,7 @@ pub use chance::Chance;
 pub use chance::WithChance;
 pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};
+pub use consortium_util::{EncodingError, lookalike, saved_text};
 pub use feature::Feature;
 pub use genesis::{
     ADDRESS_BYTES_MAX, Bounds, Clients, Founder, GENESIS_VERSION, Genesis, GenesisError,
@@ -66,7 +66,6 @@ pub use outcome::{OUTCOME_BYTES_MAX, Outcome};
 pub use predecessor::Predecessor;
 pub use proposal::{FORMAT_VERSION, INLINE_BYTES_MAX, PROPOSAL_BYTES_MAX, Proposal, ProposalError};
 pub use reconfiguration::{Call, NextKey, ReconfigurationError};
-pub use saved::{EncodingError, lookalike, saved_text};
 pub use signer::{Signer, Signers};
 pub use transaction::{
     Batch, CheckedBatch, GROUP_TRANSACTIONS_MAX, Group, GroupError, SignedGroup, Transaction,

@@ -1,20 +1,18 @@
-//! A strict reader of JSON (RFC 8259).
+//! Builds the values that rules work on from JSON, and charges for that work.
 //!
-//! A rule protects a value only if the rule and the partners' applications read it in the same way.
-//! This reader therefore rejects everything on which common parsers disagree: repeated fields,
-//! unpaired surrogates, invalid UTF-8, a byte order mark and trailing text. It also rejects the
-//! document `null`, which a rule could not tell from a key without a value.
+//! A rule protects a value only if the rule and the partners' applications read it in the same way,
+//! so the document goes through the strict reader of `consortium_util`. The document `null` is also
+//! rejected, because a rule could not tell it from a key without a value.
 
 use std::fmt;
+
+use consortium_util::json::{self, Problem, Reader, Token, VALUE_DEPTH_MAX};
 
 use crate::number;
 use crate::rejection::{Failure, Origin};
 use crate::revision::Revision;
 use crate::steps::{MAP_ENTRY, Steps};
 use crate::value::{Heap, Span, Value};
-
-/// The most arrays and objects that can be nested.
-const DEPTH_MAX: usize = 32;
 
 /// Why a value is not acceptable JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,33 +47,36 @@ pub(crate) fn read(
     steps: &mut Steps,
 ) -> Result<Value, Failure> {
     let copy = heap.add_text(input, steps)?.range().start;
-    if let Err(error) = str::from_utf8(input) {
-        let offset = error.valid_up_to() as u32;
-        return Err(Failure::NotJson(origin, JsonProblem::Malformed, offset));
-    }
-
-    let mut reader = Reader {
-        input,
-        at: 0,
+    let reader = Reader::new(input, VALUE_DEPTH_MAX).map_err(not_json(origin))?;
+    let mut builder = Builder {
+        reader,
         copy,
         origin,
         heap,
         steps,
     };
-    let value = reader.value(0)?;
 
-    if reader.peek_token().is_some() {
-        return Err(reader.malformed());
-    }
+    let value = builder.value()?;
+    builder.read(Reader::end)?;
     if matches!(value, Value::Null) {
-        return Err(reader.fail(JsonProblem::Null));
+        return Err(builder.fail(JsonProblem::Null));
     }
     Ok(value)
 }
 
-struct Reader<'a> {
-    input: &'a [u8],
-    at: usize,
+fn not_json(origin: Origin) -> impl Fn(json::Error) -> Failure {
+    move |error| {
+        let problem = match error.problem {
+            Problem::Malformed | Problem::Unwanted(_) => JsonProblem::Malformed,
+            Problem::RepeatedField(_) => JsonProblem::RepeatedField,
+            Problem::TooDeep => JsonProblem::TooDeep,
+        };
+        Failure::NotJson(origin, problem, error.offset as u32)
+    }
+}
+
+struct Builder<'a> {
+    reader: Reader<'a>,
     /// Where the heap's copy of the input starts. A string without escapes points into that copy.
     copy: usize,
     origin: Origin,
@@ -83,199 +84,101 @@ struct Reader<'a> {
     steps: &'a mut Steps,
 }
 
-impl Reader<'_> {
+impl<'a> Builder<'a> {
     fn fail(&self, problem: JsonProblem) -> Failure {
-        Failure::NotJson(self.origin, problem, self.at as u32)
+        Failure::NotJson(self.origin, problem, self.reader.offset() as u32)
     }
 
-    fn malformed(&self) -> Failure {
-        self.fail(JsonProblem::Malformed)
+    fn read<T>(
+        &mut self,
+        part: impl FnOnce(&mut Reader<'a>) -> Result<T, json::Error>,
+    ) -> Result<T, Failure> {
+        part(&mut self.reader).map_err(not_json(self.origin))
     }
 
-    fn peek(&self) -> Option<u8> {
-        self.input.get(self.at).copied()
+    /// Returns where the heap's copy has `text`, which has just been read.
+    fn span_of(&self, text: &str) -> Span {
+        Span::new(self.copy + self.reader.offset() - text.len(), text.len())
     }
 
-    fn skip_while(&mut self, test: impl Fn(u8) -> bool) -> usize {
-        let count = self.input[self.at..]
-            .iter()
-            .take_while(|byte| test(**byte))
-            .count();
-        self.at += count;
-        count
-    }
-
-    fn peek_token(&mut self) -> Option<u8> {
-        self.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
-        self.peek()
-    }
-
-    fn eat(&mut self, text: &[u8]) -> bool {
-        let is_next = self.input[self.at..].starts_with(text);
-        if is_next {
-            self.at += text.len();
-        }
-        is_next
-    }
-
-    fn eat_token(&mut self, byte: u8) -> bool {
-        let is_next = self.peek_token() == Some(byte);
-        self.at += usize::from(is_next);
-        is_next
-    }
-
-    fn expect_token(&mut self, byte: u8) -> Result<(), Failure> {
-        if !self.eat_token(byte) {
-            return Err(self.malformed());
-        }
-        Ok(())
-    }
-
-    fn value(&mut self, depth: usize) -> Result<Value, Failure> {
+    fn value(&mut self) -> Result<Value, Failure> {
         self.steps.spend(1)?;
-        match self.peek_token() {
-            Some(b'"') => self.string(),
-            Some(b'-' | b'0'..=b'9') => self.number(),
-            Some(b'[' | b'{') if depth == DEPTH_MAX => Err(self.fail(JsonProblem::TooDeep)),
-            Some(b'[') => self.array(depth + 1),
-            Some(b'{') => self.object(depth + 1),
-            _ if self.eat(b"true") => Ok(Value::Bool(true)),
-            _ if self.eat(b"false") => Ok(Value::Bool(false)),
-            _ if self.eat(b"null") => Ok(Value::Null),
-            _ => Err(self.malformed()),
+        match self.read(Reader::value)? {
+            Token::Null => Ok(Value::Null),
+            Token::Bool(value) => Ok(Value::Bool(value)),
+            Token::Number(text) => self.number(text),
+            Token::String => self.string(),
+            Token::Array => self.array(),
+            Token::Object => self.object(),
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Value, Failure> {
-        self.at += 1;
+    fn array(&mut self) -> Result<Value, Failure> {
         let first = self.heap.pending.len();
-        while !self.eat_token(b']') {
-            if self.heap.pending.len() > first {
-                self.expect_token(b',')?;
-            }
-            let item = self.value(depth)?;
+        while self.read(Reader::has_item)? {
+            let item = self.value()?;
             self.heap.pending.push(item);
         }
 
         Ok(Value::List(self.heap.finish_items(first)?))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Value, Failure> {
-        self.at += 1;
+    fn object(&mut self) -> Result<Value, Failure> {
         let first = self.heap.pending.len();
-        while !self.eat_token(b'}') {
-            if self.heap.pending.len() > first {
-                self.expect_token(b',')?;
-            }
+        while self.read(Reader::has_field)? {
             self.steps.spend(1 + MAP_ENTRY)?;
+            self.read(Reader::begin_name)?;
             let key = self.string()?;
-            self.expect_token(b':')?;
-            let value = self.value(depth)?;
+            self.read(Reader::colon)?;
+            let value = self.value()?;
             self.heap.pending.extend([key, value]);
         }
 
+        // Sorting the fields reveals a repeated one. Results state the offset of the object's end.
         let map = self.heap.finish_map(first)?;
         map.ok_or_else(|| self.fail(JsonProblem::RepeatedField))
     }
 
-    fn number(&mut self) -> Result<Value, Failure> {
-        let start = self.at;
-        let is_negative = self.eat(b"-");
-        let digits_start = self.at;
-        if !self.eat(b"0") {
-            self.digits()?;
-        }
-        let digits = &self.input[digits_start..self.at];
-        let integer_end = self.at;
-
-        if self.eat(b".") {
-            self.digits()?;
-        }
-        if self.eat(b"e") || self.eat(b"E") {
-            self.at += usize::from(matches!(self.peek(), Some(b'+' | b'-')));
-            self.digits()?;
-        }
-
-        if self.at == integer_end
-            && let Some(integer) = integer_of(is_negative, digits.iter())
+    fn number(&mut self, text: &str) -> Result<Value, Failure> {
+        let digits = text.strip_prefix('-').unwrap_or(text).as_bytes();
+        if digits.iter().all(u8::is_ascii_digit)
+            && let Some(integer) = integer_of(text.starts_with('-'), digits.iter())
         {
             return Ok(Value::Int(integer));
         }
 
-        let text = Span::new(self.copy + start, self.at - start);
+        let span = self.span_of(text);
         if self.heap.revision >= Revision::Second {
-            number::spend(text.len(), self.steps)?;
-            return Ok(number::value_of(&self.input[start..self.at], text));
+            number::spend(span.len(), self.steps)?;
+            return Ok(number::value_of(text.as_bytes(), span));
         }
-        Ok(Value::Number(text))
-    }
-
-    fn digits(&mut self) -> Result<(), Failure> {
-        let count = self.skip_while(|byte| byte.is_ascii_digit());
-        if count == 0 {
-            return Err(self.malformed());
-        }
-        Ok(())
+        Ok(Value::Number(span))
     }
 
     fn string(&mut self) -> Result<Value, Failure> {
-        let is_literal = |byte| !matches!(byte, b'"' | b'\\' | 0..0x20);
-        self.expect_token(b'"')?;
-        let mut run = self.at;
-        let length = self.skip_while(is_literal);
-        if self.eat(b"\"") {
-            return Ok(Value::String(Span::new(self.copy + run, length)));
+        let mut run = self.reader.characters();
+        let span = self.span_of(run);
+        if self.reader.ends_string() {
+            return Ok(Value::String(span));
         }
 
         let start = self.heap.text.len();
         loop {
-            self.heap.text.extend_from_slice(&self.input[run..self.at]);
-            if self.eat(b"\"") {
+            self.heap.text.extend_from_slice(run.as_bytes());
+            if self.reader.ends_string() {
                 self.heap.check_room(0, 0)?;
                 let length = self.heap.text.len() - start;
                 return Ok(Value::String(Span::new(start, length)));
             }
 
             self.steps.spend(1)?;
-            let character = self.escape().ok_or_else(|| self.malformed())?;
+            let character = self.read(Reader::escape)?;
             self.heap
                 .text
                 .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
 
-            run = self.at;
-            self.skip_while(is_literal);
+            run = self.reader.characters();
         }
-    }
-
-    fn escape(&mut self) -> Option<char> {
-        let character = match self.input[self.at..].strip_prefix(b"\\")?.first()? {
-            b'u' => return self.unicode_escape(),
-            byte @ (b'"' | b'\\' | b'/') => char::from(*byte),
-            b'b' => '\x08',
-            b'f' => '\x0c',
-            b'n' => '\n',
-            b'r' => '\r',
-            b't' => '\t',
-            _ => return None,
-        };
-        self.at += 2;
-        Some(character)
-    }
-
-    fn unicode_escape(&mut self) -> Option<char> {
-        let first = self.code_unit()?;
-        if let Some(character) = char::from_u32(first.into()) {
-            return Some(character);
-        }
-        char::decode_utf16([first, self.code_unit()?]).next()?.ok()
-    }
-
-    fn code_unit(&mut self) -> Option<u16> {
-        let digits = self.input[self.at..].strip_prefix(b"\\u")?.get(..4)?;
-        let add = |sum: u32, digit: &u8| Some(sum * 16 + char::from(*digit).to_digit(16)?);
-        let unit = digits.iter().try_fold(0, add)?;
-        self.at += 6;
-        Some(unit as u16)
     }
 }
 

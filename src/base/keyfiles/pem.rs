@@ -2,9 +2,12 @@
 //!
 //! No error quotes its input, because any of these files may contain a private key.
 
+use std::fs::File;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use consortium_blocks::saved_text;
+use consortium_util::{saved_text, text_file};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivateSec1KeyDer};
@@ -40,6 +43,15 @@ pub enum PemError {
     /// The TLS library does not support the key.
     #[error("the certificate {0}")]
     Unsupported(Obstacle),
+}
+
+/// Reads a file for [`certificates`] or [`certified_key`], which decode it if it is text.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or is too large.
+pub fn read_file(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
+    text_file::read_undecoded(File::open(path)?, text_file::BYTES_MAX)
 }
 
 /// Returns the certificates in a PEM or DER file, of which there is at least one.

@@ -12,15 +12,19 @@
 //!   `protected_file`.
 //! - A process keeps each secret that it has decrypted, so a running member does not depend on the
 //!   KMS. Enforced by `decrypt`.
+//! - A process never runs the program again after its credentials were rejected, because an HSM
+//!   locks itself after a few wrong PINs. Enforced by `run`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use consortium_crypto::{PublicKey, SecretKey};
+use consortium_util::text_file;
 use zeroize::Zeroizing;
 
 /// The environment variable that names the program.
@@ -35,6 +39,13 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_POLL: Duration = Duration::from_millis(2);
 /// How long a failure is remembered, because a member keeps retrying unusable files.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// The exit status with which the program reports rejected credentials (`EX_NOPERM`).
+const REJECTED_STATUS: i32 = 77;
+/// The start of the names of PKCS #11's errors about a PIN. Tools such as `pkcs11-tool` print
+/// these names, but exit with the same status as after any other failure.
+const PIN_ERROR: &[u8] = b"CKR_PIN_";
+/// How long to wait for the rest of the error messages of a program that has failed.
+const MESSAGES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The program is not set, failed or returned another key. It is the source of an [`io::Error`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -49,6 +60,14 @@ struct Attempt {
 
 static ATTEMPTS: Mutex<BTreeMap<Vec<u8>, Attempt>> = Mutex::new(BTreeMap::new());
 
+static IS_REJECTED: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether the program has reported a wrong PIN or other rejected credentials. If so, the
+/// process should exit in a way that tells its supervisor not to start it again.
+pub fn credentials_were_rejected() -> bool {
+    IS_REJECTED.load(Ordering::Relaxed)
+}
+
 fn command() -> Option<OsString> {
     std::env::var_os(COMMAND_VARIABLE).filter(|name| !name.is_empty())
 }
@@ -62,12 +81,9 @@ fn field<'a>(file: &'a str, name: &str) -> Option<&'a str> {
 ///
 /// # Errors
 ///
-/// Fails with [`io::ErrorKind::InvalidData`] if the file is not text.
+/// Fails like [`text_file::read_from`].
 pub fn read_text(file: impl Read) -> io::Result<Zeroizing<String>> {
-    // Reserve the full size, because a reallocation would leave a copy of the secret in memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX as usize));
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(Zeroizing::new(consortium_blocks::saved_text(&bytes)?))
+    text_file::read_from(file, FILE_BYTES_MAX).map(Zeroizing::new)
 }
 
 /// Returns the public key in a key file if that file is protected.
@@ -160,16 +176,51 @@ pub fn protected_file(head: &str, key: &SecretKey) -> io::Result<Zeroizing<Strin
 fn run(action: &str, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     let failed = |why: String| CommandError(format!("cannot {action} the key, because {why}"));
     let program = command().ok_or_else(|| failed(format!("{COMMAND_VARIABLE} is not set")))?;
-    let output = filter(Command::new(&program).arg(action), input, COMMAND_TIMEOUT);
-    output.map_err(|error| failed(format!("{COMMAND_VARIABLE}={program:?} failed: {error}")))
+
+    // Threads take turns, so that they do not each try a wrong PIN.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    if !credentials_were_rejected() {
+        match filter(Command::new(&program).arg(action), input, COMMAND_TIMEOUT) {
+            Ok(output) => return Ok(output),
+            Err(RunError::Rejected) => IS_REJECTED.store(true, Ordering::Relaxed),
+            Err(RunError::Other(error)) => {
+                return Err(failed(format!(
+                    "{COMMAND_VARIABLE}={program:?} failed: {error}"
+                )));
+            }
+        }
+    }
+
+    Err(failed(format!(
+        "the PIN or the credentials of {COMMAND_VARIABLE}={program:?} were rejected; so that the \
+         HSM does not lock itself, they are not tried again until you restart this program"
+    )))
+}
+
+/// Why the program gave no output.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("its credentials were rejected")]
+    Rejected,
+    /// Any other failure, which may be temporary.
+    #[error(transparent)]
+    Other(#[from] io::Error),
 }
 
 /// Passes `input` through a program, whose error messages go to our standard error.
-fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Zeroizing<Vec<u8>>> {
+fn filter(
+    command: &mut Command,
+    input: &[u8],
+    limit: Duration,
+) -> Result<Zeroizing<Vec<u8>>, RunError> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .spawn()?;
+    let messages = child.stderr.take().expect("the stream should be a pipe");
+    let pin_errors = forward_messages(messages)?;
     let pipes = child.stdin.take().zip(child.stdout.take());
     let (mut stdin, stdout) = pipes.expect("both streams should be pipes");
 
@@ -206,10 +257,37 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
 
     child.kill().ok();
     let status = child.wait()?;
-    if output.is_ok() && !status.success() {
-        return Err(io::Error::other(status.to_string()));
+    if status.success() {
+        return Ok(output?);
     }
-    output
+
+    let has_pin_error = pin_errors.recv_timeout(MESSAGES_TIMEOUT).is_ok();
+    if has_pin_error || status.code() == Some(REJECTED_STATUS) {
+        return Err(RunError::Rejected);
+    }
+    output?;
+    Err(io::Error::other(status.to_string()).into())
+}
+
+/// Copies a program's messages to our standard error as they arrive, because one may be a prompt.
+/// The returned channel receives a value if they name an error about the PIN.
+fn forward_messages(mut messages: impl Read + Send + 'static) -> io::Result<mpsc::Receiver<()>> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    std::thread::Builder::new().spawn(move || {
+        let mut chunk = [0; 1024];
+        let mut recent = Vec::new();
+        while let Ok(length @ 1..) = messages.read(&mut chunk) {
+            io::stderr().write_all(&chunk[..length]).ok();
+
+            // The name can be split between two chunks.
+            recent.drain(..recent.len().saturating_sub(PIN_ERROR.len()));
+            recent.extend_from_slice(&chunk[..length]);
+            if memchr::memmem::find(&recent, PIN_ERROR).is_some() {
+                sender.try_send(()).ok();
+            }
+        }
+    })?;
+    Ok(receiver)
 }
 
 #[cfg(test)]
@@ -221,7 +299,24 @@ mod tests {
         for script in ["exec sleep 600", "exec sleep 600 >&-"] {
             let limit = Duration::from_millis(200);
             let output = filter(Command::new("sh").args(["-c", script]), b"", limit);
-            assert_eq!(output.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            assert_eq!(output.unwrap_err().to_string(), "timed out");
+        }
+    }
+
+    #[test]
+    fn rejected_credentials_are_told_from_a_temporary_failure() {
+        let rejected = RunError::Rejected.to_string();
+        for (script, expected) in [
+            ("exit 77", &*rejected),
+            ("echo rv = CKR_PIN_INCORRECT >&2; exit 1", &rejected),
+            ("echo connection refused >&2; exit 1", "exit status: 1"),
+        ] {
+            let output = filter(
+                Command::new("sh").args(["-c", script]),
+                b"",
+                COMMAND_TIMEOUT,
+            );
+            assert_eq!(output.unwrap_err().to_string(), expected);
         }
     }
 }

@@ -31,7 +31,8 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
 
     // The library skips certificates after a byte order mark or in UTF-16.
-    let named = std::env::var_os(ROOTS_VARIABLE).and_then(|path| std::fs::read(path).ok());
+    let named =
+        std::env::var_os(ROOTS_VARIABLE).and_then(|path| pem::read_file(path.as_ref()).ok());
     if let Some(file) = named.filter(|file| !file.is_ascii() || file.contains(&0)) {
         roots.extend(pem::certificates(&file).unwrap_or_default());
     }
@@ -148,7 +149,7 @@ impl Trust {
     pub fn add_file(&mut self, path: &Path) -> Result<(), String> {
         let path = path.to_owned();
         let source = Renewed::new(vec![path.clone()], move || {
-            let file = std::fs::read(&path).map_err(|error| error.to_string())?;
+            let file = pem::read_file(&path).map_err(|error| error.to_string())?;
             let found = pem::certificates(&file).map_err(|error| error.to_string())?;
             if found
                 .iter()

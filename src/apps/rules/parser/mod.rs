@@ -299,8 +299,17 @@ impl<'a> Parser<'a> {
 
     fn last_argument(&mut self) -> Parsed {
         let node = self.expression()?;
-        self.expect(")")?;
+        self.end_arguments()?;
         Ok(node)
+    }
+
+    /// Reads the end of a call. Some functions have more arguments in other dialects of CEL.
+    fn end_arguments(&mut self) -> Result<(), Problem> {
+        if self.peek() == &Token::Symbol(",") {
+            let message = "too many arguments: in rules, this function takes no further one";
+            return Err(Unsupported.at(self.offset(), message));
+        }
+        self.expect(")")
     }
 }
 

@@ -150,7 +150,7 @@ impl Parser<'_> {
                 if self.eat(",") {
                     operands.push(self.expression()?);
                 }
-                self.expect(")")?;
+                self.end_arguments()?;
                 Ok(Node::Substring(operands))
             }
             _ => match PLAIN_METHODS.iter().find(|(known, _)| *known == name) {
@@ -202,6 +202,14 @@ impl Parser<'_> {
 
     fn each(&mut self, kind: Macro, mut collection: Node) -> Parsed {
         self.declare_variable()?;
+        // In `map`, a known name before a comma is a condition. Anywhere else it cannot compile.
+        if let [.., (_, Token::Symbol(",")), (offset, Token::Name(name))] = self.tokens[..]
+            && (kind != Macro::Map || self.variable(name, offset).is_err())
+        {
+            let message = "a macro takes only one variable: for a map, write all(k, m[k] > 0)";
+            return Err(Unsupported.at(offset, message));
+        }
+
         let mut body = self.expression()?;
         // `map(x, condition, result)` filters the collection first.
         if kind == Macro::Map && self.eat(",") {
@@ -209,7 +217,7 @@ impl Parser<'_> {
             body = self.expression()?;
         }
 
-        self.expect(")")?;
+        self.end_arguments()?;
         self.variables.pop();
         Ok(Node::Loop(kind, Box::new([collection, body])))
     }

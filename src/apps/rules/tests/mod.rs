@@ -4,6 +4,7 @@ use super::*;
 
 #[cfg(feature = "files")]
 mod files;
+mod json;
 mod language;
 #[cfg(feature = "files")]
 mod manual;

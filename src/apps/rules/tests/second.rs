@@ -161,6 +161,10 @@ fn mistakes_are_found_when_a_rule_is_compiled() {
         onForget(old == null) => unknown name 'old'
         onForget(after(key) == null) => use get
         written == null => unknown name 'written'
+        new.all(k, v, v > 0) => only one variable
+        new.map(k, v, v) => only one variable
+        key.split('/', 2) => too many arguments
+        key.substring(0, 1, 2) => too many arguments
         "#;
     for (source, expected) in table(cases) {
         let error = Expression::compile_in(source, Revision::Second).unwrap_err();
