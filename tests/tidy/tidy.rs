@@ -63,6 +63,7 @@ const IMPURE_OUTSIDE_TESTS: &[&str] = &[
     "std::net",
     "std::fs",
     "consortium_util::fs",
+    "consortium_util::text_file",
     "std::thread",
     "std::process",
     "std::env",

@@ -3,53 +3,52 @@
 //! Numbers are copied as text, because `serde_json::Value` would round them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use serde::de::{self, MapAccess, Visitor};
+use consortium_util::json::{self as strict, VALUE_DEPTH_MAX};
 use serde_json::value::RawValue;
 
 use crate::error::{Problem, shown};
 
-/// Rules reject a value that is nested more deeply.
-const DEPTH_MAX: usize = 32;
-
 /// The fields of an object, with their values as JSON text.
 pub(crate) type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-struct UniqueFields;
-
-impl<'a> Visitor<'a> for UniqueFields {
-    type Value = Object<'a>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut object = Object::new();
-        while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
-            if object.contains_key(&name) {
-                let what = format!("the field {} is repeated", shown(&name));
-                return Err(de::Error::custom(what));
-            }
-            object.insert(name, value);
-        }
-        Ok(object)
+/// Parses an object in which no field is repeated. A problem inside a value is left to
+/// [`of_object`], so that its error can name the row's key.
+pub(crate) fn object(text: &str) -> Result<Object<'_>, Problem> {
+    let object = serde_json::from_str(text).map_err(invalid)?;
+    match check(text, VALUE_DEPTH_MAX) {
+        Err(problem) if check_values(&object).is_ok() => Err(problem),
+        Ok(()) | Err(_) => Ok(object),
     }
 }
 
-/// Parses an object in which no field is repeated.
-pub(crate) fn object(text: &str) -> Result<Object<'_>, Problem> {
-    let mut parser = serde_json::Deserializer::from_str(text);
-    let object = de::Deserializer::deserialize_map(&mut parser, UniqueFields).map_err(invalid)?;
-    parser.end().map_err(invalid)?;
-    Ok(object)
+fn check_values(object: &Object<'_>) -> Result<(), Problem> {
+    let mut values = object.values();
+    values.try_for_each(|value| check(value.get(), VALUE_DEPTH_MAX - 1))
+}
+
+fn check(text: &str, depth_max: usize) -> Result<(), Problem> {
+    let Err(error) = strict::check(text.as_bytes(), depth_max) else {
+        return Ok(());
+    };
+
+    let reason = match error.problem {
+        strict::Problem::RepeatedField(name) => format!("the field {} is repeated", shown(&name)),
+        strict::Problem::TooDeep => format!("it is nested more than {VALUE_DEPTH_MAX} levels deep"),
+        strict::Problem::Malformed | strict::Problem::Unwanted(_) => {
+            // `serde_json` says what it expected, but it does not look for unpaired surrogates.
+            serde_json::from_str::<&RawValue>(text).map_err(invalid)?;
+            "a string has half of a surrogate pair".to_owned()
+        }
+    };
+    Err(Problem::Json { reason })
 }
 
 fn invalid(error: serde_json::Error) -> Problem {
     // The parser sees one row, so its line number would mislead.
     let reason = error
         .to_string()
+        .replace("expected a map", "expected an object")
         .replace(" at line 1 column ", " at column ");
     Problem::Json { reason }
 }
@@ -67,14 +66,17 @@ pub(crate) fn push_name(name: &str, out: &mut Vec<u8>) {
 
 /// Appends the canonical form of the JSON value `text`.
 pub(crate) fn push_value(text: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
+    check(text, VALUE_DEPTH_MAX)?;
     let value = serde_json::from_str(text).map_err(invalid)?;
-    Canonical { out, trims: false }.value(value, 0)
+    Canonical { out, trims: false }.value(value)
 }
 
 /// Returns the canonical form of `object`.
 pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
+    check_values(object)?;
+
     let out = &mut Vec::new();
-    Canonical { out, trims: false }.object(object, 0)?;
+    Canonical { out, trims: false }.object(object)?;
     Ok(std::mem::take(out))
 }
 
@@ -83,14 +85,16 @@ pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
 pub fn is_same_value(one: &[u8], other: &[u8]) -> bool {
     let trimmed = |bytes| {
         let object = object(str::from_utf8(bytes).ok()?).ok()?;
+        check_values(&object).ok()?;
         let out = &mut Vec::new();
-        Canonical { out, trims: true }.object(&object, 0).ok()?;
+        Canonical { out, trims: true }.object(&object).ok()?;
         Some(std::mem::take(out))
     };
 
     one == other || trimmed(one).is_some_and(|one| Some(one) == trimmed(other))
 }
 
+/// Writes values that have passed [`check`], which bounds the recursion.
 struct Canonical<'a> {
     out: &'a mut Vec<u8>,
     /// Whether `1.50` becomes `1.5`.
@@ -98,15 +102,10 @@ struct Canonical<'a> {
 }
 
 impl Canonical<'_> {
-    fn value(&mut self, value: &RawValue, depth: usize) -> Result<(), Problem> {
+    fn value(&mut self, value: &RawValue) -> Result<(), Problem> {
         let text = value.get();
-        if text.starts_with(['{', '[']) && depth >= DEPTH_MAX {
-            let reason = format!("it is nested more than {DEPTH_MAX} levels deep");
-            return Err(Problem::Json { reason });
-        }
-
         if text.starts_with('{') {
-            self.object(&object(text)?, depth)?;
+            self.object(&serde_json::from_str(text).map_err(invalid)?)?;
         } else if text.starts_with('[') {
             let items: Vec<&RawValue> = serde_json::from_str(text).map_err(invalid)?;
             self.out.push(b'[');
@@ -114,7 +113,7 @@ impl Canonical<'_> {
                 if index > 0 {
                     self.out.push(b',');
                 }
-                self.value(item, depth + 1)?;
+                self.value(item)?;
             }
             self.out.push(b']');
         } else if text.starts_with('"') {
@@ -129,7 +128,7 @@ impl Canonical<'_> {
         Ok(())
     }
 
-    fn object(&mut self, object: &Object<'_>, depth: usize) -> Result<(), Problem> {
+    fn object(&mut self, object: &Object<'_>) -> Result<(), Problem> {
         self.out.push(b'{');
         for (index, (name, value)) in object.iter().enumerate() {
             if index > 0 {
@@ -137,7 +136,7 @@ impl Canonical<'_> {
             }
             push_string(name, self.out);
             self.out.push(b':');
-            self.value(value, depth + 1)?;
+            self.value(value)?;
         }
         self.out.push(b'}');
         Ok(())
