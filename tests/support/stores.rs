@@ -50,8 +50,8 @@ pub(crate) struct Store {
     pub(crate) secret: &'static str,
     /// A URL in a bucket that does not exist, and the store's error for it.
     pub(crate) nowhere: (&'static str, &'static str),
-    /// Creates the empty object with which the store's web console represents a directory.
-    show_folder: Box<dyn Fn(&str)>,
+    /// Creates an empty object in the bucket, or replaces the object that has this name.
+    put_empty: Box<dyn Fn(&str)>,
     _server: Option<(Running, tempfile::TempDir)>,
 }
 
@@ -95,7 +95,7 @@ impl Store {
             other_settings,
             secret: "never-printed",
             nowhere: ("s3://other/bucket", "NoSuchBucket"),
-            show_folder: Box::new(move |name| make(&address, &format!("/kept/{name}/"), "")),
+            put_empty: Box::new(move |name| make(&address, &format!("/kept/{name}"), "")),
             _server: Some((server, folder)),
         })
     }
@@ -112,8 +112,8 @@ impl Store {
         make(&address, &container, "");
         let endpoint = format!("http://{address}/{ACCOUNT}");
         let grant = format!("BlobEndpoint={endpoint};SharedAccessSignature={ACCOUNT_GRANT}");
-        let show_folder = move |name: &str| {
-            let path = format!("/{ACCOUNT}/kept/{name}/?{ACCOUNT_GRANT}");
+        let put_empty = move |name: &str| {
+            let path = format!("/{ACCOUNT}/kept/{name}?{ACCOUNT_GRANT}");
             make(&address, &path, "x-ms-blob-type: BlockBlob\r\n");
         };
         Some(Self {
@@ -131,7 +131,7 @@ impl Store {
             ],
             secret: ACCOUNT_KEY,
             nowhere: ("az://other/bucket", "ContainerNotFound"),
-            show_folder: Box::new(show_folder),
+            put_empty: Box::new(put_empty),
             _server: Some((server, folder)),
         })
     }
@@ -144,8 +144,8 @@ impl Store {
             ("GOOGLE_BASE_URL", format!("http://{address}")),
             ("GOOGLE_ALLOW_HTTP", "true".into()),
         ];
-        let show_folder = move |name: &str| {
-            let path = format!("/kept/{}%2F", name.replace('/', "%2F"));
+        let put_empty = move |name: &str| {
+            let path = format!("/kept/{}", name.replace('/', "%2F"));
             make(&address, &path, "");
         };
         Self {
@@ -154,15 +154,20 @@ impl Store {
             settings,
             secret: "never-printed",
             nowhere: ("gs://other/bucket", "404"),
-            show_folder: Box::new(show_folder),
+            put_empty: Box::new(put_empty),
             _server: None,
         }
     }
 
     /// Creates directory markers for a chain, as a web console would.
     pub(crate) fn show_folder(&self, chain: &str) {
-        (self.show_folder)(&format!("of/ledger/{chain}"));
-        (self.show_folder)(&format!("of/ledger/{chain}/more"));
+        self.empty(&format!("{chain}/"));
+        self.empty(&format!("{chain}/more/"));
+    }
+
+    /// Replaces the archive's object `name` with an empty one.
+    pub(crate) fn empty(&self, name: &str) {
+        (self.put_empty)(&format!("of/ledger/{name}"));
     }
 }
 

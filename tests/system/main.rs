@@ -31,6 +31,7 @@ mod http;
 mod ids;
 mod import;
 mod javascript;
+mod keeping;
 mod ledger;
 mod life;
 mod lost_books;

@@ -174,6 +174,34 @@ impl Targets {
         Self::of_cluster(&cluster, folder, given, common, &Connections::of(common)?)
     }
 
+    /// Returns the members that admit the command's key, starting from the one at `url`. Returns
+    /// `None` if that member does not use the ledger's keys.
+    pub(crate) fn discover(
+        common: &Common,
+        genesis: Genesis,
+        url: String,
+    ) -> Result<Option<Self>, Failure> {
+        if !url.starts_with("https://") {
+            return Ok(None);
+        }
+        let Some(apis) = key_access::members(common, &genesis, &[url])? else {
+            return Ok(None);
+        };
+
+        let members = apis.into_iter().map(|api| Target { known: None, api });
+        let limit = seconds(common.timeout, "--timeout")?;
+        let connections = Connections::of(common)?;
+        let origin = Origin::Discovered;
+        Self::new(
+            members.collect(),
+            Some(genesis),
+            limit,
+            origin,
+            &connections,
+        )
+        .map(Some)
+    }
+
     fn of_cluster(
         cluster: &Cluster,
         folder: &Path,

@@ -32,6 +32,7 @@
 //!
 //! They reach the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit
 //! operations. [`effects`] tells what a permanent step would do, before anybody agrees to it.
+//! [`keeping`] looks after closed books. It is not a procedure, because it is never done.
 
 #![expect(missing_docs, reason = "only the command line uses this crate")]
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
@@ -52,6 +53,7 @@ pub mod home;
 pub mod identity;
 pub mod import;
 pub mod join;
+pub mod keeping;
 pub mod ledger;
 pub mod members;
 pub mod pending;

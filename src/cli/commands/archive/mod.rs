@@ -2,7 +2,9 @@
 //!
 //! The command only reads the member's directory, so the member can keep running. The copying is in
 //! `offline::Archiver`. This module adds the output, and the polling and retries of `--follow`.
+//! The same job also keeps the member's closed books, for which see `books`.
 
+mod books;
 mod stamping;
 
 use std::num::NonZeroUsize;
@@ -13,26 +15,19 @@ use clap::Args;
 use consortium_datadir::{Config, member_dir};
 use consortium_node::jobs::STAMP_DEADLINE;
 use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
-use consortium_procedures::closing::{self, Event};
 use serde::Serialize;
 
+use self::books::Keeping;
 use self::stamping::{StampArgs, StampReport, Stamping};
-use crate::cli::shared::closing::advice;
 use crate::cli::shared::job::Job;
-use crate::cli::shared::reads::proved;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, pairs, progress, say};
-use crate::cli::shell::runtime::on_runtime;
-use crate::cli::shell::target::Targets;
 use crate::crypto::Digest;
 use crate::storage::{Access, Objects, without_secrets};
 
 /// How often `--follow` checks the log for new blocks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How often `--follow` looks for values to erase from closed books.
-const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long `--follow` waits before it retries after an error of the object store.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -111,6 +106,8 @@ struct Monitor {
     warnings: Vec<String>,
     /// The deadline for a time stamp that the previous run has left.
     stamp_deadline_seconds: Option<u64>,
+    /// The problem with the closed books that the previous run has left.
+    books_problem: Option<String>,
 }
 
 impl Monitor {
@@ -126,7 +123,11 @@ impl Monitor {
 
         // The member must still know where the archive ends if this run cannot reach the store.
         let last = dir.and_then(|dir| consortium_node::jobs::of_archive(dir, name));
-        let mut gauges = last.unwrap_or_default().gauges;
+        let last = last.unwrap_or_default();
+        let books_problem = last.problem.as_deref().and_then(books::problem_in);
+        job.problem(books_problem.clone());
+
+        let mut gauges = last.gauges;
         if !is_stamped {
             gauges.remove(STAMP_DEADLINE);
         }
@@ -139,6 +140,7 @@ impl Monitor {
             job,
             warnings: Vec::new(),
             stamp_deadline_seconds: gauges.get(STAMP_DEADLINE).copied(),
+            books_problem,
         }
     }
 
@@ -166,8 +168,6 @@ impl Monitor {
             self.job
                 .gauge("newest_block_timestamp_seconds", time_us / 1_000_000);
         }
-
-        self.job.problem(problem.clone());
 
         let gaps = gaps.iter().map(|MissingBlocks { first, last, .. }| {
             format!(
@@ -221,8 +221,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
 
     // A round that uploads only a part of a checkpoint prints no line of its own.
     let mut unprinted_bytes = 0;
-    let mut erased_at: Option<Instant> = None;
-    let mut erase_problem = None;
+    let mut keeping = Keeping::new(common, dir, args, monitor.books_problem.take());
 
     loop {
         // Only the first round is long enough to need a progress bar.
@@ -236,13 +235,23 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 bar(done, total);
             }
         });
+
+        // A repair may need the blocks of the first round, but books in other archives must be kept
+        // even if that round has failed.
+        if args.follow {
+            keeping.start()?;
+        }
         let mut round = match round {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
                 retries.wait(&error);
                 archiver = open(dir, args, &mut retries)?;
                 continue;
             }
-            other => other?,
+            Err(error) => {
+                keeping.run_if_apart(&monitor.job)?;
+                return Err(error.into());
+            }
+            Ok(round) => round,
         };
         retries.warned_at = None;
         retries.has_worked = true;
@@ -272,24 +281,19 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 .map(|stamping| stamping.advance(&archiver, &monitor.job)),
         };
 
-        if erased_at.is_none_or(|at| at.elapsed() >= ERASE_INTERVAL) {
-            let erased = on_runtime(erase_forgotten(common, &args.url));
-            erase_problem = erased.err().map(|failure| {
-                format!(
-                    "cannot erase forgotten values from closed books: {}",
-                    failure.what
-                )
-            });
-            erased_at = Some(Instant::now());
+        monitor.report(&done, archiver.problem());
+        if !args.follow {
+            keeping.run(&monitor.job)?;
         }
+        keeping.report(&monitor.job, archiver.problem())?;
 
-        monitor.report(&done, archiver.problem().or(erase_problem.clone()));
         if !args.follow {
             monitor.job.finish();
             if let Some(problem) = archiver.problem() {
                 let next = "run `consortium checkpoint now --dir MEMBER_DIR`, and archive again";
                 return Err(Failure::refused(problem, next));
             }
+            keeping.verdict()?;
             return output.document(&done, Done::table);
         }
 
@@ -417,29 +421,6 @@ impl Done {
 )]
 fn sleep(duration: Duration) {
     std::thread::sleep(duration);
-}
-
-/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
-/// is contacted.
-pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
-    let books = closing::open_books(url, Access::Write)?;
-    if !closing::may_need_erasing(&books)? {
-        return Ok(());
-    }
-
-    let targets = Targets::find(common)?;
-    let mut report = |event| {
-        if let Event::Stale {
-            height,
-            age,
-            reason,
-        } = event
-        {
-            proved::note_stale(&targets, height, age, reason);
-        }
-    };
-    let erased = closing::erase_forgotten(&targets, &books, &mut report).await;
-    erased.map_err(|error| advice::of_access(&targets, error))
 }
 
 #[cfg(test)]

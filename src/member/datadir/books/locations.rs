@@ -2,7 +2,8 @@
 //!
 //! The ledger has only a description of each copy, which is meant for the other members and cannot
 //! be opened. `space close` therefore notes the address that it was given, so that the `archive`
-//! job can look after a book that is kept apart from the blocks.
+//! job can look after a book that is kept apart from the blocks. The job notes its own archive in a
+//! second file, because it may write only to the directory of the jobs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the file in the member's directory.
 pub const LOCATIONS_FILE: &str = "books.json";
+/// The file to which the `archive` job adds. It must not end in `.json`, like the jobs' reports.
+const JOBS_FILE: &str = "databases/books.archives";
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -27,7 +30,13 @@ struct Stored {
 ///
 /// Fails if the file exists and cannot be read or is damaged.
 pub fn read(dir: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
-    let bytes = match fs::read(dir.join(LOCATIONS_FILE)) {
+    let mut archives = read_file(&dir.join(LOCATIONS_FILE), chain)?;
+    archives.append(&mut read_file(&dir.join(JOBS_FILE), chain)?);
+    Ok(archives)
+}
+
+fn read_file(path: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
+    let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
         Err(error) => return Err(error),
@@ -47,7 +56,22 @@ pub fn read(dir: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
 ///
 /// Fails if the file cannot be read or written.
 pub fn remember(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
-    let mut archives = read(dir, chain)?;
+    add(&dir.join(LOCATIONS_FILE), chain, url)
+}
+
+/// Like [`remember`], for the `archive` job.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or written.
+pub fn remember_as_job(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
+    let path = dir.join(JOBS_FILE);
+    fs::create_dir_all(path.parent().unwrap_or(dir))?;
+    add(&path, chain, url)
+}
+
+fn add(path: &Path, chain: &Digest, url: &str) -> io::Result<()> {
+    let mut archives = read_file(path, chain)?;
     if !archives.insert(absolute(url)?) {
         return Ok(());
     }
@@ -57,11 +81,15 @@ pub fn remember(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
         archives,
     };
     let bytes = serde_json::to_vec_pretty(&stored)?;
-    replace_file(&dir.join(LOCATIONS_FILE), &bytes)
+    replace_file(path, &bytes)
 }
 
 /// Returns `url` in a form that does not depend on the working directory.
-fn absolute(url: &str) -> io::Result<String> {
+///
+/// # Errors
+///
+/// Fails if `url` is empty, or the working directory is unknown.
+pub fn absolute(url: &str) -> io::Result<String> {
     if url.contains("://") {
         return Ok(url.trim_end_matches('/').to_owned());
     }

@@ -3,7 +3,8 @@
 //! A book consists of the pages of the Merkle B+ tree that members drop. It is named after the
 //! closing's content digest and not after the chain, so that a successor ledger can use it too. An
 //! *anchor* adds one certified state of one chain, with which a book can be read without a member.
-//! `docs/reference/formats.md` specifies the objects.
+//! Whatever else differs between chains is in their [`Folder`]s. `docs/reference/formats.md`
+//! specifies the objects.
 //!
 //! Invariants:
 //! - A book's index is written after its packs, so an interrupted copy is never read. Tested by
@@ -11,7 +12,10 @@
 //! - Nothing that is read here is trusted. The application checks each page against its digest.
 //!   Enforced by `fetched`.
 
+mod among_blocks;
 mod anchor;
+mod folder;
+mod inventory;
 pub mod locations;
 mod pack;
 mod values;
@@ -21,22 +25,27 @@ mod tests;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use consortium_application::records::closed::{ClosedError, Fetch, PageId};
-use consortium_blocks::NAME_BYTES_MAX;
 use consortium_blocks::proof::StateProof;
 use consortium_crypto::{Digest, Domain};
 use consortium_storage::{Objects, ObjectsError};
 
+pub use self::folder::{Folder, Lineage};
+pub use self::inventory::Inventory;
 use self::pack::{PACK_BYTES_MAX, Pack, Packer, digest_of};
+pub use self::values::Keys;
 
 /// The size of one batch of pages. A client repeats the member's reads, so both must use the same.
 pub const BATCH_BYTES: usize = 1 << 20;
 /// The number of packs that stay in memory.
 const CACHED_MAX: usize = 16;
 const ANCHORS: &str = "books/anchors";
+/// The number of further anchors that one book can have, and that a reader tries.
+pub const FURTHER_ANCHORS_MAX: usize = 16;
 
 /// The reason why a book cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -111,18 +120,24 @@ impl Books {
             .collect())
     }
 
+    /// Returns the chains that have an anchor in this archive.
+    pub fn chains(&self) -> Result<BTreeSet<Digest>, BookError> {
+        let chain_of = |name: &String| name.rsplit('/').nth(1)?.parse().ok();
+        Ok(self.anchors(None)?.iter().filter_map(chain_of).collect())
+    }
+
     /// Returns the prefix and the unverified anchor in the object `name`.
     pub fn anchor(&self, name: &str) -> Result<(Bytes, StateProof), BookError> {
         let bytes = self
             .get(name, anchor::ANCHOR_BYTES_MAX)?
             .ok_or(BookError::Absent)?;
 
-        match anchor::decode(&bytes) {
-            Some((prefix, proof)) if Self::anchor_name(&proof.header.chain, &prefix) == name => {
-                Ok((prefix, proof))
-            }
-            Some(_) | None => Err(invalid(name, "it is not an anchor, or has the wrong name")),
-        }
+        let is_named = |(prefix, proof): &(Bytes, StateProof)| {
+            Self::anchor_name(&proof.header.chain, prefix) == name
+                || further_anchor_name(prefix, proof) == name
+        };
+        let decoded = anchor::decode(&bytes).filter(is_named);
+        decoded.ok_or_else(|| invalid(name, "it is not an anchor, or has the wrong name"))
     }
 
     /// Stores or replaces the anchor of `prefix`.
@@ -131,21 +146,38 @@ impl Books {
         self.put(&name, &anchor::encode(prefix, proof))
     }
 
-    /// Returns the name of the object that says whose copy this is.
-    pub fn keeper_name(content: &Digest) -> String {
-        format!("books/{content}/keeper")
+    /// Lists the further anchors of `prefix`, which have grants that its anchor lacks.
+    pub fn further_anchors(&self, chain: &Digest, prefix: &[u8]) -> Result<Vec<String>, BookError> {
+        let listed = self.objects().list(&further_anchors(chain, prefix))?;
+        let names = listed.into_iter().filter(|object| object.bytes > 0);
+        let names = names.map(|object| object.name);
+        Ok(names.take(FURTHER_ANCHORS_MAX).collect())
     }
 
-    /// Marks this copy as that of `member`, unless it is another's. Returns whose it is.
-    pub fn claim(&self, content: &Digest, member: &str) -> Result<String, BookError> {
-        let name = Self::keeper_name(content);
-        let bytes_max = NAME_BYTES_MAX as u64;
-        if self.get(&name, bytes_max)?.is_none() {
-            self.objects().create(&name, member.to_owned().into())?;
-        }
+    /// Stores a further anchor of `prefix`.
+    pub fn put_further_anchor(&self, prefix: &[u8], proof: &StateProof) -> Result<(), BookError> {
+        let name = further_anchor_name(prefix, proof);
+        self.put(&name, &anchor::encode(prefix, proof))
+    }
 
-        let keeper = self.objects().get(&name, bytes_max)?;
-        Ok(String::from_utf8_lossy(&keeper).into_owned())
+    /// Removes the anchor or the further anchor `name`.
+    pub fn remove_anchor(&self, name: &str) -> Result<(), BookError> {
+        Ok(self.objects().remove(name)?)
+    }
+
+    /// Returns where the archive really is. See [`Objects::location`].
+    pub fn location(&self) -> String {
+        self.objects().location()
+    }
+
+    /// Returns whether the archive has the index of the book `content`.
+    pub fn has_index(&self, content: &Digest) -> Result<bool, BookError> {
+        self.exists(&index_name(content))
+    }
+
+    /// Makes later reads come from the archive, so that they notice what has happened to it.
+    pub fn clear_cache(&self) {
+        self.cache().clear();
     }
 
     /// Starts a copy of the book `content`. It keeps the intact objects of an earlier attempt.
@@ -246,6 +278,24 @@ impl Books {
         }
     }
 
+    fn exists(&self, name: &str) -> Result<bool, BookError> {
+        match self.objects().beginning(name, 0) {
+            Ok(_) => Ok(true),
+            Err(ObjectsError::Missing { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Counts the objects in `folder`, without keeping their names in memory.
+    fn count(&self, folder: &str) -> Result<u64, BookError> {
+        let count = AtomicU64::new(0);
+        self.objects().list_only(folder, |_| {
+            count.fetch_add(1, Ordering::Relaxed);
+            false
+        })?;
+        Ok(count.into_inner())
+    }
+
     /// Makes the object `name` contain `bytes`. It is overwritten only if it differs.
     fn put(&self, name: &str, bytes: &Bytes) -> Result<(), BookError> {
         match self.get(name, bytes.len() as u64) {
@@ -293,9 +343,20 @@ impl BookWriter<'_> {
     pub fn finish(self) -> Result<(), BookError> {
         let (packs, index) = self.packer.finish();
         self.books.put_packs(&self.content, &packs)?;
-        self.books.cache().clear();
+        self.books.clear_cache();
         self.books.put(&index_name(&self.content), &index)
     }
+}
+
+fn further_anchors(chain: &Digest, prefix: &[u8]) -> String {
+    let digest = Digest::of(Domain::Archive, prefix);
+    format!("books/further-anchors/{chain}/{digest}")
+}
+
+fn further_anchor_name(prefix: &[u8], proof: &StateProof) -> String {
+    let header = &proof.header;
+    let folder = further_anchors(&header.chain, prefix);
+    format!("{folder}/{}", header.height.0)
 }
 
 fn index_name(content: &Digest) -> String {

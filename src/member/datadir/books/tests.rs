@@ -1,6 +1,6 @@
 //! Tests of the layout of books, with packs of a few pages.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use super::*;
 use crate::forgettable::files::{Place, Salted};
@@ -93,44 +93,140 @@ fn a_damaged_object_is_named_and_the_next_copy_replaces_it() {
     }
 }
 
-#[test]
-fn erasing_removes_all_values_of_a_key_and_no_others() {
-    let (books, store, _) = counting("read");
-    let salted = |key: &'static str, value: &'static str| Salted {
+fn salted(key: &'static str, value: &'static str) -> Salted {
+    Salted {
         key: key.into(),
         salt: [1; 32],
         value: value.into(),
-    };
+    }
+}
+
+fn key(key: &str) -> Keys {
+    Keys::Some([Place::of(key.as_bytes())].into())
+}
+
+fn lineage(chain: u8, predecessor: Option<u8>) -> Lineage {
+    Lineage {
+        chain: Digest([chain; 32]),
+        predecessor: predecessor.map(|chain| Digest([chain; 32])),
+    }
+}
+
+#[test]
+fn erasing_removes_all_values_of_a_key_and_no_others() {
+    let (books, store, _) = counting("read");
+    let unclaimed = books.folder(&CONTENT, b"p/", lineage(1, None)).unwrap();
+    books.erase(&unclaimed, &key("p/a"), true).unwrap();
+    assert_eq!(store.list("books").unwrap(), [], "it has no such book");
+
+    let folder = books.claim_folder(&CONTENT, b"p/", lineage(1, None));
+    let folder = &folder.unwrap();
     let all = [salted("p/a", "1"), salted("p/a", "2"), salted("p/b", "3")];
     let held = || {
-        let value = |it: &Salted| books.value(&CONTENT, &it.key, &it.digest()).expect("read");
+        let value = |it: &Salted| books.value(folder, &it.key, &it.digest()).unwrap();
         all.each_ref().map(|it| value(it).is_some())
     };
-    let erase = |key, is_thorough| books.erase(&CONTENT, &[key], is_thorough).expect("erased");
-    let is_erased = |key| books.is_erased(&CONTENT, key).expect("read");
-    erase(Some(b"p/a"), true);
-    assert_eq!(
-        store.list("books").expect("listed"),
-        [],
-        "it has no such book"
-    );
-
-    books.expect_values(&CONTENT).expect("written");
+    let is_erased = |key| books.is_erased(folder, key).unwrap();
     for salted in &all {
-        books.put_value(&CONTENT, salted).expect("written");
+        books.put_value(folder, salted).unwrap();
     }
-    erase(Some(b"p/a"), false);
+    assert_eq!(books.erase(folder, &key("p/a"), false).unwrap(), 2);
     assert_eq!(held(), [false, false, true]);
     assert_eq!([is_erased(b"p/a"), is_erased(b"p/b")], [true, false]);
 
     // A copy that was running meanwhile can store the value again.
-    books.put_value(&CONTENT, &all[0]).expect("written");
-    erase(Some(b"p/a"), true);
+    books.put_value(folder, &all[0]).unwrap();
+    assert_eq!(books.erase(folder, &key("p/a"), true).unwrap(), 1);
     assert_eq!(held(), [false, false, true]);
-    let mirrored = format!("{}/forgettable/{}/1.x", Digest::ZERO, Place::of(b"p/b"));
-    store.create(&mirrored, "3".into()).expect("written");
-    books.erase_all(&CONTENT, &Digest::ZERO).expect("erased");
-    assert_eq!(store.list(&Digest::ZERO.to_string()).expect("listed"), []);
+    books.erase(folder, &Keys::All, false).unwrap();
     assert_eq!(held(), [false; 3]);
     assert!(is_erased(b"p/b"));
+}
+
+#[test]
+fn a_vote_erases_only_the_closed_keys_from_among_the_blocks() {
+    let (books, store, _) = counting("read");
+    let chain = &Digest::ZERO;
+    let all = [salted("p/a", "1"), salted("q/a", "2")];
+    for it in &all {
+        let name = format!(
+            "{chain}/forgettable/{}/1.{}",
+            Place::of(&it.key),
+            it.digest()
+        );
+        store.create(&name, it.to_bytes()).unwrap();
+    }
+
+    let is_closed = |key: &[u8]| key.starts_with(b"p/");
+    books.erase_all_among_blocks(chain, is_closed).unwrap();
+    let held = |it: &Salted| books.value_among_blocks(chain, &it.key, &it.digest());
+    assert_eq!(held(&all[0]).unwrap(), None);
+    assert_eq!(held(&all[1]).unwrap().as_ref(), Some(&all[1]));
+}
+
+#[test]
+fn a_successor_changes_nothing_of_another_chain_and_respects_its_predecessor() {
+    let (books, _, _) = counting("read");
+    let lineages = [lineage(1, None), lineage(2, Some(1)), lineage(3, Some(1))];
+    let claim = |lineage| books.claim_folder(&CONTENT, b"p/", lineage).unwrap();
+    let [real, rehearsal, successor] = &lineages.map(claim);
+    let all = [salted("p/a", "1"), salted("p/b", "2"), salted("p/c", "3")];
+    let readable = |folder| {
+        let value = |it: &Salted| books.readable_value(folder, &it.key, &it.digest());
+        all.each_ref().map(|it| value(it).unwrap().is_some())
+    };
+    for salted in &all {
+        books.put_value(real, salted).unwrap();
+        books.put_value(rehearsal, salted).unwrap();
+    }
+    assert_eq!(books.claim(rehearsal, "bob").unwrap(), "bob");
+    assert_eq!(books.claim(real, "alice").unwrap(), "alice");
+
+    books.erase(rehearsal, &key("p/a"), true).unwrap();
+    books.erase(real, &key("p/b"), true).unwrap();
+    assert_eq!(readable(real), [true, false, true]);
+    assert_eq!(readable(rehearsal), [false, false, true]);
+    assert_eq!(readable(successor), [true, false, true]);
+
+    // Each chain can find out that the other still has a value.
+    let chains = BTreeSet::from(lineages.map(|lineage| lineage.chain));
+    let other = |folder, name| books.other_copy(folder, &key(name), &chains).unwrap();
+    let values = |folder: &Folder| Some(format!("{}/forgettable", folder.path));
+    assert_eq!(other(rehearsal, "p/a"), values(real));
+    assert_eq!(other(real, "p/b"), values(rehearsal));
+    books.erase(rehearsal, &key("p/a"), false).unwrap();
+    assert_eq!(other(real, "p/b"), None);
+
+    books.erase(rehearsal, &Keys::All, true).unwrap();
+    books.discard(rehearsal).unwrap();
+    assert_eq!(readable(real), [true, false, true]);
+}
+
+#[test]
+fn a_book_without_a_claim_is_a_successors_only_if_no_other_chain_uses_it() {
+    // The chains that have an anchor, and whether chain 1 and its successor 2 get the first folder.
+    for (anchored, want) in [
+        (&[][..], [true, false]),
+        (&[1], [true, false]),
+        (&[1, 2], [true, false]),
+        (&[2], [true, true]),
+        (&[2, 3], [true, false]),
+    ] {
+        let (books, store, _) = counting("read");
+        start(&books, &pages(1)).finish().unwrap();
+        for chain in anchored {
+            let name = Books::anchor_name(&Digest([*chain; 32]), b"p/");
+            store.create(&name, "anchor".into()).unwrap();
+        }
+
+        let is_first = |lineage| books.folder(&CONTENT, b"p/", lineage).unwrap().is_first();
+        let found = [lineage(1, None), lineage(2, Some(1))].map(is_first);
+        assert_eq!(found, want, "{anchored:?}");
+    }
+
+    // A rehearsal that comes first keeps its folder, and the real ledger gets another.
+    let (books, _, _) = counting("read");
+    let claim = |lineage| books.claim_folder(&CONTENT, b"p/", lineage).unwrap();
+    assert!(claim(lineage(2, Some(1))).is_first());
+    assert!(!claim(lineage(1, None)).is_first());
 }

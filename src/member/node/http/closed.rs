@@ -16,7 +16,7 @@ use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase, Quer
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Lineage};
 use consortium_datadir::forgettable::Salted;
 use consortium_datadir::store::proofs;
 use serde_json::Map;
@@ -94,7 +94,10 @@ impl Dropped {
         }
 
         let value = |books: &Books, content: &Digest| {
-            books.value(content, key, digest)?.ok_or(BookError::Absent)
+            let lineage = Lineage::of(&parts.who.genesis);
+            let folder = books.folder(content, &self.closing.prefix, lineage)?;
+            let value = books.readable_value(&folder, key, digest)?;
+            value.ok_or(BookError::Absent)
         };
         let value = self.in_archive(parts, Archives::All, value)?;
         value

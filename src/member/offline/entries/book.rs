@@ -1,16 +1,20 @@
 //! Reads one closed prefix from an archive, with proofs against the state in its anchor.
+//!
+//! A vote can remove grants from the ledger, so no single state need have those of every reader. A
+//! book can therefore have further anchors, which are tried if its anchor lacks a reader's grant.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_application::records::closed::{Batch, Source as ClosedSource};
 use consortium_application::records::{Closing, Query, digest_in};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::{Proof, StateProof};
+use consortium_client::confidential::is_private;
 use consortium_client::entries::{self, SaltedValue, Source};
 use consortium_client::{Page, TrustRoot};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 
 use super::archive::encode;
 use super::{ArchiveQueryError, was_forgotten};
@@ -31,6 +35,8 @@ pub struct Book {
     /// The genesis file against which the anchor was verified.
     pub genesis: Genesis,
     trust: TrustRoot,
+    /// The chain's part of the book, once it has been needed.
+    folder: OnceLock<Folder>,
 }
 
 /// A version whose value is stored outside the pages.
@@ -40,6 +46,15 @@ pub struct StandIn {
     /// The value's salted digest.
     pub digest: Digest,
     number: u64,
+}
+
+/// How much of a query about a confidential space an anchor answers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Usefulness {
+    Nothing,
+    Space,
+    LaterGrants,
+    Everything,
 }
 
 impl Book {
@@ -71,6 +86,7 @@ impl Book {
             closing,
             content,
             trust,
+            folder: OnceLock::new(),
         })
     }
 
@@ -87,8 +103,72 @@ impl Book {
         })
     }
 
+    /// Returns the part of the book that belongs to the anchor's chain.
+    pub fn folder(&self) -> Result<&Folder, BookError> {
+        if let Some(folder) = self.folder.get() {
+            return Ok(folder);
+        }
+
+        let lineage = Lineage::of(&self.genesis);
+        let prefix = &self.closing.prefix;
+        let folder = self.books.folder(&self.content, prefix, lineage)?;
+        Ok(self.folder.get_or_init(|| folder))
+    }
+
+    /// Returns this book as the further anchor `name` shows it, or `None` if that is unusable.
+    pub fn with_further_anchor(&self, name: &str) -> Result<Option<Self>, BookError> {
+        match Self::stored(&self.books, &self.genesis, name) {
+            Ok(book) if book.content == self.content => Ok(Some(book)),
+            Err(ArchiveQueryError::Book(error @ BookError::Objects(_))) => Err(error),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+
     /// Runs a query, and returns one page.
     pub fn query(&self, query: &Query) -> Result<Page, ArchiveQueryError> {
+        let mut best = self.query_anchor(query);
+        let Query::Confidential {
+            key, reader, from, ..
+        } = query
+        else {
+            return best;
+        };
+        if !is_private(key) {
+            return best;
+        }
+
+        // A reader asks for the grants from the epoch that it needs, but can do with a later one
+        // if it only looks for a hidden name.
+        let usefulness = |page: &Result<Page, ArchiveQueryError>| {
+            let Ok(Page { answer, .. }) = page else {
+                return Usefulness::Nothing;
+            };
+            match (&answer.confidential, reader, answer.grants.first()) {
+                (None, ..) => Usefulness::Nothing,
+                (_, None, _) => Usefulness::Everything,
+                (_, _, Some(first)) if first.grant.epoch == *from => Usefulness::Everything,
+                (_, _, Some(_)) => Usefulness::LaterGrants,
+                (_, _, None) => Usefulness::Space,
+            }
+        };
+        if usefulness(&best) == Usefulness::Everything {
+            return best;
+        }
+
+        let chain = self.trust.chain();
+        for name in self.books.further_anchors(chain, &self.closing.prefix)? {
+            let Some(further) = self.with_further_anchor(&name)? else {
+                continue;
+            };
+            let page = further.query_anchor(query);
+            if usefulness(&page) > usefulness(&best) {
+                best = page;
+            }
+        }
+        best
+    }
+
+    fn query_anchor(&self, query: &Query) -> Result<Page, ArchiveQueryError> {
         encode(query)?;
 
         let certified = self.anchor.header.height;
@@ -112,11 +192,12 @@ impl Book {
         key: &[u8],
         digest: Digest,
     ) -> Result<SaltedValue, ArchiveQueryError> {
-        if self.books.is_erased(&self.content, key)? {
-            return Ok(SaltedValue::Forgotten);
-        }
-        if let Some(found) = self.books.value(&self.content, key, &digest)? {
+        let folder = self.folder()?;
+        if let Some(found) = self.books.readable_value(folder, key, &digest)? {
             return Ok(SaltedValue::Found(found.salt, found.value));
+        }
+        if self.books.is_erased(folder, key)? {
+            return Ok(SaltedValue::Forgotten);
         }
 
         // A value that was forgotten before the closing was never copied.

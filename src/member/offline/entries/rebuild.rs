@@ -18,7 +18,7 @@ use bytes::Bytes;
 use consortium_application::records::closed::{Batch, Source as ClosedSource};
 use consortium_application::records::{Closing, Phase, Query, digest_in};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 use consortium_datadir::forgettable::files::{FOLDER, Name, Place};
 use consortium_storage::{Objects, in_parallel};
 
@@ -44,8 +44,8 @@ pub enum Rebuilt {
 
 /// Writes the book of `closing` to `target`, from the checkpoints and blocks in `archive`.
 ///
-/// `closing` must be sealed, and may be in any later phase. If an earlier ledger had begun to drop
-/// it, only an archive that is opened with that ledger's genesis file can supply it.
+/// `closing` must be sealed, and may be in any later phase. The values go to the folder of the
+/// archive's chain, so `closing` must be that chain's.
 ///
 /// This writes the pages, and each forgettable value that `archive` has, unless `is_erased` is true
 /// for its key. The caller must claim the book first. Afterwards it must verify the book, store its
@@ -74,16 +74,17 @@ pub fn rebuild_book(
         Search::Found(reader, source) => (reader, source),
         Search::Failed { reason } => return Ok(Rebuilt::Unavailable { reason }),
     };
+    let lineage = Lineage::of(archive.genesis());
     let values = Values {
         objects: reader.objects(),
         chain: archive.genesis().chain(),
-        content,
+        folder: target.claim_folder(&content, &closing.prefix, lineage)?,
         target,
     };
 
     let mut writer = target.write(&content);
     if closing.is_forgettable {
-        target.expect_values(&content)?;
+        target.expect_values(&values.folder)?;
     }
 
     let mut next = Some(Bytes::new());
@@ -265,7 +266,7 @@ fn wanted_values(
 struct Values<'a> {
     objects: &'a Objects,
     chain: Digest,
-    content: Digest,
+    folder: Folder,
     target: &'a Books,
 }
 
@@ -284,7 +285,7 @@ impl Values<'_> {
         let mut missing = 0;
         for (number, digest) in versions.iter().filter(|(number, _)| *number >= floor) {
             match forgettable::fetch(self.objects, chain, &place, *number, *digest)? {
-                Ok(Some(salted)) => self.target.put_value(&self.content, &salted)?,
+                Ok(Some(salted)) => self.target.put_value(&self.folder, &salted)?,
                 Ok(None) | Err(_) => missing += 1,
             }
         }

@@ -174,7 +174,10 @@ fn is_at(copy: &Confirmation, location: &str) -> bool {
 
 fn names_location(text: &str, member: &str, location: &str) -> bool {
     let text = text.strip_suffix(&format!(" ({member})")).unwrap_or(text);
-    text == location || (text.len() >= CUT_LOCATION_BYTES && location.starts_with(text))
+
+    // A long location is cut, and may then end with dots and a digest.
+    let start = text.rsplit_once("...").map_or(text, |(start, _)| start);
+    text == location || (text.len() >= CUT_LOCATION_BYTES && location.starts_with(start))
 }
 
 #[cfg(test)]
@@ -191,6 +194,7 @@ mod tests {
             ("other:/books (alice)", "host:/books", false),
             ("host:/books (alice)", "host:/books/2", false),
             (&long[..CUT_LOCATION_BYTES + 5], long.as_str(), true),
+            (&format!("{}...0a1b2c3d", &long[..177]), long.as_str(), true),
         ] {
             assert_eq!(names_location(text, "alice", location), want, "{text}");
         }

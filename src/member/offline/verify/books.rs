@@ -71,15 +71,15 @@ pub fn verify_book(
 
 fn count_missing_values(book: &Book) -> Result<u64, BookError> {
     let books = &book.books;
-    let content = &book.content;
+    let folder = book.folder()?;
     let mut missing = 0_u64;
     let mut next = book.closing.is_forgettable.then(Bytes::new);
     while let Some(from) = next {
         let batch = book.batch(&from)?;
         let settled = in_parallel(&Book::stand_ins(&batch), |stand_in| {
-            let value = books.value(content, &stand_in.key, &stand_in.digest)?;
+            let value = books.value(folder, &stand_in.key, &stand_in.digest)?;
             let is_settled = value.is_some()
-                || books.is_erased(content, &stand_in.key)?
+                || books.is_erased(folder, &stand_in.key)?
                 || book.is_forgotten(stand_in)?;
             Ok::<_, BookError>(is_settled)
         })?;

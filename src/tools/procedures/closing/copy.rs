@@ -1,8 +1,10 @@
 //! Copies a closed prefix from the members to an archive, and verifies the copy by reading it back.
 //!
-//! Each step first looks at what the archive has, so repeating the procedure resumes or repairs a
-//! copy. The anchor is written last, so readers find only books that were complete.
+//! `space close` and the `archive` job (see `keeping`) both use it. Each step first looks at what
+//! the archive has, so repeating the steps resumes or repairs a copy. The anchor is written last,
+//! so readers find only books that had all their pages.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,16 +13,15 @@ use consortium_application::records::closed::PageId;
 use consortium_application::records::{Closing, LOCATION_BYTES_MAX};
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_client::AskError;
-use consortium_client::confidential::is_private;
 use consortium_crypto::{Digest, Domain};
-use consortium_datadir::books::{BATCH_BYTES, BookError, Books};
+use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Keys, Lineage};
 use consortium_datadir::forgettable::Salted;
 use consortium_offline::{Book, StandIn, batch_bytes};
-use consortium_storage::without_secrets;
+use consortium_storage::in_parallel;
 use tokio::task::block_in_place;
 
-use super::erase::Erased;
-use super::{AccessError, Error, Event};
+use super::erase::{Erased, Erasures};
+use super::{AccessError, Error, Event, anchors};
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
 
@@ -39,14 +40,18 @@ pub struct MissingValues {
 }
 
 /// A copy of one closed prefix that is being made or checked.
-pub(super) struct Copier<'a> {
+pub(crate) struct Copier<'a> {
     ledger: &'a Ledger,
     book: Book,
+    folder: Folder,
+    /// How many values the copy lacked when they were last copied.
+    missing: Cell<Option<u64>>,
 }
 
 impl<'a> Copier<'a> {
-    /// Fetches the anchor of `closing`, against which everything else is verified.
-    pub(super) async fn start(
+    /// Fetches the anchor of `closing`, against which everything else is verified, and reserves
+    /// the chain's part of the book.
+    pub(crate) async fn start(
         ledger: &'a Ledger,
         books: &Arc<Books>,
         closing: &Closing,
@@ -62,18 +67,29 @@ impl<'a> Copier<'a> {
         };
 
         let book = ledger.asks().anchor(prefix, ledger.trust()?, check).await?;
-        Ok(Self { ledger, book })
+        let lineage = Lineage::of(genesis);
+        let folder = block_in_place(|| books.claim_folder(&book.content, prefix, lineage))?;
+        Ok(Self {
+            ledger,
+            book,
+            folder,
+            missing: Cell::new(None),
+        })
+    }
+
+    pub(crate) fn folder(&self) -> &Folder {
+        &self.folder
     }
 
     /// Marks the copy as that of `member`, and fails if it is another member's.
     pub(super) fn claim<E>(&self, member: &str) -> Result<(), Error<E>> {
-        let Book { books, content, .. } = &self.book;
-        let keeper = block_in_place(|| books.claim(content, member)).map_err(AccessError::from)?;
+        let keeper = block_in_place(|| self.book.books.claim(&self.folder, member));
+        let keeper = keeper.map_err(AccessError::from)?;
         if keeper == member {
             return Ok(());
         }
 
-        let object = Books::keeper_name(content);
+        let object = self.folder.keeper_name();
         Err(Error::ForeignCopy { keeper, object })
     }
 
@@ -88,11 +104,13 @@ impl<'a> Copier<'a> {
             verified => return Ok(verified?),
         }
 
-        self.copy_pages(report).await?;
+        self.copy_pages(self.ledger, report).await?;
         Ok(self.verify_pages(report)?)
     }
 
-    fn verify_pages(&self, report: Reporter<'_, Event>) -> Result<(), BookError> {
+    pub(crate) fn verify_pages(&self, report: Reporter<'_, Event>) -> Result<(), BookError> {
+        self.book.books.clear_cache();
+
         let task = Task::Verifying;
         let progress = |bytes, total_bytes| {
             report(Event::Progress {
@@ -104,7 +122,12 @@ impl<'a> Copier<'a> {
         block_in_place(|| self.book.verify_pages(progress))
     }
 
-    async fn copy_pages(&self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+    /// Copies the pages from `members`, which have them in their state or in their own books.
+    pub(crate) async fn copy_pages(
+        &self,
+        members: &Ledger,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), AccessError> {
         let book = &self.book;
         let prefix = &book.closing.prefix;
         let total_bytes = book.closing.bytes;
@@ -123,11 +146,7 @@ impl<'a> Copier<'a> {
                 let batch = book.source.pages(prefix, &from, BATCH_BYTES, &fetch);
                 batch.map_err(|_| "it lacks a page of the closed prefix".to_owned())
             };
-            let batch = self
-                .ledger
-                .asks()
-                .closed_pages(prefix, &from, check)
-                .await?;
+            let batch = members.asks().closed_pages(prefix, &from, check).await?;
 
             // A batch repeats the ancestors of its first leaf.
             let mut new = batch.pages.iter().filter(|page| page.id.low >= from);
@@ -148,36 +167,79 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies the forgettable values that have not been erased, and returns those that nobody has.
+    /// It also erases the others, both from the book and from among the blocks beside it.
     pub(super) async fn copy_values(
         &self,
         report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
-        let missing = self.fetch_values(report).await;
+        let missing = self.copy_values_from(self.ledger, &[], report).await;
+
+        let Book { books, closing, .. } = &self.book;
+        let chain = self.book.genesis.chain();
+        let erasures = self.erasures(report).await?;
+        block_in_place(|| match erasures.of(closing) {
+            Erased::All => {
+                books.erase_all_among_blocks(&chain, |key| key.starts_with(&closing.prefix))
+            }
+            Erased::Some(erasures) => books.erase_among_blocks(&chain, &erasures),
+        })?;
+        missing
+    }
+
+    /// Copies the values that the book lacks from `members`, or from among the blocks in
+    /// `archives`, and erases the forgotten ones from the book. Returns those that are missing.
+    pub(crate) async fn copy_values_from(
+        &self,
+        members: &Ledger,
+        archives: &[Arc<Books>],
+        report: Reporter<'_, Event>,
+    ) -> Result<Option<MissingValues>, AccessError> {
+        let missing = self.fetch_values(members, archives, report).await;
 
         // A value may have been forgotten after we fetched it, even if a later one has failed.
-        let erased = Erased::read(self.ledger, &self.book.closing, report).await?;
-        erased.apply(&self.book.books, true)?;
-        missing
+        let erased = self.erasures(report).await?.of(&self.book.closing).keys();
+        block_in_place(|| self.book.books.erase(&self.folder, &erased, true))?;
+
+        let missing = missing?;
+        let count = missing.as_ref().map_or(0, |missing| missing.count);
+        self.missing.set(Some(count));
+        Ok(missing)
+    }
+
+    async fn erasures(&self, report: Reporter<'_, Event>) -> Result<Erasures, AccessError> {
+        let height = self.book.anchor.header.height;
+        Erasures::read(self.ledger, &self.book.closing.prefix, height, report).await
     }
 
     async fn fetch_values(
         &self,
+        members: &Ledger,
+        archives: &[Arc<Books>],
         report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
         let book = &self.book;
-        let erased = Erased::read(self.ledger, &book.closing, report).await?;
-        block_in_place(|| book.books.expect_values(&book.content))?;
+        let folder = &self.folder;
+        let mut erased = vec![self.erasures(report).await?.of(&book.closing).keys()];
+        block_in_place(|| book.books.expect_values(folder))?;
+
+        // The predecessor may have forgotten values after the state that this ledger inherited.
+        if book.genesis.successor_of.is_some() {
+            let nothing = Keys::Some([].into());
+            block_in_place(|| book.books.erase(folder, &nothing, false))?;
+            erased.push(block_in_place(|| book.books.erased(folder))?);
+        }
 
         let mut next = Some(Bytes::new());
         let mut missing = None;
         while let Some(from) = next {
             let batch = block_in_place(|| book.batch(&from))?;
-            for stand_in in Book::stand_ins(&batch) {
-                let is_settled = erased.has(&stand_in.key)
-                    || self.has_value(&stand_in)?
-                    || block_in_place(|| book.is_forgotten(&stand_in))?
-                    || self.copy_value(&stand_in).await?;
-                if !is_settled {
+            let mut stand_ins = Book::stand_ins(&batch);
+            stand_ins.retain(|stand_in| !erased.iter().any(|keys| keys.has(&stand_in.key)));
+
+            let check = |stand_in: &StandIn| is_settled(book, folder, stand_in);
+            let settled = block_in_place(|| in_parallel(&stand_ins, check))?;
+            for (stand_in, is_settled) in stand_ins.into_iter().zip(settled) {
+                if !is_settled && !self.copy_value(&stand_in, members, archives).await? {
                     let first = MissingValues {
                         count: 0,
                         first_key: stand_in.key,
@@ -191,68 +253,103 @@ impl<'a> Copier<'a> {
         Ok(missing)
     }
 
-    fn has_value(&self, StandIn { key, digest, .. }: &StandIn) -> Result<bool, AccessError> {
-        match block_in_place(|| self.book.books.value(&self.book.content, key, digest)) {
-            Err(BookError::Invalid { .. }) => Ok(false),
-            found => Ok(found?.is_some()),
-        }
-    }
-
-    /// Returns whether a member had the value, and the archive now has it.
-    async fn copy_value(&self, stand_in: &StandIn) -> Result<bool, AccessError> {
+    /// Returns whether a source had the value, and the book now has it.
+    async fn copy_value(
+        &self,
+        stand_in: &StandIn,
+        members: &Ledger,
+        archives: &[Arc<Books>],
+    ) -> Result<bool, AccessError> {
         let key = stand_in.key.clone();
-        let (salt, value) = match self.ledger.asks().salted(&key, stand_in.digest).await {
-            Ok(found) => found,
-            Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 410) => {
-                return Ok(false);
+        let found = match members.asks().salted(&key, stand_in.digest).await {
+            Ok((salt, value)) => Some(Salted { key, salt, value }),
+            Err(AskError::Problem(problem)) if matches!(problem.status, 400 | 404 | 410) => {
+                block_in_place(|| self.find_among_blocks(stand_in, archives))?
             }
             Err(error) => return Err(error.into()),
         };
 
-        let salted = Salted { key, salt, value };
-        block_in_place(|| self.book.books.put_value(&self.book.content, &salted))?;
-        self.has_value(stand_in)
+        match found {
+            Some(salted) => Ok(block_in_place(|| put(&self.book, &self.folder, &salted))?),
+            None => Ok(false),
+        }
+    }
+
+    fn find_among_blocks(
+        &self,
+        StandIn { key, digest, .. }: &StandIn,
+        archives: &[Arc<Books>],
+    ) -> Result<Option<Salted>, BookError> {
+        let Lineage { chain, predecessor } = Lineage::of(&self.book.genesis);
+        for books in archives {
+            for chain in [chain].iter().chain(&predecessor) {
+                if let Some(salted) = books.value_among_blocks(chain, key, digest)? {
+                    return Ok(Some(salted));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Accepts the copy with the values that it has, and stores its anchor.
+    pub(super) fn store_anchor(&self) -> Result<(), AccessError> {
+        if let Some(count) = self.missing.get() {
+            block_in_place(|| self.book.books.accept_missing(&self.folder, count))?;
+        }
+        self.update_anchor()
     }
 
     /// Stores the anchor, unless the archive has one that is as good.
-    pub(super) fn store_anchor(&self) -> Result<(), AccessError> {
-        let book = &self.book;
-        let prefix = &self.book.closing.prefix;
-        let name = Books::anchor_name(&book.genesis.chain(), prefix);
-        let stored = || block_in_place(|| Book::stored(&book.books, &book.genesis, &name));
-        match stored().ok() {
-            // A vote has cancelled the earlier closing.
-            Some(stored) if stored.content != book.content => {
-                block_in_place(|| book.books.discard(&stored.content, &name))?
-            }
-            // In a confidential space, a newer anchor has the grants of later readers.
-            Some(_) if !is_private(prefix) => return Ok(()),
-            Some(_) | None => {}
-        }
-
-        block_in_place(|| book.books.put_anchor(prefix, &book.anchor))?;
-        stored()?;
-        Ok(())
+    pub(crate) fn update_anchor(&self) -> Result<(), AccessError> {
+        Ok(block_in_place(|| anchors::store(&self.book))?)
     }
 }
 
-/// Describes the archive at `url` for the other members. A directory gets this machine's name, so
-/// that equal paths on two machines count as two copies.
-pub(super) fn location_of(url: &str) -> String {
-    let path = url.strip_prefix("file://").unwrap_or(url);
-    let location = match std::fs::canonicalize(path) {
-        Ok(path) => {
-            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-            format!("{}:{}", host.trim(), path.display())
-        }
-        Err(_) => without_secrets(url).trim_end_matches('/').to_owned(),
-    };
-
-    let mut location = location.replace(char::is_control, "?");
-    // Leave room for a member's name in brackets.
-    let most = LOCATION_BYTES_MAX - NAME_BYTES_MAX - " ()".len();
-    while location.len() > most {
-        location.pop();
+/// Returns whether the value need not be fetched. It is copied if the chain's predecessor has it.
+fn is_settled(book: &Book, folder: &Folder, stand_in: &StandIn) -> Result<bool, BookError> {
+    let StandIn { key, digest, .. } = stand_in;
+    if intact(book.books.value(folder, key, digest))?.is_some() || book.is_forgotten(stand_in)? {
+        return Ok(true);
     }
-    location
+
+    match intact(book.books.inherited_value(folder, key, digest))? {
+        Some(salted) => put(book, folder, &salted),
+        None => Ok(false),
+    }
+}
+
+/// Stores a value, and returns whether it can be read back.
+fn put(book: &Book, folder: &Folder, salted: &Salted) -> Result<bool, BookError> {
+    book.books.put_value(folder, salted)?;
+    let stored = book.books.value(folder, &salted.key, &salted.digest());
+    Ok(intact(stored)?.is_some())
+}
+
+/// Treats a damaged value as an absent one.
+fn intact(found: Result<Option<Salted>, BookError>) -> Result<Option<Salted>, BookError> {
+    match found {
+        Err(BookError::Invalid { .. }) => Ok(None),
+        found => found,
+    }
+}
+
+/// Describes the copy that `keeper` has in the store at `place` for the other members.
+///
+/// The ledger counts different texts as different copies. Two machines can have the same name and
+/// path, so the text names the keeper. The keeper's mark in the archive, and not this text, keeps
+/// two members from confirming one copy.
+pub(crate) fn location_of(place: &str, keeper: &str) -> String {
+    let mut shown = place.replace(char::is_control, "?");
+
+    // The digest keeps two long locations apart that begin alike.
+    let bytes_max = LOCATION_BYTES_MAX - NAME_BYTES_MAX - " ()".len();
+    if shown.len() > bytes_max {
+        let digest = Digest::of(Domain::Archive, place.as_bytes());
+        let end = format!("...{}", hex::encode(&digest.as_bytes()[..4]));
+        while shown.len() + end.len() > bytes_max {
+            shown.pop();
+        }
+        shown.push_str(&end);
+    }
+    format!("{shown} ({keeper})")
 }

@@ -2,7 +2,7 @@
 
 use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
 
-use super::{Error, Hazard, History, Member, Next, Options};
+use super::{Error, Hazard, History, Member, Next, Options, location_of};
 
 #[derive(Clone, Debug)]
 pub struct State {
@@ -21,7 +21,7 @@ pub struct State {
     pub(super) is_ballot_open: bool,
     /// The joint owners that had not asked for the closing when this run last did.
     pub(super) awaited_owners: Vec<String>,
-    /// How the archive is described to the other members.
+    /// Where the archive really is.
     pub(super) location: Option<String>,
     /// Whether the members' last response was older than a block that this run knows.
     pub(super) is_behind: bool,
@@ -128,13 +128,7 @@ impl State {
 
     /// Returns the location that `member` confirms, if the run makes a copy.
     pub(super) fn location_for(&self, member: &Member) -> Option<String> {
-        let location = self.location.as_ref()?;
-
-        // The ledger counts distinct locations, but a test ledger has only one archive.
-        if self.options.is_test_ledger {
-            return Some(format!("{location} ({})", member.name));
-        }
-        Some(location.clone())
+        Some(location_of(self.location.as_ref()?, &member.name))
     }
 
     /// Returns whether the ledger already has what `member` would confirm.

@@ -1,126 +1,99 @@
-//! Erases forgotten values from the closed books in an archive.
+//! Finds out which closed values have been forgotten.
 //!
 //! A value is erased only because of a proof, so that a faulty member cannot destroy it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use consortium_application::records::{Closing, Query, Range};
-use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books};
-use consortium_offline::Book;
-use tokio::task::block_in_place;
+use consortium_application::records::{Closing, Erasure, Query, Range};
+use consortium_committee::Height;
+use consortium_datadir::books::Keys;
+use consortium_datadir::forgettable::files::Place;
 
-use super::reader::{each_page, first_page};
+use super::reader::each_page;
 use super::{AccessError, Event};
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
 
-/// The keys of one closing whose values have been forgotten since it began.
-pub(super) struct Erased {
-    chain: Digest,
-    content: Option<Digest>,
-    /// `None` stands for all keys.
-    keys: Option<BTreeSet<Bytes>>,
+/// The spaces and the erasures under one prefix.
+#[derive(Default)]
+pub(crate) struct Erasures {
+    spaces: BTreeSet<Bytes>,
+    /// Whether a space that is not in `spaces` has been removed. An old state would lack it too.
+    is_recent: bool,
+    by_key: BTreeMap<Bytes, Erasure>,
 }
 
-impl Erased {
-    pub(super) async fn read(
+/// What has been forgotten under one closing since it began.
+pub(crate) enum Erased<'a> {
+    /// A vote has removed the forgettable space, which erases all of its values.
+    All,
+    Some(Vec<&'a Erasure>),
+}
+
+impl Erasures {
+    /// Reads what concerns the closings under `prefix` that the state at `height` has.
+    pub(crate) async fn read(
         ledger: &Ledger,
-        closing: &Closing,
+        prefix: &Bytes,
+        height: Height,
         report: Reporter<'_, Event>,
     ) -> Result<Self, AccessError> {
-        let range = Range::of(closing.prefix.clone());
-        let content = closing.content;
-        let chain = ledger.need_genesis()?.chain();
+        let range = Range::of(prefix.clone());
+        let mut found = Self {
+            is_recent: true,
+            ..Self::default()
+        };
 
-        let spaces = first_page(ledger, Query::Spaces(range.clone()), report).await?;
-        // A vote that removes a forgettable space erases all of its values. An old state would
-        // show no space either.
-        if spaces.answer.spaces.is_empty() && spaces.time_us >= closing.closed_by.time_us {
-            return Ok(Self {
-                chain,
-                content,
-                keys: None,
-            });
-        }
-
-        let mut keys = BTreeSet::new();
-        each_page(ledger, Query::Erasures(range), report, |page| {
-            keys.extend(
-                page.answer
-                    .erasures
-                    .iter()
-                    .map(|erasure| erasure.key.clone()),
-            );
+        each_page(ledger, Query::Spaces(range.clone()), report, |page| {
+            found.is_recent &= page.height >= height;
+            let spaces = page.answer.spaces.iter();
+            found
+                .spaces
+                .extend(spaces.map(|space| space.prefix.clone()));
         })
         .await?;
 
-        let keys = Some(keys);
-        Ok(Self {
-            chain,
-            content,
-            keys,
+        each_page(ledger, Query::Erasures(range), report, |page| {
+            for erasure in &page.answer.erasures {
+                found.by_key.insert(erasure.key.clone(), erasure.clone());
+            }
         })
+        .await?;
+        Ok(found)
     }
 
-    pub(super) fn has(&self, key: &[u8]) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.contains(key))
+    /// Returns the prefix of the space around `closing`, unless that has been removed.
+    pub(crate) fn space_of(&self, closing: &Closing) -> Option<&Bytes> {
+        let prefix = &closing.prefix;
+        let mut before = self.spaces.range::<Bytes, _>((Unbounded, Included(prefix)));
+        before.next_back().filter(|space| prefix.starts_with(space))
     }
 
-    /// Erases the values from `books`. See [`Books::erase`] for `is_thorough`.
-    pub(super) fn apply(&self, books: &Books, is_thorough: bool) -> Result<(), AccessError> {
-        let Some(content) = &self.content else {
-            return Ok(());
-        };
-        let Some(keys) = &self.keys else {
-            return Ok(block_in_place(|| books.erase_all(content, &self.chain))?);
-        };
+    pub(crate) fn of(&self, closing: &Closing) -> Erased<'_> {
+        if !closing.is_forgettable {
+            return Erased::Some(Vec::new());
+        }
+        if self.is_recent && self.space_of(closing).is_none() {
+            return Erased::All;
+        }
 
-        let keys = Vec::from_iter(keys.iter().map(|key| Some(&key[..])));
-        Ok(block_in_place(|| books.erase(content, &keys, is_thorough))?)
+        let prefix = &closing.prefix;
+        let after = self.by_key.range::<Bytes, _>((Included(prefix), Unbounded));
+        let under = after.take_while(|(key, _)| key.starts_with(prefix));
+        Erased::Some(under.map(|(_, erasure)| erasure).collect())
     }
 }
 
-/// Returns whether [`erase_forgotten`] can have anything to do, without contacting a member.
-pub fn may_need_erasing(books: &Books) -> Result<bool, BookError> {
-    block_in_place(|| Ok(!books.anchors(None)?.is_empty() || books.may_have_values()?))
-}
-
-/// Erases what has been forgotten from all `books`, and discards those of cancelled closings.
-pub async fn erase_forgotten(
-    ledger: &Ledger,
-    books: &Arc<Books>,
-    report: Reporter<'_, Event>,
-) -> Result<(), AccessError> {
-    let genesis = ledger.need_genesis()?;
-    let chain = genesis.chain();
-    let mut closings = BTreeMap::<String, Closing>::new();
-    let mut height = None;
-    each_page(ledger, Query::Closings(Range::of("")), report, |page| {
-        height = Some(height.map_or(page.height, |lowest| page.height.min(lowest)));
-        let named =
-            |closing: &Closing| (Books::anchor_name(&chain, &closing.prefix), closing.clone());
-        closings.extend(page.answer.closings.iter().map(named));
-    })
-    .await?;
-
-    for closing in closings.values().filter(|closing| closing.is_forgettable) {
-        Erased::read(ledger, closing, report)
-            .await?
-            .apply(books, false)?;
-    }
-
-    // Nothing would erase values from the book of a cancelled closing, and it could mislead.
-    for name in block_in_place(|| books.anchors(Some(&chain)))? {
-        if !closings.contains_key(&name) {
-            let book = block_in_place(|| Book::stored(books, genesis, &name))?;
-            if Some(book.anchor.header.height) < height {
-                block_in_place(|| books.discard(&book.content, &name))?;
+impl Erased<'_> {
+    pub(crate) fn keys(&self) -> Keys {
+        match self {
+            Self::All => Keys::All,
+            Self::Some(erasures) => {
+                let places = erasures.iter().map(|erasure| Place::of(&erasure.key));
+                Keys::Some(places.collect())
             }
         }
     }
-
-    Ok(())
 }

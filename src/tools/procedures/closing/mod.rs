@@ -18,6 +18,7 @@
 //! - A run reports the effect before it first asks for the closing or agrees to it. Tested by
 //!   `each_state_of_a_closing_has_one_next_step`.
 
+mod anchors;
 mod consent;
 mod copy;
 mod decision;
@@ -42,12 +43,14 @@ use consortium_datadir::books::{BookError, Books, locations};
 use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
-use self::copy::{Copier, location_of};
+pub(crate) use self::anchors::{discard, usable};
+pub(crate) use self::copy::{Copier, location_of};
 pub use self::copy::{MissingValues, Task};
 pub use self::decision::{Outcome, State, Step, Wait};
-pub use self::erase::{erase_forgotten, may_need_erasing};
+pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub use self::hazards::Hazard;
+pub(crate) use self::reader::each_page;
 use crate::effects::Effect;
 use crate::ledger::Ledger;
 use crate::procedure::{self, Procedure, Reporter};
@@ -312,8 +315,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
             report(Event::OldClientsAtRisk);
         }
 
-        // A directory has its final name only once the copy has created it.
-        state.location = state.options.archive.as_deref().map(location_of);
+        state.location = self.books.as_ref().map(|books| books.location());
         Ok(state.clone())
     }
 

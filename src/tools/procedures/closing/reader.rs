@@ -109,7 +109,7 @@ pub(super) async fn first_page(
     Ok(page)
 }
 
-pub(super) async fn each_page(
+pub(crate) async fn each_page(
     ledger: &Ledger,
     query: Query,
     report: Reporter<'_, Event>,

@@ -12,13 +12,14 @@
 //!   used. Enforced by `fetched`.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use super::answer::answer;
+use super::answer_terms as terms;
 use super::proof::{self, PAGES_BYTES, PART, refused};
 use crate::read::{cursor_over, unknown};
 use crate::records::encoding::closing::{Closing, Phase, closed_range};
@@ -225,6 +226,24 @@ impl Source {
             });
         }
         all
+    }
+
+    /// Returns the row keys of the grants that this state has for the confidential space around
+    /// `prefix`. A grant never changes, so these tell whom an anchor serves.
+    #[doc(hidden)]
+    pub fn grant_rows(&self, prefix: &[u8]) -> BTreeSet<Bytes> {
+        self.walk(usize::MAX, &|_| None, |walk| {
+            let mut found = BTreeSet::new();
+            let Ok(Some(space)) = terms::confidential(&walk, prefix) else {
+                return found;
+            };
+
+            // An anchor that has reached its size limit lacks the last grants.
+            let start = rows::row(GRANT, &space.id);
+            let add = |row: Bytes, _| Ok(row.starts_with(&start) && found.insert(row));
+            walk.scan(&start, add).ok();
+            found
+        })
     }
 
     /// Returns the proof for `query`. A result that has reached a missing page ends there.

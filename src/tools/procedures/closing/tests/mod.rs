@@ -225,7 +225,11 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let usual = State {
         closing: Some(sample.clone()),
         owner: Some(Who::Member(format!("{},bob", me.name))),
-        location: confirmed[0].location.clone(),
+        location: Some(
+            open_books(&scene.archive(0), Access::Read)
+                .unwrap()
+                .location(),
+        ),
         ..State::new(scene.options(0, "plain/"))
     };
     let decide_after = |change: &dyn Fn(&mut State), taken: &[Step]| {
@@ -422,10 +426,11 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
 
     entries.forget("people/1").await.unwrap();
     scene.settle().await;
-    let books = open_books(&scene.archive(0), Access::Write).unwrap();
-    erase_forgotten(&scene.ledger, &books, &mut drop)
-        .await
-        .unwrap();
+    let again = Options {
+        allows_missing_values: true,
+        ..scene.options(0, "people/")
+    };
+    scene.close(again).await.closed();
     assert_eq!(scene.archived(0, "people/1").await, Content::Forgotten);
 }
 

@@ -1,0 +1,368 @@
+//! Runs the keeper of the member's closed books for `archive`, and reports what it finds.
+//!
+//! The work is done by `consortium_procedures::keeping`. It has its own thread, because copying a
+//! book can take hours, during which blocks must be archived and the job must report.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use consortium_admin::LocalAccess;
+use consortium_datadir::Config;
+use consortium_datadir::books::locations;
+use consortium_procedures::Ledger;
+use consortium_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
+
+use super::{ArchiveArgs, sleep};
+use crate::cli::shared::job::Job;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::say;
+use crate::cli::shell::runtime::on_runtime;
+use crate::cli::shell::target::{Targets, local_genesis};
+use crate::cli::shell::terminal;
+
+/// How often `--follow` asks the member whether the ledger has changed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a single run checks whether the keeper has finished.
+const WAIT_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of problems that are printed. One outage can cause a problem for every book.
+const PRINTED_MAX: usize = 10;
+/// A repair executes archived blocks, so the thread gets the stack of a main thread.
+const STACK_BYTES: usize = 8 << 20;
+/// Begins the part of the job's problem that is about the books.
+const HEADING: &str = "closed books: ";
+
+/// The keeper's thread, and what has been reported about it.
+pub(super) struct Keeping {
+    members: Members,
+    url: String,
+    follows: bool,
+    thread: Option<JoinHandle<Result<(), Failure>>>,
+    found: Arc<Mutex<Found>>,
+    /// The problem of the previous run, which counts until this one has looked at every book.
+    earlier: Option<String>,
+    /// The warnings of the previous report, which are not printed again.
+    warnings: Vec<String>,
+}
+
+#[derive(Default)]
+struct Found {
+    problems: Vec<Problem>,
+    is_informed: bool,
+}
+
+impl Keeping {
+    pub(super) fn new(
+        common: &Common,
+        dir: &Path,
+        args: &ArchiveArgs,
+        earlier: Option<String>,
+    ) -> Self {
+        Self {
+            members: Members {
+                common: common.clone(),
+                dir: dir.into(),
+            },
+            url: args.url.clone(),
+            follows: args.follow,
+            thread: None,
+            found: Arc::default(),
+            earlier,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Starts the keeper, unless it is running.
+    pub(super) fn start(&mut self) -> Result<(), Failure> {
+        if self.thread.is_some() {
+            return Ok(());
+        }
+
+        let members = self.members.clone();
+        let url = self.url.clone();
+        let follows = self.follows;
+        let found = Arc::clone(&self.found);
+        let work = move || on_runtime(keep(members, &url, follows, &found));
+
+        let thread = thread::Builder::new().name("books".into());
+        let thread = thread
+            .stack_size(STACK_BYTES)
+            .spawn(work)
+            .map_err(|error| {
+                let what = format!("cannot start the thread for the closed books: {error}");
+                Failure::refused(what, "raise the limit on threads (`ulimit -u`)")
+            })?;
+        self.thread = Some(thread);
+        Ok(())
+    }
+
+    /// Does everything that is due, as a single run does.
+    pub(super) fn run(&mut self, job: &Job) -> Result<(), Failure> {
+        self.start()?;
+        while self
+            .thread
+            .as_ref()
+            .is_some_and(|thread| !thread.is_finished())
+        {
+            job.measured(Duration::ZERO);
+            sleep(WAIT_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Keeps the books in the member's other archives, after a single run has failed on its own.
+    pub(super) fn run_if_apart(&mut self, job: &Job) -> Result<(), Failure> {
+        let dir = &self.members.dir;
+        let known =
+            local_genesis(dir).and_then(|genesis| locations::read(dir, &genesis.chain()).ok());
+        let own = locations::absolute(&self.url).unwrap_or_default();
+        if self.follows || known.iter().flatten().all(|url| *url == own) {
+            return Ok(());
+        }
+
+        self.run(job)?;
+        self.report(job, None)
+    }
+
+    /// Prints the new problems, and tells the member about all of them and about `other`.
+    pub(super) fn report(&mut self, job: &Job, other: Option<String>) -> Result<(), Failure> {
+        if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
+            let ended = thread.join();
+            ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        }
+
+        let found = lock(&self.found);
+        let problems = &found.problems;
+        if found.is_informed {
+            self.earlier = None;
+        }
+
+        let mut warnings = Vec::from_iter(
+            problems
+                .iter()
+                .take(PRINTED_MAX)
+                .map(|problem| format!("{}. {}", describe(problem), advice(problem.kind))),
+        );
+        if problems.len() > PRINTED_MAX {
+            warnings.push("there are more problems with the closed books".into());
+        }
+        for warning in &warnings {
+            if !self.warnings.contains(warning) {
+                say(format!("warning: {warning}"));
+            }
+        }
+        self.warnings = warnings;
+
+        let books = summary(problems).or(self.earlier.clone());
+        let all = Vec::from_iter(other.into_iter().chain(books));
+        job.problem((!all.is_empty()).then(|| all.join("; ")));
+        Ok(())
+    }
+
+    /// Fails if a book is lost, or a forgotten value could not be erased.
+    pub(super) fn verdict(&self) -> Result<(), Failure> {
+        let found = lock(&self.found);
+        let mut problems = found.problems.iter();
+        match problems.find(|problem| problem.kind.is_failure()) {
+            Some(problem) => Err(Failure::refused(
+                headline(problem.kind),
+                "follow the advice in the warnings above, and run `archive` again",
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn keep(
+    members: Members,
+    url: &str,
+    follows: bool,
+    found: &Mutex<Found>,
+) -> Result<(), Failure> {
+    let dir = members.dir.clone();
+    let keeper = Keeper::new(&dir, url, follows, members).map_err(|error| {
+        let what = format!("cannot keep the closed books: {error}");
+        Failure::refused(
+            what,
+            "check the member's files with `consortium config check`",
+        )
+    })?;
+
+    let Some(mut keeper) = keeper else {
+        if follows {
+            std::future::pending::<()>().await;
+        }
+        return Ok(());
+    };
+
+    loop {
+        let is_busy = Box::pin(keeper.pass(&mut print)).await;
+        let problems = keeper.problems();
+        let is_informed = lock(found).is_informed || keeper.is_informed();
+        *lock(found) = Found {
+            problems,
+            is_informed,
+        };
+
+        if !is_busy {
+            if !follows {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn lock(found: &Mutex<Found>) -> MutexGuard<'_, Found> {
+    found.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Finds the members from the options and from the member's directory.
+#[derive(Clone)]
+struct Members {
+    common: Common,
+    dir: PathBuf,
+}
+
+impl Connect for Members {
+    fn own_member(&self) -> Result<Ledger, String> {
+        let targets = Targets::find(&self.common).map_err(|failure| failure.what)?;
+        Ok(Ledger::clone(&targets))
+    }
+
+    fn other_members(&self) -> Option<Ledger> {
+        if self.common.lists_members() {
+            return None;
+        }
+        if let Ok(siblings) = Targets::siblings(&self.common, &self.dir)
+            && !siblings.members.is_empty()
+        {
+            return Some(Ledger::clone(&siblings));
+        }
+
+        // Our member names the others, which admit its identity key.
+        let address = Config::load(&self.dir).ok()?.listen_api.to_string();
+        let url = LocalAccess::new(&self.dir, &address).url;
+        let discovered = Targets::discover(&self.common, local_genesis(&self.dir)?, url);
+        let discovered: Targets = discovered.ok()??;
+        Some(Ledger::clone(&discovered))
+    }
+}
+
+fn print(event: Event) {
+    say(match event {
+        Event::Repaired { prefix, reason } => format!(
+            "warning: the closed book of {} has been repaired: {}",
+            terminal::bytes(&prefix),
+            terminal::line(&reason)
+        ),
+        Event::Confirmed { prefix, location } => format!(
+            "note: confirmed the copy of {} at {}",
+            terminal::bytes(&prefix),
+            terminal::line(&location)
+        ),
+        Event::Withdrawn { prefix } => format!(
+            "note: this member no longer claims to have its own copy of {}",
+            terminal::bytes(&prefix)
+        ),
+        Event::Discarded { prefix } => format!(
+            "note: discarded the book of {}, because its closing was cancelled",
+            terminal::bytes(&prefix)
+        ),
+        Event::Stale { height } => format!(
+            "note: the member's state at height {height} may be out of date, so later erasures may \
+             not have reached the closed books"
+        ),
+        Event::WithoutMember { reason } => format!(
+            "note: the closed books are only checked for missing and damaged pages. Copies, \
+             repairs and erasures need the member, which does not respond: {}",
+            terminal::line(&reason)
+        ),
+    });
+}
+
+/// Returns the part of a job's `problem` that is about the books.
+pub(super) fn problem_in(problem: &str) -> Option<String> {
+    Some(problem[problem.find(HEADING)?..].to_owned())
+}
+
+/// Describes `problems` for the member's status. It names no prefix, because a caller may read the
+/// status without being allowed to list the spaces.
+fn summary(problems: &[Problem]) -> Option<String> {
+    let kinds = problems.chunk_by(|one, next| one.kind == next.kind);
+    let parts = kinds.map(|same| match same.len() {
+        1 => headline(same[0].kind).to_owned(),
+        count => format!("{} ({count} times)", headline(same[0].kind)),
+    });
+
+    let parts = Vec::from_iter(parts);
+    (!parts.is_empty()).then(|| format!("{HEADING}{}", parts.join(", and ")))
+}
+
+fn headline(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Lost => "this member's copy of a closed book is lost",
+        Kind::NotErased => "a forgotten value of a closed book cannot be erased",
+        Kind::NotCopied => "a closed book cannot be copied",
+        Kind::Incomplete => "the copy of a closed book is incomplete",
+        Kind::NotChecked => "a closed book cannot be checked",
+        Kind::UnknownArchive => "a closed book is in an archive that this job does not know",
+        Kind::OtherChain => "another ledger's copy of a closed book still has a forgotten value",
+        Kind::NotDiscarded => "the book of a cancelled closing cannot be discarded",
+        Kind::NotSubmitted => "an operation for a closing cannot be submitted",
+        Kind::NoLedger => "the closings cannot be read from the member",
+        Kind::Files => "a file about the closed books cannot be used",
+    }
+}
+
+fn describe(problem: &Problem) -> String {
+    let prefix = problem.prefix.iter();
+    let prefix = prefix.map(|prefix| format!("prefix {}", terminal::bytes(prefix)));
+    let archive = problem.archive.iter();
+    let archive = archive.map(|archive| format!("archive {}", terminal::line(archive)));
+
+    let mut text = headline(problem.kind).to_owned();
+    let subject = Vec::from_iter(prefix.chain(archive));
+    if !subject.is_empty() {
+        text = format!("{text} ({})", subject.join(", "));
+    }
+    format!("{text}: {}", terminal::line(&problem.reason))
+}
+
+fn advice(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Lost | Kind::NotCopied => {
+            "Check that the job may write to the archive, and list a member that serves the book \
+             with --api. If the book is in another archive, run `consortium space close PREFIX \
+             --archive URL` once. See docs/operate/books.md"
+        }
+        Kind::NotErased | Kind::NotDiscarded => {
+            "Allow the job to delete objects there, and remove any lock. The packaged job can \
+             change another directory only if its unit lists it in ReadWritePaths"
+        }
+        Kind::Incomplete => {
+            "If the values were never uploaded, run `consortium space close PREFIX --archive URL \
+             --allow-missing-values`"
+        }
+        Kind::NotChecked => {
+            "Check the store and the job's credentials. The packaged job can change another \
+             directory only if its unit lists it in ReadWritePaths"
+        }
+        Kind::UnknownArchive => {
+            "Erasures do not reach it. Run `consortium space close PREFIX --archive URL` once with \
+             its address, or with the job's archive if it no longer exists"
+        }
+        Kind::OtherChain => {
+            "This ledger never changes that directory of the archive. Delete it once the other \
+             ledger is no longer used, and this one has its own copy"
+        }
+        Kind::NotSubmitted => {
+            "Check that the ledger makes blocks, and that the job can read identity.key. A \
+             protected key needs CONSORTIUM_KEY_COMMAND"
+        }
+        Kind::NoLedger => "Check the member with `consortium status --check`",
+        Kind::Files => "Check books.json and the directory `databases` in the member's directory",
+    }
+}

@@ -1,0 +1,99 @@
+//! What a keeper tells its operator. The texts come from other parties, and must be escaped.
+
+use bytes::Bytes;
+use consortium_committee::Height;
+
+/// Something that a keeper has done or noticed, and that needs no action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The member's copy was missing or damaged, and is complete again.
+    Repaired {
+        prefix: Bytes,
+        reason: String,
+    },
+    Confirmed {
+        prefix: Bytes,
+        location: String,
+    },
+    Withdrawn {
+        prefix: Bytes,
+    },
+    /// The book of a cancelled closing has been removed.
+    Discarded {
+        prefix: Bytes,
+    },
+    /// The member's state may be out of date, so later erasures may be unknown.
+    Stale {
+        height: Height,
+    },
+    /// The member does not respond, so the books were checked only against their own anchors.
+    WithoutMember {
+        reason: String,
+    },
+}
+
+/// Something that needs the operator. It is reported until it is solved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    pub kind: Kind,
+    /// The closed prefix, if the problem concerns one book.
+    pub prefix: Option<Bytes>,
+    /// The address of the archive without its secrets, if the problem concerns one.
+    pub archive: Option<String>,
+    pub reason: String,
+}
+
+/// The kinds of problems, with the most urgent one first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The member's copy is missing or damaged, and cannot be repaired.
+    Lost,
+    /// A forgotten value may still be in an archive.
+    NotErased,
+    /// The member has never had a copy, and cannot get one.
+    NotCopied,
+    /// The first copy lacks values that nobody has, which only a person may accept.
+    Incomplete,
+    /// The copy could not be checked, so it may still be intact.
+    NotChecked,
+    /// The member has confirmed a copy in an archive that the job does not know. The reason is that
+    /// location.
+    UnknownArchive,
+    /// Another chain has a value that this one has forgotten. The reason is its directory.
+    OtherChain,
+    NotDiscarded,
+    /// A confirmation, a withdrawal or a block could not be requested.
+    NotSubmitted,
+    /// The member responds, but the closings cannot be read.
+    NoLedger,
+    /// A file of the job in the member's directory cannot be used.
+    Files,
+}
+
+impl Kind {
+    /// Returns whether a single run fails because of it.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Lost | Self::NotErased)
+    }
+}
+
+impl Problem {
+    pub(super) fn new(kind: Kind, reason: impl ToString) -> Self {
+        Self {
+            kind,
+            prefix: None,
+            archive: None,
+            reason: reason.to_string(),
+        }
+    }
+
+    pub(super) fn of_book(self, prefix: &Bytes) -> Self {
+        let prefix = Some(prefix.clone());
+        Self { prefix, ..self }
+    }
+
+    pub(super) fn in_archive(self, url: &str) -> Self {
+        let archive = Some(consortium_storage::without_secrets(url));
+        Self { archive, ..self }
+    }
+}

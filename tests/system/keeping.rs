@@ -1,0 +1,188 @@
+//! Runs `archive` as the keeper of closed books, with a directory and with the cloud emulators.
+//! The decisions and the rarer cases are tested in `consortium_procedures::keeping`.
+
+use std::fs;
+use std::process::{Output, Stdio};
+
+use serde_json::Value;
+
+use crate::forgetting::holding;
+use crate::stores::{Settings, Store};
+use crate::support::{Dev, Place, Running, code, err};
+
+const MEMBER: &str = "--dir ledger/member-0";
+
+struct Scene<'a> {
+    place: Place,
+    settings: &'a Settings,
+}
+
+impl<'a> Scene<'a> {
+    /// Starts a ledger of one member, with two forgettable values under `p/`.
+    fn start(settings: &'a Settings) -> (Self, Dev) {
+        let place = Place::new();
+        let dev = Dev::with_members(&place, 1, &[]);
+        let scene = Self { place, settings };
+
+        scene.done(&format!(
+            "space create p/ --writers everybody --forgettable {MEMBER}"
+        ));
+        for name in ["Ada", "Bea"] {
+            scene.done(&format!("submit put p/{name} {name}-Example {MEMBER}"));
+        }
+        (scene, dev)
+    }
+
+    fn run(&self, line: &str) -> Output {
+        let mut program = self.place.program(&Vec::from_iter(line.split(' ')));
+        let output = program.envs(self.settings.iter().cloned()).output();
+        output.expect("the program runs")
+    }
+
+    #[track_caller]
+    fn done(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert_eq!(code(&output), 0, "{line}: {}", err(&output));
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    /// Runs a command that must exit with `status`, and say `why`.
+    #[track_caller]
+    fn ends(&self, line: &str, status: i32, why: &str) {
+        let output = self.run(line);
+        assert_eq!(code(&output), status, "{line}: {}", err(&output));
+        assert!(err(&output).contains(why), "{line}: {}", err(&output));
+    }
+
+    /// Returns whether the member's status mentions `text`.
+    fn status_says(&self, text: &str) -> bool {
+        let output = self.run(&format!("status {MEMBER} -o json"));
+        String::from_utf8_lossy(&output.stdout).contains(text)
+    }
+}
+
+fn get(name: &str, archive: &str) -> String {
+    format!("get p/{name} --archive {archive} --genesis ledger/genesis.json")
+}
+
+/// Damages a book with `empty`, lets `archive` repair it from the blocks, and erases a value.
+fn walk_through_loss_repair_and_erasure(
+    url: &str,
+    settings: &Settings,
+    empty: impl Fn(&Place, &str),
+) {
+    let (scene, _dev) = Scene::start(settings);
+    let archive = &format!("archive {url} {MEMBER}");
+    scene.done(archive);
+    let closing = scene.done(&format!("space close p/ --archive {url} {MEMBER} -o json"));
+    let closing: Value = serde_json::from_str(&closing).expect("a document");
+    let content = closing["content"].as_str().expect("a digest");
+    scene.done(archive);
+
+    empty(&scene.place, &format!("books/{content}/index"));
+    scene.ends(&get("Ada", url), 4, "it is damaged");
+    scene.ends(archive, 0, "has been repaired");
+    assert_eq!(scene.done(&get("Ada", url)), "Ada-Example\n");
+
+    scene.done(&format!("forget p/Ada {MEMBER}"));
+    scene.done(archive);
+    scene.ends(&get("Ada", url), 1, "was forgotten");
+    assert_eq!(scene.done(&get("Bea", url)), "Bea-Example\n");
+}
+
+#[test]
+fn a_book_in_a_directory_is_repaired_and_erased() {
+    let empty = |place: &Place, name: &str| fs::write(place.path("kept").join(name), "").unwrap();
+    walk_through_loss_repair_and_erasure("kept", &[], empty);
+}
+
+#[test]
+fn a_book_in_s3_is_repaired_and_erased() {
+    if let Some(store) = Store::s3() {
+        walk_through_loss_repair_and_erasure(store.url, &store.settings, |_, it| store.empty(it));
+    }
+}
+
+#[test]
+fn a_book_in_azure_is_repaired_and_erased() {
+    if let Some(store) = Store::azure() {
+        walk_through_loss_repair_and_erasure(store.url, &store.settings, |_, it| store.empty(it));
+    }
+}
+
+#[test]
+fn a_following_job_finishes_a_closing_and_a_lost_value_is_reported_until_it_is_back() {
+    let (scene, _dev) = Scene::start(&[]);
+    let place = &scene.place;
+    let archive = &format!("archive kept {MEMBER}");
+    let follow = format!("{archive} --follow");
+    let mut job = place.program(&Vec::from_iter(follow.split(' ')));
+    let job = Running(job.stdout(Stdio::null()).spawn().expect("it starts"));
+
+    scene.done(&format!("space close p/ --no-copy {MEMBER}"));
+    place.until("members without the values", || {
+        let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
+        is_dropped.then_some(())
+    });
+    scene.done(&format!("forget p/Ada {MEMBER}"));
+    place.until("an archive without the value", || {
+        let is_erased = err(&scene.run(&get("Ada", "kept"))).contains("was forgotten");
+        is_erased.then_some(())
+    });
+    job.kill();
+    scene.done(archive);
+    assert!(holding(&place.path("kept"), b"Ada-Example").is_empty());
+
+    // No other source has this value once its copy among the blocks is gone too.
+    let files = holding(&place.path("kept"), b"Bea-Example");
+    let bytes = fs::read(&files[0]).expect("a value");
+    files.iter().for_each(|it| fs::remove_file(it).unwrap());
+    scene.ends(archive, 1, "no longer claims to have its own copy");
+    scene.ends(archive, 1, "copy of a closed book is lost");
+    place.until("a warning", || scene.status_says("is lost").then_some(()));
+
+    files.iter().for_each(|it| fs::write(it, &bytes).unwrap());
+    scene.ends(archive, 0, "confirmed the copy of p/");
+    place.until("no warning", || {
+        (!scene.status_says("is lost")).then_some(())
+    });
+}
+
+#[test]
+fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
+    let (scene, _dev) = Scene::start(&[]);
+    let place = &scene.place;
+    scene.done(&format!("space close p/ --archive kept {MEMBER}"));
+    scene.done(&format!("archive kept {MEMBER}"));
+
+    let mut private = fs::DirBuilder::new();
+    std::os::unix::fs::DirBuilderExt::mode(&mut private, 0o700);
+    private.create(place.path("new")).expect("a directory");
+    let key = place.path("ledger/member-0/identity.key");
+    fs::copy(key, place.path("new/identity.key")).expect("a key");
+    scene.done("restore --archive kept --genesis ledger/genesis.json --dir new");
+    let _successor = place.start("new");
+    place.until("a successor that works", || {
+        (code(&scene.run("submit put up yes --dir new")) == 0).then_some(())
+    });
+
+    let inherited = |name: &str| format!("get p/{name} --archive kept --genesis new/genesis.json");
+    scene.done("archive kept --dir new");
+    assert_eq!(scene.done(&inherited("Ada")), "Ada-Example\n");
+
+    scene.done("forget p/Ada --dir new");
+    scene.ends("archive kept --dir new", 0, "another ledger's copy");
+    scene.ends(&inherited("Ada"), 1, "was forgotten");
+    assert_eq!(scene.done(&get("Ada", "kept")), "Ada-Example\n");
+
+    // What the predecessor forgets is not served by its successor either.
+    scene.done(&format!("forget p/Bea {MEMBER}"));
+    scene.ends(
+        &format!("archive kept {MEMBER}"),
+        0,
+        "another ledger's copy",
+    );
+    scene.ends(&inherited("Bea"), 1, "was forgotten");
+    scene.done("archive kept --dir new");
+    assert!(holding(&place.path("kept/books"), b"Bea-Example").is_empty());
+}
