@@ -9,11 +9,12 @@ use std::path::Path;
 
 use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_application::{Reader, Registry, Service};
+use consortium_crypto::Digest;
 use consortium_datadir::forgettable::files::{Files, Place, Salted};
 pub use consortium_datadir::forgettable::successor_folder as folder;
-use consortium_storage::Objects;
+use consortium_storage::{Objects, in_parallel};
 
-use crate::stored_values::{StoredValues, proposed_in};
+use crate::stored_values::{FETCHED_AT_ONCE, StoredValues, proposed_in};
 use crate::verify::Legacy;
 
 /// The number in the file name of a value that an open agreement proposes. Versions begin at 1.
@@ -69,8 +70,10 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
     };
 
     each_version(&*state, &stored, &mut write)?;
-    for (digest, place) in proposed_in(&*state) {
-        write(NO_VERSION, stored.of_agreement(&place, digest)?)?;
+    for part in Vec::from_iter(proposed_in(&*state)).chunks(FETCHED_AT_ONCE) {
+        for found in in_parallel(part, |(digest, place)| stored.of_agreement(place, *digest))? {
+            write(NO_VERSION, found)?;
+        }
     }
     Ok(carried)
 }
@@ -81,12 +84,21 @@ fn each_version(
     stored: &StoredValues<'_>,
     mut visit: impl FnMut(u64, Option<Salted>) -> io::Result<()>,
 ) -> io::Result<()> {
+    let mut fetch = |wanted: Vec<(Place, u64, Digest)>| {
+        let found = in_parallel(&wanted, |(place, number, digest)| {
+            stored.of_version(place, *number, *digest)
+        })?;
+        let mut versions = wanted.iter().zip(found);
+        versions.try_for_each(|((_, number, _), found)| visit(*number, found))
+    };
+
     let prefixes = Prefixes::of(state);
+    let mut wanted = Vec::new();
     let mut from = Vec::new();
     loop {
         let keys = prefixes.keys(state, &from);
         let Some(last) = keys.last() else {
-            return Ok(());
+            return fetch(wanted);
         };
         from = [last, &[0][..]].concat();
 
@@ -99,7 +111,10 @@ fn each_version(
             let floor = stand_ins.floor().max(stored.floor(&place)?);
             for number in floor..=stand_ins.newest() {
                 if let Some(digest) = stand_ins.digest(number) {
-                    visit(number, stored.of_version(&place, number, digest)?)?;
+                    wanted.push((place, number, digest));
+                }
+                if wanted.len() == FETCHED_AT_ONCE {
+                    fetch(std::mem::take(&mut wanted))?;
                 }
             }
         }

@@ -13,11 +13,14 @@ use consortium_crypto::Digest;
 use consortium_datadir::Config;
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
-use consortium_storage::Objects;
+use consortium_storage::{Objects, in_parallel};
 
 use crate::archive::forgettable::{fetch, listed};
 use crate::archive::proposed::{Archived, ProposedValue};
 use crate::forgettable_successor::Origin;
+
+/// The number of values that are fetched together, which is 16 MiB if all have the largest size.
+pub(crate) const FETCHED_AT_ONCE: usize = 128;
 
 /// The values in a member's directory or an archive. A damaged value counts as missing, because the
 /// verification has reported it.
@@ -146,11 +149,11 @@ pub fn missing_proposed_values(
     }
 
     let stored = StoredValues::open(origin, chain)?;
-    for (digest, place) in wanted {
-        if stored.of_agreement(&place, digest)?.is_none() {
-            missing.insert(digest);
-        }
-    }
+    let absent = in_parallel(&Vec::from_iter(wanted), |(digest, place)| {
+        let found = stored.of_agreement(place, *digest);
+        found.map(|found| found.is_none().then_some(*digest))
+    })?;
+    missing.extend(absent.into_iter().flatten());
     Ok(missing)
 }
 

@@ -118,7 +118,7 @@ enum Search {
     Failed { reason: String },
 }
 
-/// Where a state is in relation to the phase in which it has the wanted pages.
+/// Whether a state is before, in or after the phase in which it has the wanted pages.
 enum Stage {
     Earlier,
     Copying(ClosedSource),

@@ -94,8 +94,12 @@ pub(super) fn objects(
         }
     }
 
-    for value in Archived::list(objects, chain)?.values {
-        if let Err(what) = value.fetch(objects, chain)? {
+    let proposed = Archived::list(objects, chain)?.values;
+    let faults = in_parallel(&proposed, |value| {
+        value.fetch(objects, chain).map(Result::err)
+    })?;
+    for (value, fault) in proposed.iter().zip(faults) {
+        if let Some(what) = fault {
             findings.add(value.object(chain), Tip, what);
         }
     }
