@@ -102,7 +102,11 @@ impl Comparison<'_> {
         // Cloud consoles create empty objects to represent directories.
         let folder = format!("books/{content}");
         let listed = self.objects.list(&folder)?;
-        let has_traces = listed.iter().any(|object| object.bytes > 0);
+
+        // A job claims a book before it finds out whether anybody can supply it.
+        let is_claim = |name: &str| name.ends_with("/chain") || name.ends_with("/keeper");
+        let mut traces = listed.iter().filter(|object| !is_claim(&object.name));
+        let has_traces = traces.any(|object| object.bytes > 0);
 
         let is_successor = self.genesis.successor_of.is_some();
         let absence = if is_successor && has_traces && self.has_pages(closing, content)? {
