@@ -6,7 +6,8 @@ compares the ledger, the copies and the files with a model of what they must con
 
 - To add a feature, write a `Feature` in `business/`, and list it in `business.FEATURES`.
 - To add a procedure, give it a section in the page, write a function in `steps/` that runs the
-  section's blocks and updates the model, and list that function in `steps.STEPS`.
+  section's blocks and updates the model, and list that function in `steps.STEPS`. If it is
+  meant to change what the ledger answers, it must announce that (see `questions.py`).
 
 A seed determines the steps and who takes them. It does not determine the keys or the timing.
 """

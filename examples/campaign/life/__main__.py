@@ -57,7 +57,7 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def live(life: Life, steps: Iterator[str], facts: Facts) -> None:
+def live(life: Life, steps: Iterator[str], count: int, facts: Facts) -> None:
     manual.require_all_used()
     life.features = [feature(life) for feature in FEATURES]
     found(life)
@@ -71,6 +71,7 @@ def live(life: Life, steps: Iterator[str], facts: Facts) -> None:
             raise ValueError(f"the step '{name}' is not possible at this point")
         STEPS[name].take(life)
         life.site.note("=== the business continues")
+        life.is_thorough |= len(facts.steps) == count
         run_day(life)
         facts.steps_without_founders += not any(it.is_founder for it in life.companies)
     for feature in life.features:
@@ -87,7 +88,10 @@ def main() -> int:
     facts, violations, started = Facts(given.seed), [], time.monotonic()
     print(f"life: in {site.root}", file=sys.stderr)
     try:
-        live(life, drawn if given.only is None else iter(given.only), facts)
+        if given.only is None:
+            live(life, drawn, given.steps, facts)
+        else:
+            live(life, iter(given.only), len(given.only), facts)
         is_whole = given.only is None and not given.without and given.steps >= STEPS_DEFAULT
         if is_whole and life.options.favours_departures:
             require(facts.steps_without_founders, "the ledger never outlived its founders")

@@ -108,8 +108,10 @@ class Company(Machine):
         return self.request("/v1/health", token)[0]
 
     def alerts(self) -> list[str]:
-        """Returns the series that raise the alerts about warnings and about jobs."""
-        raised = r"^consortium_(?:warnings\{.*\} [1-9]\d*|job_healthy\{.*\} 0(?:\.0)?)$"
+        """Returns the series that raise the alerts about problems and about jobs."""
+        raised = (
+            r"^consortium_(?:(?:warnings|problems)\{.*\} [1-9]\d*|job_healthy\{.*\} 0(?:\.0)?)$"
+        )
         return re.findall(raised, self.ask("/metrics").decode(), re.M)
 
     def require_alert(self, subject: str) -> None:

@@ -17,7 +17,9 @@ def found(life: Life) -> None:
     life.companies[-1].old_program = life.options.old
     life.genesis.parent.mkdir()
     files = [generate_keys(it) for it in life.companies]
-    init = ["init", "--clients", "members", "--format", str(life.options.founding_format)]
+    init = ["init", "--clients", "members"]
+    if life.options.founding_format:
+        init += ["--format", str(life.options.founding_format)]
     life.companies[0].consortium(*init, "--out", life.genesis, "--founder", *files).succeeded()
     for company in life.companies:
         company.is_founder = True

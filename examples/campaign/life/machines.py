@@ -91,7 +91,7 @@ class Site:
             )
         self._clock = {
             "LD_PRELOAD": f"{library} {faketime[0]}",
-            "FAKETIME": f"+{self.days_ahead}d",
+            "FAKETIME": f"{self.days_ahead:+}d",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         }
 

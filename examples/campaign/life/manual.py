@@ -14,8 +14,13 @@ from .machines import API_PORT, Machine, Outcome
 
 PAGE = Path(__file__).parents[3] / "docs/operate/procedures.md"
 
-#: The commands of a block, one on each line.
+#: The commands of a block.
 Block = list[str]
+
+
+def _commands(text: str) -> Block:
+    """Splits a block into its lines, except within single quotes."""
+    return re.findall(r"(?:[^'\n]|'[^']*')+", text.strip())
 
 
 def parse(page: str) -> dict[str, list[Block]]:
@@ -24,7 +29,7 @@ def parse(page: str) -> dict[str, list[Block]]:
         texts = re.findall(r"^```sh.*?\n(.*?)^```", section.replace("\\\n", ""), re.M | re.S)
         uncommented = [re.sub(r"(^| +)# .*", "", text, flags=re.M) for text in texts]
         if texts:
-            sections[section.splitlines()[0]] = [it.strip().splitlines() for it in uncommented]
+            sections[section.splitlines()[0]] = [_commands(it) for it in uncommented]
     return sections
 
 

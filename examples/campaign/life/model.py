@@ -11,6 +11,7 @@ from .machines import Machine
 MARK = "SECRET-"
 READERS_OUTPUTS = ("billing-follower.out", "consortium-deliver@erp.out")
 UNMODELLED = ("people/", "closed/", "queue/")
+UNMODELLED_PARTS = ("_tables/", "/claims/", "/closed/")
 
 
 class Entry(NamedTuple):
@@ -70,7 +71,7 @@ class Model:
 
 def is_modelled(key: str) -> bool:
     """Excludes shared tables, and forgettable and closed values, which have checks of their own."""
-    return "_tables/" not in key and "/claims/" not in key and not key.startswith(UNMODELLED)
+    return not key.startswith(UNMODELLED) and not any(it in key for it in UNMODELLED_PARTS)
 
 
 def readable_entries(listing: Any) -> dict[str, Entry]:

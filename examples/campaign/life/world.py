@@ -11,8 +11,10 @@ from .companies import Company, Key
 from .expect import eventually, require
 from .machines import Machine, Outcome, Site
 from .model import Model, RetiredKey
+from .questions import Questions
 
 F = TypeVar("F", bound="Feature")
+T = TypeVar("T")
 
 #: The assumed duration of a command that has not run yet.
 COMMAND_SECONDS = 1.0
@@ -32,9 +34,9 @@ class Options:
         return self.seed % 20 == 0
 
     @property
-    def founding_format(self) -> int:
-        """Every third life begins with format 3, as does one with an earlier release."""
-        return 3 if self.old or self.seed % 3 == 0 else 4
+    def founding_format(self) -> int | None:
+        """The seeds begin in turn with format 3, with format 4, and with the newest format."""
+        return 3 if self.old else (3, 4, None)[self.seed % 3]
 
 
 class Feature:
@@ -53,7 +55,7 @@ class Feature:
         """Compares the product with the model, after all features have worked."""
 
     def audit(self) -> None:
-        """Checks at the end of the life everything of which `check` takes only a sample."""
+        """Makes the checks that are too costly for any day but the last."""
 
     def meanwhile(self) -> None:
         """Starts some work that overlaps with the next command of a procedure."""
@@ -76,6 +78,9 @@ class Life:
         self.site, self.options = site, options
         self.random = random.Random(options.seed)
         self.model = Model()
+        self.questions = Questions(options.seed)
+        #: Whether today's checks cover everything of which they usually take a sample.
+        self.is_thorough = False
         #: The current members, oldest first.
         self.companies: list[Company] = []
         self.features: list[Feature] = []
@@ -87,6 +92,12 @@ class Life:
     def unique(self, stem: str) -> str:
         self._serial += 1
         return f"{stem}{self._serial}"
+
+    def sample(self, items: list[T], count: int) -> list[T]:
+        """Draws at most `count` items to check, or all of them on a thorough day."""
+        if self.is_thorough:
+            return list(items)
+        return self.random.sample(items, min(count, len(items)))
 
     def feature(self, kind: type[F]) -> F:
         return next(it for it in self.features if isinstance(it, kind))

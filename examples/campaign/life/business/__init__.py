@@ -1,7 +1,8 @@
 """The features that the companies use, and the checks that follow every step."""
 
 from ..world import Feature, Life
-from .agreements import Agreements
+from .agreements import Agreements, SecretAgreements
+from .answers import Answers
 from .applications import Follower, Till
 from .archive import Archive
 from .books import Books
@@ -9,7 +10,6 @@ from .claims import Claims
 from .confidential import Confidential
 from .deliveries import Deliveries
 from .documents import Documents
-from .entries import Entries
 from .health import Health
 from .imports import Imports
 from .invoices import Invoices
@@ -31,6 +31,7 @@ FEATURES: list[type[Feature]] = [
     Invoices,
     Transfers,
     Retries,
+    SecretAgreements,
     Agreements,
     Confidential,
     People,
@@ -41,7 +42,7 @@ FEATURES: list[type[Feature]] = [
     Queues,
     Proofs,
     Rights,
-    Entries,
+    Answers,
     Reads,
     Follower,
     Tables,
@@ -63,3 +64,4 @@ def run_day(life: Life) -> None:
     life.await_level()
     for feature in life.features:
         feature.check()
+    life.is_thorough = False

@@ -1,6 +1,11 @@
-"""One company archives the chain. When it goes, another one continues the same archive."""
+"""One company archives the chain. When it goes, another one continues the same archive.
+
+Once there are books, every company runs the job with an archive of its own. If the first company
+then goes, one of those archives takes the place of its archive.
+"""
 
 import json
+import shutil
 
 from ..authority import start_authority
 from ..companies import Company
@@ -12,10 +17,17 @@ from ..world import Feature, Life
 UNIT = "consortium-archive"
 
 
+def is_directory(url: str) -> bool:
+    return "://" not in url
+
+
 class Archive(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
-        self.url = life.options.archive or str(life.site.root / "archive")
+        #: The archive that has time stamps, and from which the ledger is read and restored.
+        self.url = life.options.archive or str(life.site.root / "archive" / "first")
+        #: The archive of each company that runs the job.
+        self.urls: dict[Company, str] = {}
         self._keeper: Company | None = None
         authority = Machine(life.site, "authority", life.options.program)
         self._stamp_url = start_authority(authority)
@@ -26,21 +38,45 @@ class Archive(Feature):
         assert self._keeper
         return self._keeper
 
+    def start_job(self, company: Company) -> None:
+        """Gives the company an archive of its own, unless it has one."""
+        if company not in self.urls:
+            self._start(company, str(self.life.site.root / "archive" / f"of-{company.name}"))
+
+    def _start(self, company: Company, url: str) -> None:
+        self.urls[company] = url
+        options = ["--follow", "--dir", str(company.member_dir), "-o", "json"]
+        Service(company, UNIT, lambda: [company.program, "archive", url, *options]).start()
+
     def work(self) -> None:
         if not self._keeper:
-            keeper = self._keeper = self.life.pick()
-            # An earlier release ignores these variables, whereas it would reject the options.
-            keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_URL"] = self._stamp_url
-            keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_CA"] = self._stamp_root
-            options = ["--follow", "--dir", str(keeper.member_dir), "-o", "json"]
-            Service(keeper, UNIT, lambda: [keeper.program, "archive", self.url, *options]).start()
+            self._appoint(self.life.pick())
+
+        # An archive that nobody updates would keep the values that are erased later.
+        for company in [it for it in self.urls if it not in self.life.companies]:
+            url = self.urls.pop(company)
+            if url != self.url and is_directory(url):
+                shutil.rmtree(url)
         self._height = self.life.await_level()
 
-    def await_height(self, height: int) -> None:
+    def _appoint(self, keeper: Company) -> None:
+        self._keeper = keeper
+        # An earlier release ignores these variables, whereas it would reject the options.
+        keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_URL"] = self._stamp_url
+        keeper.variables["CONSORTIUM_ARCHIVE_TIMESTAMP_CA"] = self._stamp_root
+        if keeper in self.urls:
+            keeper.services[UNIT].stop()
+            self.url = self.urls[keeper]
+        self._start(keeper, self.url)
+
+    def await_height(self, height: int, company: Company | None = None) -> None:
+        service = (company or self.keeper).services[UNIT]
+
         def check() -> None:
-            lines = self.keeper.services[UNIT].lines()
+            lines = service.lines()
             archived = json.loads(lines[-1])["height"] if lines else 0
-            require(archived >= height, f"the archive stays at height {archived}, below {height}")
+            problem = f"the archive of {service.machine.name} stays at {archived}, below {height}"
+            require(archived >= height, problem)
 
         eventually(check)
 
@@ -61,6 +97,7 @@ class Archive(Feature):
         require(is_stamped, f"the archive's time stamps are not all trusted: {stamps}")
 
     def release(self, company: Company) -> None:
-        if company is self._keeper:
+        if company in self.urls:
             company.services[UNIT].remove()
+        if company is self._keeper:
             self._keeper = None

@@ -1,63 +1,160 @@
-"""Closed periods stay readable and provable from every copy, whatever happens to the members."""
+"""Every company keeps every book, and each copy answers as the members did before the closing.
 
-from dataclasses import dataclass
+Nobody repeats `space close`, except to name an archive to a successor. The `archive` jobs alone
+must give a newcomer its copies, apply erasures, and keep secret books readable for their readers.
+"""
+
+import shutil
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any, Literal
 
 from .. import manual
-from ..companies import Company
-from ..expect import require_equal
-from ..machines import Machine
+from ..companies import Company, Key
+from ..expect import eventually, require, require_equal
+from ..machines import Machine, Outcome
+from ..model import Space
 from ..world import Feature, Life
+from .archive import UNIT, Archive
 
 [CLOSE] = manual.blocks("Close the books")
+
+Kind = Literal["plain", "forgettable", "secret"]
 
 
 @dataclass
 class Period:
     prefix: str
-    #: The value of the key `1` under the prefix.
-    value: str
-    #: The companies that have made a copy. Some of them may have gone since.
-    keepers: list[Company]
+    owner: Company
+    kind: Kind
+    #: The confidential space around the prefix, if it is secret.
+    space: Space | None = None
+    #: The entries that are not erased, as the members listed them before the closing.
+    entries: dict[str, Any] = field(default_factory=dict)
+
+
+def with_values(listing: Outcome) -> dict[str, Any]:
+    return {it["key"]: it for it in listing.json()["entries"] if it["state"] == "present"}
 
 
 class Books(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
         self.periods: list[Period] = []
+        #: The companies that keep their books apart from their blocks, and where they do.
+        self.apart: dict[Company, str] = {}
         self._auditor = Machine(life.site, "reader-of-books", life.options.program)
 
-    def archive_of(self, company: Company) -> Path:
-        return self.life.site.root / "archive" / f"of-{company.name}"
+    def archives_of(self, company: Company) -> list[str]:
+        """Returns the archive that the company gives to `space close`, and then any other."""
+        own = self.life.feature(Archive).urls[company]
+        return [self.apart[company], own] if company in self.apart else [own]
 
-    def close_at(self, company: Company, prefix: str) -> str:
-        """Follows the procedure at one company, and returns the closing's phase."""
+    def _confirmed_archive(self, period: Period, keeper: Company) -> str:
+        """If the job makes the copy before the command can, it uses its own archive."""
+        named, *others = self.archives_of(keeper)
+        if others and Path(named).name not in self._locations(period).get(keeper.name, ""):
+            return others[0]
+        return named
+
+    def _locations(self, period: Period) -> dict[str, str]:
+        confirmations = self.closing(period.prefix)["confirmations"]
+        return {it["member"]: it["location"] for it in confirmations if it["location"]}
+
+    def erasable(self) -> list[Period]:
+        """Returns the periods in which the owner can forget a value, and leave another."""
+        owned = [it for it in self.periods if it.owner in self.life.companies]
+        return [it for it in owned if it.kind == "forgettable" and len(it.entries) > 1]
+
+    def close_at(self, company: Company, prefix: str) -> None:
         self.life.await_level()
-        archive = str(self.archive_of(company))
-        outcome = self.life.follow(CLOSE, company, PREFIX=prefix, ARCHIVE=archive)
-        return str(outcome.json()["phase"])
+        self.life.follow(CLOSE, company, PREFIX=prefix, ARCHIVE=self.archives_of(company)[0])
+
+    def closing(self, prefix: str) -> Any:
+        """Returns the ledger's record of the closing, or `None` if the prefix is not frozen."""
+        closings = self.life.companies[0].ask(f"/v1/closings?prefix={prefix}")["closings"]
+        return next((it for it in closings if it["prefix"] == prefix), None)
+
+    def welcome(self, company: Company) -> None:
+        if len(self.life.feature(Archive).urls) > 1:
+            self.life.feature(Archive).start_job(company)
+        for period in self.periods:
+            self.await_copy(period, company)
+
+    def work(self) -> None:
+        # A company takes its copies along, so the others must have their own.
+        for company in [it for it in self.apart if it not in self.life.companies]:
+            shutil.rmtree(self.apart.pop(company), ignore_errors=True)
 
     def check(self) -> None:
-        if self.periods:
-            self._verify(self.life.random.choice(self.periods))
-
-    def audit(self) -> None:
+        life = self.life
         for period in self.periods:
-            self._verify(period)
+            eventually(self._check_confirmations, period)
+
+        for period in life.sample(self.periods, 1):
+            for keeper in life.sample(life.companies, 1):
+                self.await_copy(period, keeper)
+            self._check_proof(period, life.pick())
+            if not period.space:
+                write = life.pick().billing.run("submit", "put", f"{period.prefix}1", "again")
+                write.failed_with("closed")
+
+    def _check_confirmations(self, period: Period) -> None:
+        keepers = self._locations(period)
+        missing = [it.name for it in self.life.companies if it.name not in keepers]
+        require(not missing, f"{missing} have not confirmed a copy of {period.prefix}")
+
+    def await_copy(self, period: Period, keeper: Company) -> None:
+        if not period.space or period.space.readers:
+            reader = self._reader(period)
+            eventually(self.check_copy, period, keeper, reader)
+
+    def check_copy(self, period: Period, keeper: Company, reader: Key | None = None) -> None:
+        subject = f"{keeper.name}'s copy of {period.prefix}"
+        archive = self._confirmed_archive(period, keeper)
+        listing = self._read(archive, reader, "list", period.prefix, "--reveal")
+        require(listing.status == 0, f"{subject} cannot be read: {listing}")
+        require_equal(f"in {subject}", with_values(listing), period.entries)
+
+    def _check_proof(self, period: Period, keeper: Company) -> None:
+        if period.space:
+            return
+        key, proof = min(period.entries), self._auditor.dir / "closed.proof"
+        archive = self._confirmed_archive(period, keeper)
+        read = eventually(lambda: self._read(archive, None, "get", key, "--proof", proof).json())
+        require(read["value"] == period.entries[key]["value"], f"{key} is {read} in a book")
+        self._auditor.consortium("verify", "--genesis", self.life.genesis, "--proof", proof).json()
+        proof.unlink()
+
+    def _reader(self, period: Period) -> Key | None:
+        return self.life.random.choice(period.space.readers) if period.space else None
+
+    def _read(self, archive: str, reader: Key | None, *arguments: str | Path) -> Outcome:
+        """Runs a command on an archive, without contacting any member."""
+        arguments += ("--archive", archive, "--genesis", self.life.genesis)
+        if not reader:
+            return self._auditor.consortium(*arguments)
+        if reader.client:
+            return reader.machine.consortium(*arguments, "--key", reader.client)
+        return reader.company.operate(*arguments, "--as", reader.name)
 
     def on_successor(self) -> None:
-        for period in self.periods:
-            period.keepers = [it for it in period.keepers if it in self.life.companies][:1]
-            for keeper in period.keepers:
-                self.close_at(keeper, period.prefix)
-        self.periods = [it for it in self.periods if it.keepers]
+        """Names the archives that are apart. The jobs must find all other books by themselves."""
+        for company, archive in self.apart.items():
+            # The job could otherwise confirm another copy at the same time. The step restarts it.
+            company.services[UNIT].stop()
+            for period in self.periods:
+                content = self.closing(period.prefix)["content"]
+                if Path(archive, "books", content, "index").exists():
+                    self.close_at(company, period.prefix)
 
-    def _verify(self, period: Period) -> None:
-        life, key = self.life, f"{period.prefix}1"
-        files: list[str | Path] = ["--genesis", life.genesis, "--proof", "closed.proof"]
-        archive = self.archive_of(life.random.choice(period.keepers))
-        found = self._auditor.consortium("get", key, "--archive", archive, *files).json()
-        require_equal("the closed value", {key: found["value"]}, {key: period.value})
-        self._auditor.consortium("verify", *files).succeeded()
-        life.pick().operate("get", key).failed_with("are closed")
-        life.pick().billing.run("submit", "put", key, "again").failed_with("closed")
+    def await_anchors(self, company: Company, chain: str) -> None:
+        """Waits until a successor's copies are complete, which their anchors show."""
+
+        def check() -> None:
+            folders = [Path(it, "books/anchors", chain) for it in self.archives_of(company)]
+            found = {it.name for folder in folders for it in folder.glob("?" * 64)}
+            problem = f"{company.name} has the successor's anchors of only {len(found)} books"
+            require(len(found) >= len(self.periods), problem)
+
+        eventually(check)

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from ..companies import Company
 from ..expect import eventually, require
 from ..model import Space
+from ..questions import FORGOTTEN, Question
 from ..world import Feature, Life
 
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
@@ -74,6 +75,13 @@ class Claims(Feature):
         self._space.owner.run("forget", erased.key.decode()).succeeded()
         self._space.owner.run("get", erased.key.decode()).failed_with("forgotten")
         self._erased.append(erased)
+        self._remember("an erasable secret", self._kept, self._kept.value.decode())
+        self._remember("an erased secret", erased, FORGOTTEN)
+
+    def _remember(self, topic: str, claim: Claim, expected: str) -> None:
+        assert self._space
+        question = Question(topic, claim.key.decode(), expected, space=self._space.prefix)
+        self.life.questions.remember(question)
 
     def _write(self, space: Space) -> Claim:
         assert space.owner
@@ -99,7 +107,8 @@ class Claims(Feature):
             eventually(self._search, self._erased[-1:])
 
     def audit(self) -> None:
-        if self._erased:
+        # With only one erasure, `check` has just made the same search.
+        if len(self._erased) > 1:
             eventually(self._search, self._erased[-SEARCH_EVERY:])
 
     def _search(self, erased: list[Claim]) -> None:

@@ -8,12 +8,15 @@ from ..world import Feature
 from . import limited
 
 RULES = "\"amounts are positive\" = 'new.cents > 0'\n"
+#: A replaced invoice stays in the history for this long.
+RETENTION_DAYS = 7 * 365
 
 
 class Invoices(Feature):
     def welcome(self, company: Company) -> None:
         (company.dir / "rules.toml").write_text(RULES)
-        terms = ["--writers", company.billing.name, "--rules", "rules.toml", "--keep-for", "7years"]
+        terms = ["--writers", company.billing.name, "--rules", "rules.toml"]
+        terms += ["--keep-for", f"{RETENTION_DAYS}days"]
         company.operate("space", "create", f"invoices/{company.name}/", *terms).succeeded()
 
     def work(self) -> None:

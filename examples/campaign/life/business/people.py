@@ -2,7 +2,9 @@
 
 from ..companies import Company
 from ..expect import eventually, require
+from ..questions import FORGOTTEN, Question
 from ..world import Feature, Life
+from .retries import Retries
 
 #: A value is erased after this many steps.
 VALUES_KEPT = 3
@@ -22,13 +24,19 @@ class People(Feature):
         life, owner = self.life, self.life.pick()
         key = life.unique(f"people/{owner.name}/")
         value = life.model.new_secret(lambda path: "forgettable" in path.parts)
-        owner.billing.run_through(life.pick(), "submit", "put", key, value).succeeded()
+        # The salt of a write with an id is derived, and that of any other is random.
+        if life.format() >= 4 and life.random.random() < 0.5:
+            life.feature(Retries).write(owner.billing, key, value)
+        else:
+            owner.billing.run_through(life.pick(), "submit", "put", key, value).succeeded()
+        life.questions.remember(Question("a forgettable value", key, value, "prove"))
         self._kept.append((owner, key, value))
         if len(self._kept) > VALUES_KEPT:
             owner, key, value = self._kept.pop(0)
             if owner in life.companies:
                 owner.identity.run("forget", key).succeeded()
                 life.model.secrets[value] = lambda _: False
+                life.questions.replace(Question("an erased key", key, FORGOTTEN))
                 self._erased.append(key)
 
     def oldest(self) -> dict[str, str]:

@@ -24,11 +24,6 @@ class Proofs(Feature):
         self._proofs.append((life.genesis, proof))
 
     def check(self) -> None:
-        self._verify([self.life.random.choice(self._proofs), self._proofs[-1]])
-
-    def audit(self) -> None:
-        self._verify(self._proofs)
-
-    def _verify(self, proofs: list[tuple[Path, Path]]) -> None:
-        for genesis, proof in proofs:
+        *earlier, newest = self._proofs
+        for genesis, proof in [*self.life.sample(earlier, 1), newest]:
             self._auditor.consortium("verify", "--genesis", genesis, "--proof", proof).succeeded()

@@ -1,103 +1,145 @@
 """Writes with ids are signed again after later steps, and must not execute a second time."""
 
 import shutil
+from dataclasses import dataclass
 
 from ..companies import Key
+from ..expect import require
 from ..machines import Outcome
+from ..model import is_modelled
 from ..world import Feature, Life
+
+#: A thorough day repeats all remembered writes, with one command for each.
+WRITES_MAX = 12
+
+
+@dataclass(eq=False)
+class Write:
+    signer: Key
+    #: The key, which also serves as the id.
+    key: str
+    value: str
+    #: The contents of the signer's key file at the time.
+    key_file: bytes
+    day: int
+    #: The height of the block in which it executed.
+    height: int = 0
+    #: How often the ledger has been restored since.
+    restores: int = 0
 
 
 class Retries(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
-        #: The signer, the contents of its key file at the time, and the key that it wrote.
-        self.written: list[tuple[Key, bytes, str]] = []
-        #: The genesis file of the ledger on which each key was written.
-        self.genesis_of: dict[str, bytes] = {}
+        self._written: list[Write] = []
         #: The writes that a key made just before the current step took its name away.
-        self._of_retired_keys: list[tuple[Key, str]] = []
-        #: The last write before the current step restored the ledger.
-        self._before_restore: list[tuple[Key, str]] = []
+        self._of_retired_keys: list[Write] = []
 
     def work(self) -> None:
         life = self.life
         # Earlier formats protect an id only until the transaction expires.
-        if life.format() < 4:
-            return
-        signer = life.random.choice(life.upgraded()).billing
-        key = self._write(signer)
-        self.written.append((signer, self._key_file(signer), key))
-        self.genesis_of[key] = self._genesis()
+        if life.format() >= 4:
+            self._remember(self._write_order(life.pick().billing))
+
+    def write(self, signer: Key, key: str, value: str) -> None:
+        """Writes a new key for another feature, and repeats that write after later steps."""
+        self._remember(self._write(signer, key, value))
 
     def before_retirement(self, key: Key) -> None:
         if key.client and self.life.format() >= 4:
-            self._of_retired_keys.append((key, self._write(key)))
+            self._of_retired_keys.append(self._write_order(key))
 
     def on_successor(self) -> None:
-        self._before_restore = [(signer, key) for signer, _, key in self.written[-1:]]
+        for write in self._written:
+            write.restores += 1
 
     def check(self) -> None:
-        """Repeats some writes. If one executes, the next comparison with the model fails."""
         self._check_new_keys()
-        # No time passes during a restore, so the successor must know the id.
-        while self._before_restore:
-            self._retry(*self._before_restore.pop()).succeeded()
-        self._check_old_write()
+
+        # After a day, an id is known only under the key that signed it.
+        keys = self.life.all_keys()
+        self._written = [
+            it for it in self._written if it.signer in keys and _key_file(it.signer) == it.key_file
+        ]
+        for write in self.life.sample(self._written, 1):
+            self._check_old_write(write)
 
     def _check_new_keys(self) -> None:
         """An id passes to a key's replacement for a day, so only this step's writes are certain."""
         life = self.life
-        may_be_pruned = any(it.settings().get("keep_hours") == 0 for it in life.companies)
         while self._of_retired_keys:
-            signer, key = self._of_retired_keys.pop()
-            if signer not in life.all_keys():
+            write = self._of_retired_keys.pop()
+            if write.signer not in life.all_keys():
                 continue
-            outcome = self._retry(signer, key)
+            outcome = self._retry(write)
             # Without the block, the client cannot compare the two writes, and must refuse.
-            if outcome.status and may_be_pruned:
+            if outcome.status and self._may_be_pruned():
                 outcome.failed_with("cannot tell whether")
             else:
                 outcome.succeeded()
 
-    def _check_old_write(self) -> None:
+    def _may_be_pruned(self) -> bool:
+        return any(it.settings().get("keep_hours") == 0 for it in self.life.companies)
+
+    def _announced_errors(self, write: Write) -> list[str]:
+        """Returns the errors that the manual allows instead of the first result."""
+        errors = []
+        # A successor inherits only the ids of the last 24 hours.
+        if write.restores and write.day != self.life.site.days_ahead:
+            errors.append("expired")
+
+        # Without its block, a write may have to be rebuilt from a history that has been closed.
+        is_secret = write.key.startswith("_private/")
+        is_block_gone = write.restores or self._may_be_pruned()
+        if "closed/" in write.key and (write.restores > 1 or (is_secret and is_block_gone)):
+            errors.append("cannot tell whether")
+        return errors
+
+    def _check_old_write(self, write: Write) -> None:
+        outcome = self._retry(write)
+        if outcome.status and (errors := self._announced_errors(write)):
+            outcome.failed_with(*errors)
+            return
+
+        # The result has no height if its block is gone.
+        height = outcome.json().get("height")
+        require(height in (None, write.height), f"{write.key} has executed again: {outcome}")
+
+    def _remember(self, write: Write) -> None:
+        if len(self._written) >= WRITES_MAX:
+            self._written.remove(self.life.random.choice(self._written[1:]))
+        self._written.append(write)
+
+    def _write_order(self, signer: Key) -> Write:
+        """Changes the value afterwards, so that a repetition also shows in the model."""
+        write = self._write(signer, self.life.unique("orders/order"), "open")
+        self.life.put(signer, {write.key: "paid"})
+        return write
+
+    def _write(self, signer: Key, key: str, value: str) -> Write:
         life = self.life
-        # After a day, an id is known only under the key that signed it.
-        valid = [
-            (signer, key)
-            for signer, key_file, key in self.written
-            if signer in life.all_keys() and self._key_file(signer) == key_file
-        ]
-        if valid:
-            signer, key = life.random.choice(valid)
-            outcome = self._retry(signer, key)
-            # A successor inherits only the ids of the last 24 hours.
-            if outcome.status and self.genesis_of[key] != self._genesis():
-                outcome.failed_with("expired")
-            else:
-                outcome.succeeded()
+        write = Write(signer, key, value, _key_file(signer), life.site.days_ahead)
+        write.height = _submit(write).json()["height"]
+        if is_modelled(key):
+            life.model.record(key, value)
+        return write
 
-    def _write(self, signer: Key) -> str:
-        """Writes a new key with an id, and then changes its value, so that a repetition shows."""
-        key = self.life.unique("orders/order")
-        signer.run(*self._put(key)).succeeded()
-        self.life.model.record(key, "open")
-        self.life.put(signer, {key: "paid"})
-        return key
-
-    def _retry(self, signer: Key, key: str) -> Outcome:
-        """Signs the write of `key` again, as on a machine that has not saved the first attempt."""
+    def _retry(self, write: Write) -> Outcome:
+        """Signs the write again, as on a machine that has not saved the first attempt."""
         for name in ("ids", "ids-by-expiry"):
-            shutil.rmtree(signer.machine.home / name, ignore_errors=True)
-        # The block may have been pruned, and then one member cannot prove the first result.
-        return signer.run_through(signer.company, *self._put(key))
+            shutil.rmtree(write.signer.machine.home / name, ignore_errors=True)
+        return _submit(write)
 
-    def _genesis(self) -> bytes:
-        return (self.life.companies[0].member_dir / "genesis.json").read_bytes()
 
-    @staticmethod
-    def _key_file(signer: Key) -> bytes:
-        return (signer.machine.home / f"{signer.client}.key").read_bytes()
+def _submit(write: Write) -> Outcome:
+    signer, command = write.signer, ["submit", "put", write.key, write.value, "--id", write.key]
+    if not signer.client:
+        return signer.run(*command)
+    # A forgettable value must reach several members, and so must a retry whose block is pruned.
+    return signer.run_through(signer.company, *command)
 
-    @staticmethod
-    def _put(key: str) -> list[str]:
-        return ["submit", "put", key, "open", "--id", key]
+
+def _key_file(signer: Key) -> bytes:
+    if not signer.client:
+        return (signer.company.member_dir / "identity.key").read_bytes()
+    return (signer.machine.home / f"{signer.client}.key").read_bytes()

@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from ..business.books import Books
 from ..world import Life
 from . import (
     clocks,
@@ -11,9 +12,11 @@ from . import (
     credentials,
     databases,
     formats,
+    keeping,
     keys,
     members,
     regulator,
+    rehearsal,
     storage,
     successor,
 )
@@ -35,6 +38,19 @@ def _is_upgraded(life: Life) -> bool:
     return life.upgraded() == life.companies
 
 
+def _may_switch(life: Life) -> bool:
+    return _is_upgraded(life) and life.format() < formats.newest(life)
+
+
+def _may_close(life: Life) -> bool:
+    return life.format() >= 4
+
+
+def _may_erase_closed(life: Life) -> bool:
+    # The campaign can neither search an object store for a value, nor delete another chain there.
+    return bool(life.feature(Books).erasable()) and not life.options.archive
+
+
 def _may_lose_all(life: Life) -> bool:
     # A restore makes every member a founder again.
     is_early = life.options.favours_departures and any(it.is_founder for it in life.companies)
@@ -49,7 +65,7 @@ STEPS = {
     "replace-identity": Step(members.replace_identity),
     "lose-disk": Step(members.lose_disk),
     "upgrade": Step(members.upgrade, lambda life: not _is_upgraded(life)),
-    "switch": Step(formats.switch, lambda life: _is_upgraded(life) and life.format() < 4),
+    "switch": Step(formats.switch, _may_switch),
     "add-key": Step(keys.add),
     "revoke-key": Step(keys.revoke, lambda life: bool(keys.employees(life))),
     "replace-key": Step(keys.replace_application),
@@ -57,7 +73,13 @@ STEPS = {
     "audit": Step(regulator.audit, lambda life: life.format() >= 4),
     "renew-certificate": Step(credentials.renew_certificate),
     "renew-token": Step(credentials.renew_token),
-    "close-books": Step(closing.close_books, lambda life: life.format() >= 4),
+    "close-books": Step(closing.close_plain, _may_close),
+    "close-forgettable": Step(closing.close_forgettable, _may_close),
+    "close-secret": Step(closing.close_secret, _may_close),
+    "mistype-closing": Step(closing.mistype, _may_close),
+    "erase-closed": Step(keeping.erase_closed, _may_erase_closed),
+    "lose-bucket": Step(keeping.lose_bucket, lambda life: bool(life.feature(Books).periods)),
+    "rehearse": Step(rehearsal.rehearse, _may_erase_closed),
     "prune": Step(storage.prune),
     "archive-outage": Step(storage.archive_outage),
     "failover": Step(databases.fail_over),
@@ -67,6 +89,8 @@ STEPS = {
     "months-pass": Step(clocks.months_pass),
     "wrong-clocks": Step(clocks.wrong_clocks),
     "lose-all": Step(successor.lose_all, _may_lose_all),
+    "restore-slow-clocks": Step(successor.restore_with_slow_clocks, _may_lose_all),
+    "restore-fast-clocks": Step(successor.restore_with_fast_clocks, _may_lose_all),
 }
 
 

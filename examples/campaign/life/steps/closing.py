@@ -1,42 +1,179 @@
-"""A company closes a period, and every member makes its own copy before the entries are dropped."""
+"""A period is closed with one command at each company, or a mistyped closing is given up."""
 
+import json
+
+from ..business.answers import Answers
 from ..business.archive import Archive
-from ..business.books import Books, Period
+from ..business.books import Books, Kind, Period, with_values
+from ..business.retries import Retries
+from ..companies import Company, Key
 from ..expect import eventually, require
+from ..model import is_modelled
+from ..questions import ABSENT, Question
 from ..world import Life
+from .credentials import BACK_UP
+
+#: From this format, an owner can close a partner's entries, because the partner has to agree.
+AGREED_CLOSINGS_FORMAT = 5
 
 
-def close_books(life: Life) -> None:
-    books, owner = life.feature(Books), life.pick()
-    space = life.unique("closed/") + "/"
-    terms = ["--writers", "everybody"]
-    value = life.unique("total")
-    if life.random.random() < 0.5:
-        terms.append("--forgettable")
-        value = life.model.new_secret(lambda path: "forgettable" in path.parts)
+def close_plain(life: Life) -> None:
+    _close_new_space(life, "plain")
+
+
+def close_forgettable(life: Life) -> None:
+    _close_new_space(life, "forgettable")
+
+
+def close_secret(life: Life) -> None:
+    """Closes a part of a space that is in daily use, so that later steps change its readers."""
+    spaces = [it for it in life.model.spaces if is_modelled(it.prefix)]
+    space = life.random.choice([it for it in spaces if it.owner and not it.owner.client])
+    assert space.owner
+    owner = space.owner.company
+    period = Period(life.unique(f"{space.prefix}closed/") + "/", owner, "secret", space)
+    partners = [it for it in space.readers if it.company is not owner]
+    _close(life, period, space.owner, life.random.choice(partners) if partners else None)
+
+
+def _close_new_space(life: Life, kind: Kind) -> None:
+    owner, space = life.pick(), life.unique("closed/") + "/"
+    terms = ["--writers", "everybody", *(["--forgettable"] if kind == "forgettable" else [])]
     owner.operate("space", "create", space, *terms).succeeded()
-    prefix = f"{space}2026/"
-    owner.billing.run_through(life.pick(), "submit", "put", f"{prefix}1", value).succeeded()
+    period = Period(f"{space}2026/", owner, kind)
+    _close(life, period, owner.billing, life.pick(besides=owner).billing)
+
+
+def _close(life: Life, period: Period, writer: Key, partner: Key | None) -> None:
+    books, owner, prefix = life.feature(Books), period.owner, period.prefix
+    if life.format() < AGREED_CLOSINGS_FORMAT:
+        partner = None
+    _prepare_archives(life)
+    _fill(life, period, [writer, writer, partner or writer])
     if life.random.random() < 0.5:
         life.feature(Archive).await_height(life.await_level())
 
-    phase = books.close_at(owner, prefix)
-    for company in life.partners(owner):
-        require(phase == "copying", f"{prefix} is {phase} before {company.name} has its copy")
-        company.await_warning("space close")
-        eventually(company.require_alert, "closing")
-        phase = books.close_at(company, prefix)
-    require(phase == "closed", f"{prefix} is {phase}, although every member has a copy")
-    if value in life.model.secrets and life.random.random() < 0.5:
-        owner.identity.run("forget", f"{prefix}1").succeeded()
-        for company in life.companies:
-            books.close_at(company, prefix)
-        life.model.secrets[value] = lambda _: False
+    books.close_at(owner, prefix)
+    for company in life.random.sample(life.partners(owner), len(life.companies) - 1):
+        life.await_level()
+        closing = books.closing(prefix)
+        if partner:
+            require(not closing, f"{prefix} is frozen without {partner.company.name}")
+        else:
+            is_kept = closing and closing["phase"] in ("sealing", "copying")
+            require(is_kept, f"before {company.name} has agreed, the closing is {closing}")
+        # The companies are asked in the same way for all kinds of prefix, so one kind is enough.
+        is_awaited = not partner or company is partner.company
+        if is_awaited and period.kind == "plain":
+            _require_asked(company, prefix, is_request=bool(partner))
+        if is_awaited:
+            partner = None
+        books.close_at(company, prefix)
+
+    # Nobody writes or repeats a command here, so the closing has to finish by itself.
+    eventually(_require_closed, books, prefix)
+    for question in life.questions.remembered:
+        question.is_closed |= question.key.startswith(prefix)
+    books.periods.append(period)
+    for company in life.companies:
+        books.await_copy(period, company)
+        life.follow(BACK_UP, company)
+
+
+def _prepare_archives(life: Life) -> None:
+    """Before the first closing, one company sets its books apart, and another serves its own."""
+    books = life.feature(Books)
+    for company in life.companies:
+        life.feature(Archive).start_job(company)
+    if books.periods:
         return
-    books.periods.append(Period(prefix, value, list(life.companies)))
-    if value in life.model.secrets:
-        # The archive of blocks keeps the value too, if it has copied it before the closing.
-        archive = life.site.root / "archive"
-        life.model.secrets[value] = lambda path: (
-            path.is_relative_to(archive) and "forgettable" in path.parts
-        )
+
+    separate, serving = life.random.sample(life.companies, 2)
+    books.apart[separate] = str(life.site.root / "archive" / f"books-of-{separate.name}")
+    serving.configure(closed_books=books.archives_of(serving)[0])
+    serving.member.stop()
+    serving.member.start()
+    serving.await_ready()
+
+
+def _fill(life: Life, period: Period, writers: list[Key]) -> None:
+    """Writes the entries, and notes what the members answer about them."""
+    space = period.space.prefix if period.space else None
+    life.await_level()
+    for number, writer in enumerate(writers, start=1):
+        key, value = f"{period.prefix}{number}", _new_value(life, period)
+        life.feature(Retries).write(writer, key, value)
+        question = Question(f"a closed {period.kind} key", key, value, space=space)
+        question.call = "history" if number == 1 else "read"
+        life.questions.remember(question)
+    absent = Question("a closed absent key", f"{period.prefix}none", ABSENT, space=space)
+    life.questions.remember(absent)
+
+    life.feature(Answers).learn()
+    period.entries = with_values(writers[0].run("list", period.prefix, "--reveal"))
+    require(len(period.entries) == len(writers), f"{period.prefix} has only {period.entries}")
+
+
+def _new_value(life: Life, period: Period) -> str:
+    if period.space:
+        return life.model.new_secret(period.space.may_be_in)
+    if period.kind == "forgettable":
+        return life.model.new_secret(lambda path: "forgettable" in path.parts)
+    return life.unique("total")
+
+
+def _require_closed(books: Books, prefix: str) -> None:
+    closing = books.closing(prefix)
+    require(closing and closing["phase"] == "closed", f"all have agreed, but {prefix} is {closing}")
+
+
+def _is_pending(company: Company, prefix: str) -> bool:
+    return prefix in json.dumps(company.operate("member", "pending").json()["pending"])
+
+
+def _require_asked(company: Company, prefix: str, is_request: bool) -> None:
+    company.await_warning("request to close" if is_request else "space close")
+    eventually(company.require_alert, "closing")
+    require(_is_pending(company, prefix), f"`member pending` does not ask {company.name} to close")
+
+
+def mistype(life: Life) -> None:
+    """The owner types `202` for `2026/`, which also covers what a partner is writing in 2027."""
+    books, owner = life.feature(Books), life.pick()
+    partner, space = life.pick(besides=owner), life.unique("packs/") + "/"
+    prefix, current = f"{space}202", f"{space}2027/1"
+    owner.operate("space", "create", space, "--writers", "everybody").succeeded()
+    life.await_level()
+    life.put(partner.billing, {f"{space}2026/1": "dispensed", current: "active"})
+    life.feature(Archive).start_job(owner)
+    life.feature(Archive).start_job(partner)
+    life.await_level()
+
+    if life.format() < AGREED_CLOSINGS_FORMAT:
+        archive = books.archives_of(owner)[0]
+        outcome = owner.operate("space", "close", prefix, "--archive", archive)
+        outcome.failed_with(f"entries of {partner.name}")
+    else:
+        books.close_at(owner, prefix)
+        life.await_level()
+        _require_asked(partner, prefix, is_request=True)
+        life.put(partner.billing, {current: "recalled"})
+        _give_up(life, prefix, owner, partner)
+
+    life.await_level()
+    require(not books.closing(prefix), f"{prefix} stays frozen")
+    life.put(partner.billing, {current: "dispensed"})
+    for company in (owner, partner):
+        require(not _is_pending(company, prefix), f"{prefix} still waits for {company.name}")
+
+
+def _give_up(life: Life, prefix: str, owner: Company, partner: Company) -> None:
+    """The partner declines, or the owner cancels, perhaps after the partner has agreed."""
+    ending = life.random.choice(["declined", "cancelled", "cancelled when frozen"])
+    if ending == "cancelled when frozen":
+        life.feature(Books).close_at(partner, prefix)
+        life.await_level()
+        require(life.feature(Books).closing(prefix), f"{prefix} is not frozen with all writers")
+
+    company = partner if ending == "declined" else owner
+    company.operate("space", "close", prefix, "--cancel").succeeded()

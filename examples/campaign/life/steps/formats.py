@@ -1,4 +1,4 @@
-"""The ledger moves from format 3 to format 4 while the business goes on."""
+"""The ledger moves to the newest format while the business goes on."""
 
 from .. import manual
 from ..expect import eventually, require
@@ -7,9 +7,20 @@ from ..world import Life
 [CONSENT] = manual.blocks("Move to a new format")
 
 
+def newest(life: Life) -> int:
+    return int(life.upgraded()[0].ask("/v1/upgrade")["supported"]["format"])
+
+
 def switch(life: Life) -> None:
+    """One consent of each member must be enough, even if the ledger has several steps to take."""
+    first = life.format()
     for company in life.random.sample(life.companies, len(life.companies)):
-        require(life.format() == 3, f"the ledger has switched without {company.name}")
+        require(life.format() == first, f"the ledger has switched without {company.name}")
         life.follow(CONSENT, company)
-    eventually(lambda: require(life.format() == 4, "the last consent has not caused the switch"))
+
+    def check() -> None:
+        found = life.format()
+        require(found == newest(life), f"all have consented, but the format stays at {found}")
+
+    eventually(check)
     life.await_level()
