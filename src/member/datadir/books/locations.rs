@@ -5,7 +5,7 @@
 //! job can look after a book that is kept apart from the blocks. The job notes its own archive in a
 //! second file, because it may write only to the directory of the jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
@@ -18,10 +18,35 @@ pub const LOCATIONS_FILE: &str = "books.json";
 /// The file to which the `archive` job adds. It must not end in `.json`, like the jobs' reports.
 const JOBS_FILE: &str = "databases/books.archives";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
     chain: Digest,
     archives: BTreeSet<String>,
+    /// The archive that the operator has named for each closing, by its prefix in hexadecimal.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    chosen: BTreeMap<String, String>,
+}
+
+impl Stored {
+    fn load(path: &Path, chain: &Digest) -> io::Result<Self> {
+        let empty = Self {
+            chain: *chain,
+            archives: BTreeSet::new(),
+            chosen: BTreeMap::new(),
+        };
+        let bytes = match fs::read(path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty),
+            Err(error) => return Err(error),
+        };
+
+        // A file that was copied from another ledger's directory must not lead us to its archives.
+        let stored: Self = serde_json::from_slice(&bytes)?;
+        if stored.chain != *chain {
+            return Ok(empty);
+        }
+        Ok(stored)
+    }
 }
 
 /// Returns the addresses of the archives to which the member in `dir` has copied books of `chain`.
@@ -30,58 +55,59 @@ struct Stored {
 ///
 /// Fails if the file exists and cannot be read or is damaged.
 pub fn read(dir: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
-    let mut archives = read_file(&dir.join(LOCATIONS_FILE), chain)?;
-    archives.append(&mut read_file(&dir.join(JOBS_FILE), chain)?);
+    let mut archives = Stored::load(&dir.join(LOCATIONS_FILE), chain)?.archives;
+    archives.append(&mut Stored::load(&dir.join(JOBS_FILE), chain)?.archives);
     Ok(archives)
 }
 
-fn read_file(path: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
-    let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(error) => return Err(error),
-    };
-
-    // A file that was copied from another ledger's directory must not lead us to its archives.
-    let stored: Stored = serde_json::from_slice(&bytes)?;
-    if stored.chain != *chain {
-        return Ok(BTreeSet::new());
-    }
-    Ok(stored.archives)
+/// Returns the archive that the operator has named for the book of `prefix`, unless it has been
+/// removed from the member's archives since.
+///
+/// # Errors
+///
+/// Fails if the file exists and cannot be read or is damaged.
+pub fn chosen(dir: &Path, chain: &Digest, prefix: &[u8]) -> io::Result<Option<String>> {
+    let mut stored = Stored::load(&dir.join(LOCATIONS_FILE), chain)?;
+    let url = stored.chosen.remove(&hex::encode(prefix));
+    Ok(url.filter(|url| stored.archives.contains(url)))
 }
 
-/// Adds the archive at `url` to those of the member in `dir`.
+/// Adds the archive at `url` to those of the member in `dir`, for the book of `prefix`.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be read or written.
-pub fn remember(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
-    add(&dir.join(LOCATIONS_FILE), chain, url)
+pub fn remember(dir: &Path, chain: &Digest, prefix: &[u8], url: &str) -> io::Result<()> {
+    let url = absolute(url)?;
+    change(&dir.join(LOCATIONS_FILE), chain, |stored| {
+        stored.archives.insert(url.clone());
+        stored.chosen.insert(hex::encode(prefix), url);
+    })
 }
 
-/// Like [`remember`], for the `archive` job.
+/// Adds the archive at `url` to those of the member in `dir`, for its `archive` job.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be read or written.
 pub fn remember_as_job(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
+    let url = absolute(url)?;
     let path = dir.join(JOBS_FILE);
     fs::create_dir_all(path.parent().unwrap_or(dir))?;
-    add(&path, chain, url)
+    change(&path, chain, |stored| {
+        stored.archives.insert(url);
+    })
 }
 
-fn add(path: &Path, chain: &Digest, url: &str) -> io::Result<()> {
-    let mut archives = read_file(path, chain)?;
-    if !archives.insert(absolute(url)?) {
+fn change(path: &Path, chain: &Digest, edit: impl FnOnce(&mut Stored)) -> io::Result<()> {
+    let before = Stored::load(path, chain)?;
+    let mut stored = before.clone();
+    edit(&mut stored);
+    if stored == before {
         return Ok(());
     }
 
-    let stored = Stored {
-        chain: *chain,
-        archives,
-    };
-    let bytes = serde_json::to_vec_pretty(&stored)?;
-    replace_file(path, &bytes)
+    replace_file(path, &serde_json::to_vec_pretty(&stored)?)
 }
 
 /// Returns `url` in a form that does not depend on the working directory.

@@ -154,7 +154,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let chain = Digest([1; 32]);
         for address in ["/books", "s3://books/ledger"] {
-            locations::remember(dir.path(), &chain, address).unwrap();
+            locations::remember(dir.path(), &chain, b"year/", address).unwrap();
         }
         for (command, name) in [
             ("archive", "file:///blocks"),

@@ -184,7 +184,7 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     let refusal = pages().await.unwrap_err();
     assert!(refusal.to_string().contains("are closed"), "{refusal}");
     let address = target.to_str().unwrap();
-    locations::remember(&scene.running.dir(0), &genesis.chain(), address).unwrap();
+    locations::remember(&scene.running.dir(0), &genesis.chain(), b"year/", address).unwrap();
     assert!(pages().await.unwrap() > 0);
 
     let trust = scene.ledger.trust().unwrap();

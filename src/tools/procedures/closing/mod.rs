@@ -273,7 +273,9 @@ impl<'a, S: Signers> Close<'a, S> {
         let url = url.expect("only a run with an archive notes it");
 
         for Member { dir, .. } in &options.members {
-            let noted = as_owner(dir, || locations::remember(dir, &chain, url));
+            let noted = as_owner(dir, || {
+                locations::remember(dir, &chain, &options.prefix, url)
+            });
             if let Err(error) = noted.map_err(io::Error::other).and_then(|noted| noted) {
                 let dir = dir.clone();
                 report(Event::ArchiveNotNoted { dir, error });

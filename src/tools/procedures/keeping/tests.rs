@@ -353,6 +353,24 @@ async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_book_goes_to_the_archive_that_was_named_before_it_could_be_copied() {
+    let members = &TestLedger::start(1).await;
+    let owner = Owner::with_spaces(members, Mode::default()).await;
+    owner.entries.write("plain/1", "paid").await.unwrap();
+
+    let chain = members.connect().need_genesis().unwrap().chain();
+    let named = members.path("named").display().to_string();
+    locations::remember(&members.dir(0), &chain, PLAIN.as_bytes(), &named).unwrap();
+    freeze(members, PLAIN.as_bytes()).await;
+    agree(members, 0, PLAIN.as_bytes()).await;
+
+    assert_eq!(keep(members, 0, "own").await, run_of(&["confirmed"], &[]));
+    let paid = Content::Value("paid".into());
+    assert_eq!(read(members, "named", "plain/1").await, paid);
+    assert!(!members.path("own").join("books").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_secret_book_gets_the_grants_of_a_later_reader() {
     let company = Company::start().await;
     let members = &company.members;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use consortium_application::records::{Closing, Query, Range};
 use consortium_crypto::Digest;
-use consortium_datadir::books::{BookError, Books, Folder, Inventory, Lineage};
+use consortium_datadir::books::{BookError, Books, Folder, Inventory, Lineage, locations};
 use consortium_offline::{Archive, Rebuilt, rebuild_book};
 use tokio::task::block_in_place;
 
@@ -17,6 +17,7 @@ use super::{Connect, Keeper, now_seconds};
 use crate::closing::{AccessError, Copier, each_page, location_of};
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
+use crate::rights::as_owner;
 
 /// One book of the member, as the ledger has it.
 pub(super) struct Visit<'a> {
@@ -70,7 +71,11 @@ impl<C: Connect> Keeper<C> {
 
         // The confirmations that a successor inherits are about its predecessor's values.
         let may_abandon = !visit.closing.is_forgettable || self.genesis.successor_of.is_some();
-        match choose_home(confirmed, &sightings, may_abandon) {
+        let wanted = match confirmed {
+            Confirmed::NoCopy => self.chosen_archive(visit).map_or(confirmed, Confirmed::At),
+            Confirmed::At(_) | Confirmed::Elsewhere => confirmed,
+        };
+        match choose_home(wanted, &sightings, may_abandon) {
             Home::At(index) => {
                 let kept = self.keep(visit, index, confirmed, report).await;
                 kept.map_err(|problem| problem.in_archive(&self.archives[index].url))
@@ -91,6 +96,16 @@ impl<C: Connect> Keeper<C> {
                 Err(Problem::new(Kind::UnknownArchive, location))
             }
         }
+    }
+
+    /// Returns the archive that `space close` was given for the book. That command makes no copy
+    /// while the closing is only a request.
+    fn chosen_archive(&self, visit: &Visit<'_>) -> Option<usize> {
+        let read = || locations::chosen(&self.dir, &self.lineage.chain, &visit.closing.prefix);
+
+        // A file that cannot be read has been reported when the archives were loaded.
+        let url = as_owner(&self.dir, read).ok()?.ok()??;
+        self.archives.iter().position(|archive| archive.url == url)
     }
 
     /// Finds out whose copy of the book the archive `index` has.
