@@ -10,7 +10,7 @@ use super::postgres::run;
 use super::{Rig, destination};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
-const DRIVER: &str = "/usr/share/java/postgresql.jar";
+pub(crate) const DRIVER: &str = "/usr/share/java/postgresql.jar";
 const COMPANIES: [&str; 4] = ["buyer", "maker", "carrier", "bank"];
 const SPACES: &str = "orders/,shipments/,invoices/,_private/maker/prices/";
 
@@ -33,6 +33,19 @@ fn create_spaces(rig: &Rig) {
     }
 }
 
+/// Restarts bob's server on a free port, because the driver cannot use a Unix socket.
+pub(crate) fn listen_on_tcp(rig: &mut Rig) -> u16 {
+    rig.bob.stop("INT");
+    let port = ports::free_pairs(1, &BTreeSet::new()).expect("a free port")[0]
+        .0
+        .port();
+    let settings = format!("listen_addresses = '127.0.0.1'\nport = {port}");
+    rig.bob.add("postgresql.conf", &settings);
+    rig.bob.port = port;
+    rig.bob.start();
+    port
+}
+
 #[test]
 #[ignore = "long: needs Java"]
 fn a_java_program_makes_the_purchase_through_jdbc() {
@@ -45,15 +58,7 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     rig.new_ledger(&COMPANIES, &[]);
     rig.done(&["reading-key", "announce", "--dir", "buyer", "--as", "buyer"]);
     create_spaces(&rig);
-    // The driver cannot use a Unix socket.
-    rig.bob.stop("INT");
-    let port = ports::free_pairs(1, &BTreeSet::new()).expect("a free port")[0]
-        .0
-        .port();
-    let settings = format!("listen_addresses = '127.0.0.1'\nport = {port}");
-    rig.bob.add("postgresql.conf", &settings);
-    rig.bob.port = port;
-    rig.bob.start();
+    let port = listen_on_tcp(&mut rig);
     for company in COMPANIES {
         rig.bob
             .sql("postgres", &format!("CREATE DATABASE {company}"));

@@ -117,10 +117,16 @@ impl Rig {
 
     /// Starts a command in the background, and first kills any earlier process with this name.
     pub(crate) fn start(&mut self, name: &str, args: &[&str]) {
+        self.start_command(name, self.command(args));
+    }
+
+    /// Like [`Rig::start`], for a command with an environment of its own.
+    pub(crate) fn start_command(&mut self, name: &str, mut command: Command) {
         self.kill(name);
         let log = File::create(self.path(&format!("{name}.log"))).expect("a file");
-        let started = self.command(args).stdout(Stdio::null()).stderr(log).spawn();
-        let args = args.iter().map(ToString::to_string).collect();
+        let started = command.stdout(Stdio::null()).stderr(log).spawn();
+        let args = command.get_args();
+        let args = args.map(|arg| arg.to_string_lossy().into()).collect();
         self.running
             .insert(name.into(), (started.expect("the process starts"), args));
     }

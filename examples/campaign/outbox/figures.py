@@ -134,7 +134,7 @@ class Figures:
         seconds = self._submit([f"put direct/{it} {it:064}" for it in range(size)])
         direct = self._record("submit -, writes per second", size / seconds)
 
-        apply = self._apply("requests", "--spaces", "idle/", "--outbox")
+        apply = self._apply("requests", "--spaces", "idle/", "--outbox", "--writes-under", "*")
         self._await("requests", "NOT EXISTS (SELECT FROM ledger.outbox)")
         sql("CREATE UNLOGGED TABLE latency (ms float)", "requests")
         sql(LONE.format(count=self.lone_count), "requests")

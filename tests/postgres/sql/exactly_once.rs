@@ -195,9 +195,15 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
     rig.outbox(&[]);
     assert_eq!(rig.settled(), "done|unknown|\nnew|unknown|");
     rig.warns("whose outcome is unknown");
+
+    // A later write of the same key must not overtake a request that may be sent again.
+    rig.local("SELECT ledger.put('newer', 't/new', '2')");
+    rig.arrives("(SELECT code = 'waiting' FROM ledger.outbox WHERE id = 'newer')");
     rig.local("SELECT ledger.resolve('done', 'executed'), ledger.resolve('new', 'pending')");
-    assert_eq!(rig.settled(), "done|executed|resolved\nnew|executed|");
-    assert_eq!((rig.versions("t/done"), rig.versions("t/new")), (1, 1));
+    let want = "done|executed|resolved\nnew|executed|\nnewer|executed|";
+    assert_eq!(rig.settled(), want);
+    assert_eq!((rig.versions("t/done"), rig.versions("t/new")), (1, 2));
+    assert_eq!(rig.cli("get t/new").trim(), "2");
 
     rig.apply(&[]);
     rig.local(

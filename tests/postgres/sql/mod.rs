@@ -2,8 +2,11 @@
 //!
 //! Most tests have the single member bob, whose named clients play the other parties.
 
+mod drivers;
 mod exactly_once;
 mod reading;
+mod rights;
+mod waiting;
 mod withholder;
 mod writing;
 

@@ -5,6 +5,7 @@ use consortium_testing::tiered;
 use super::solo;
 use crate::assert_says;
 use crate::postgres::run;
+use crate::source::Session;
 
 #[test]
 fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
@@ -17,7 +18,13 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
             "CREATE ROLE app; CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
         );
         let url = rig.bob.url("bob").replace("postgres@", "copier@");
-        let options = ["--dir=bob", "--key=erp", "--outbox", "--spaces=t/"];
+        let options = [
+            "--dir=bob",
+            "--key=erp",
+            "--outbox",
+            "--spaces=t/",
+            "--writes-under=_private/",
+        ];
         rig.start("apply", &[&["apply", &url], &options[..]].concat());
         rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
         rig.local("GRANT USAGE ON SCHEMA ledger TO app");
@@ -61,6 +68,56 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
         let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
         assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
     }
+}
+
+#[test]
+fn json_is_compared_as_values_and_terms_are_shown_as_rows() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create people/ --writers bob --forgettable");
+    rig.cli(r#"submit put t/a {"b":1.0,"a":[2]}"#);
+    rig.apply(&["--outbox", "--spaces=t/", "--writes-under=people/"]);
+    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+
+    for mistyped in [
+        "ledger.put('x', 'tt/a', '1')",
+        r#"ledger.transact('x', '{"do": [{"del": {"key": "t/a"}}, {"del": {"key": "u/a"}}]}')"#,
+    ] {
+        let refused = rig.bob.try_sql("bob", &format!("SELECT {mistyped}"));
+        assert_says(&refused.expect_err(mistyped), "outside the spaces");
+    }
+
+    rig.local(
+        r#"BEGIN;
+        SELECT ledger.cas(1, 't/a', '{"a": [2], "b": 1}'::json, '{"c":3}');
+        SELECT ledger.cas(2, 't/a', '{"c": 3}'::jsonb, '{"c":4}');
+        SELECT ledger.cas(3, 't/a', '{"c": 3}'::jsonb, '5');
+        SELECT ledger.cas(4, 't/a', '{"c": 4}', '5');
+        SELECT ledger.transact(5::bigint, '{"do": [{"put": {"key": "t/n", "value": null}}]}');
+        SELECT ledger.put(6, 'people/1', 'Ada'), ledger.forget(7, 'people/1');
+        SELECT ledger.propose(8, '{bob/shop}', '{"if": [{"absent": {"key": "t/p"}}],
+            "do": [{"put": {"key": "t/p", "value": 7}}, {"del": {"key": "t/n"}}]}');
+        COMMIT"#,
+    );
+    let want = "1|executed|\n2|executed|\n3|rejected|mismatch\n4|rejected|mismatch\n\
+        5|executed|\n6|executed|\n7|executed|\n8|executed|";
+    assert_eq!(rig.settled(), want);
+    let rows = "SELECT key, value FROM ledger.t ORDER BY 1";
+    rig.shows(rows, "t/a|{\"c\": 4}\nt/n|null");
+    let forgotten = run(&mut rig.command(&["get", "people/1", "--dir=bob"]));
+    assert_says(&forgotten.expect_err("it is erased"), "forgotten");
+    let terms = "SELECT operation, key, value FROM ledger.agreement_changes ORDER BY number";
+    rig.shows(terms, "if_absent|t/p|\nput|t/p|7\ndelete|t/n|");
+
+    // The repeated request is made and settled after this transaction has taken its snapshot.
+    let snapshot = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;";
+    let mut session = Session::open_at(&rig.bob, "bob", snapshot);
+    let request = "SELECT ledger.put('again', 't/again', '1')";
+    rig.local(request);
+    rig.settled();
+    assert_eq!(session.try_query(request).as_deref(), Some("pending"));
+    session.run("COMMIT;");
 }
 
 #[test]

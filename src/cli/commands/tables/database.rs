@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::lists;
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say, table};
+use crate::cli::shell::packaged;
 use crate::cli::shell::signals::Signals;
 use crate::cli::shell::signing::{client_key, identity};
 use crate::cli::shell::target::Targets;
@@ -125,6 +126,16 @@ pub(crate) struct ApplyArgs {
     /// Send the writes that applications request with ledger.put and the other SQL functions.
     #[arg(long)]
     outbox: bool,
+    /// Let the outbox also write under these prefixes, besides those in --spaces. '*' allows every
+    /// key.
+    #[arg(
+        long,
+        value_name = "PREFIXES",
+        value_delimiter = ',',
+        requires = "outbox"
+    )]
+    #[arg(value_parser = writable_prefix)]
+    writes_under: Vec<String>,
     /// How long the outbox keeps a settled request, and so recognises its id.
     #[arg(long, value_name = "TIME", default_value = "30days")]
     #[arg(value_parser = humantime::parse_duration)]
@@ -143,6 +154,14 @@ pub(crate) struct ApplyArgs {
 
 fn space_choice(text: &str) -> Result<(String, String), String> {
     apply::table_for(text.trim_ascii())
+}
+
+fn writable_prefix(text: &str) -> Result<String, &'static str> {
+    match text.trim_ascii() {
+        "" => Err("expected a prefix such as notes/, or '*' for every key"),
+        "*" => Ok(String::new()),
+        prefix => Ok(prefix.into()),
+    }
 }
 
 fn schema_choice(text: &str) -> Result<(String, String), &'static str> {
@@ -306,7 +325,11 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
         ));
     }
 
-    let sql = sql_options(args, own.clone())?;
+    let mut sql = sql_options(args, own.clone())?;
+    if sql.has_outbox {
+        sql.keystore = path::absolute(packaged::keystore()?.folder())?;
+        sql.ledger_arguments = ledger_arguments(common, args, dir.as_deref())?;
+    }
     if sql.has_outbox || !sql.spaces.is_empty() {
         targets.need_genesis()?;
     }
@@ -352,9 +375,44 @@ fn sql_options(args: &ApplyArgs, member: Option<String>) -> Result<SqlOptions, F
         spaces,
         has_forgettable: args.forgettable,
         has_outbox: args.outbox,
+        writes_under: args.writes_under.clone(),
         requests_kept_for: args.keep_requests,
         member,
+        ..SqlOptions::default()
     })
+}
+
+/// Returns the arguments that select the ledger and the key of `apply` in any working directory.
+fn ledger_arguments(
+    common: &Common,
+    args: &ApplyArgs,
+    member_dir: Option<&Path>,
+) -> Result<Vec<String>, Failure> {
+    let mut arguments = Vec::new();
+    for (option, file) in [
+        ("--dir", member_dir.or(common.dir.as_deref())),
+        ("--genesis", common.genesis.as_deref()),
+        ("--credentials", common.credentials.as_deref()),
+        ("--token-file", common.token_file.as_deref()),
+        ("--client-cert", common.client_cert.as_deref()),
+        ("--client-key", common.client_key.as_deref()),
+        ("--ca", common.ca.as_deref()),
+    ] {
+        if let Some(file) = file {
+            arguments.extend([option.into(), path::absolute(file)?.display().to_string()]);
+        }
+    }
+
+    if !common.api.is_empty() {
+        // A URL can contain a password, and these arguments appear in reports.
+        let urls = common.api.join(",");
+        let urls = if urls.contains('@') { "URL" } else { &urls };
+        arguments.extend(["--api".into(), urls.into()]);
+    }
+    if let Some(name) = &args.key {
+        arguments.extend(["--key".into(), name.clone()]);
+    }
+    Ok(arguments)
 }
 
 /// Returns the way to report over HTTP, if there is a client `key` to sign the reports.

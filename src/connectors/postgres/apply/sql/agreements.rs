@@ -1,4 +1,5 @@
-//! Keeps the agreements of one member in `ledger.agreements`.
+//! Keeps the agreements of one member in `ledger.agreements`, and their terms as rows in
+//! `ledger.agreement_changes`.
 //!
 //! Events supply every step, and a reload lists the open agreements. That list can be ahead of the
 //! events, so a step never changes an agreement that is already closed.
@@ -15,8 +16,10 @@ use serde_json::Value;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::row::{NO_READER, as_text, hex};
+use super::row::{NO_READER, as_text, hex, key_text};
+use super::state::Saved;
 use super::{json, problem_of_read};
+use crate::apply::state::has_table;
 use crate::compare::State;
 use crate::halt::plain;
 use crate::{Halt, LedgerReader};
@@ -183,8 +186,104 @@ impl Proposed {
             (&height as _, Type::INT8),
             (&time_us as _, Type::INT8),
         ];
-        Ok(client.execute_typed(insert, &values).await? > 0)
+        let has_changed = client.execute_typed(insert, &values).await? > 0;
+        if has_changed {
+            write_terms(client, &id, terms.ok()).await?;
+        }
+        Ok(has_changed)
     }
+}
+
+/// Adds the objects that release 0.4 does not have. A reload then fills in the open agreements.
+pub(super) async fn set_up(client: &Client, saved: &mut Saved) -> Result<(), Halt> {
+    if has_table(client, "agreement_changes").await? {
+        return Ok(());
+    }
+
+    client.batch_execute(include_str!("agreements.sql")).await?;
+    client.batch_execute(include_str!("guards.sql")).await?;
+    saved.are_agreements_stale = true;
+    saved.save(client).await
+}
+
+/// Replaces the rows with the conditions and changes of the agreement `id`.
+async fn write_terms(client: &Client, id: &str, terms: Option<&Transaction>) -> Result<(), Halt> {
+    let delete = "DELETE FROM consortium.agreement_changes WHERE agreement = $1";
+    client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
+    let Some(terms) = terms else {
+        return Ok(());
+    };
+
+    let mut operations = Vec::new();
+    let mut keys = Vec::new();
+    let mut raws = Vec::new();
+    let mut versions = Vec::new();
+    for term in terms_of(terms) {
+        operations.push(match term.kind {
+            "put" => "put".into(),
+            "del" => "delete".into(),
+            condition => format!("if_{condition}"),
+        });
+        keys.push(key_text(term.key));
+        raws.push(term.value);
+        versions.push(term.version.map(|version| version.to_string()));
+    }
+    let checked = Vec::from_iter(raws.iter().map(|raw| raw.map(json::check)));
+    let texts = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::ok)));
+    let problems = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::err)));
+
+    let insert = "INSERT INTO consortium.agreement_changes
+        SELECT $1, number, operation, key, value::jsonb, raw, version::numeric, problem
+        FROM unnest($2, $3, $4, $5, $6, $7) WITH ORDINALITY
+            u(operation, key, value, raw, version, problem, number)";
+    let values = [
+        (&id as _, Type::TEXT),
+        (&operations as _, Type::TEXT_ARRAY),
+        (&keys as _, Type::TEXT_ARRAY),
+        (&texts as _, Type::TEXT_ARRAY),
+        (&raws as _, Type::BYTEA_ARRAY),
+        (&versions as _, Type::TEXT_ARRAY),
+        (&problems as _, Type::TEXT_ARRAY),
+    ];
+    client.execute_typed(insert, &values).await?;
+    Ok(())
+}
+
+/// A condition or a change of a transaction.
+struct Term<'a> {
+    /// Its name in the JSON form of a transaction.
+    kind: &'static str,
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+    version: Option<u64>,
+}
+
+/// Returns the conditions of `all`, and then its changes.
+fn terms_of(all: &Transaction) -> Vec<Term<'_>> {
+    let mut terms = Vec::new();
+    for (key, condition) in &all.conditions {
+        let (kind, value, version) = match condition {
+            Condition::Value(value) => ("value", Some(&value[..]), None),
+            Condition::Version(number) => ("version", None, Some(*number)),
+            Condition::Absent | _ => ("absent", None, None),
+        };
+        terms.push(Term {
+            kind,
+            key,
+            value,
+            version,
+        });
+    }
+
+    for (key, value) in &all.changes {
+        terms.push(Term {
+            kind: if value.is_some() { "put" } else { "del" },
+            key,
+            value: value.as_deref(),
+            version: None,
+        });
+    }
+    terms
 }
 
 /// Decrypts what `proposer` has sealed, or says why that is impossible.
@@ -209,30 +308,23 @@ async fn open(
 /// Returns `all` in the form that `ledger.transact` takes. A value that is an acceptable JSON
 /// object or array appears as such, and any other as a string.
 fn to_json(all: &Transaction) -> String {
-    let conditions = all
-        .conditions
+    let terms = terms_of(all);
+    let mut parts = terms
         .iter()
-        .map(|(key, condition)| match condition {
-            Condition::Value(value) => ("value", key, Some(value), None),
-            Condition::Version(number) => ("version", key, None, Some(number)),
-            Condition::Absent | _ => ("absent", key, None, None),
-        });
-    let changes = all.changes.iter().map(|(key, value)| {
-        let kind = if value.is_some() { "put" } else { "del" };
-        (kind, key, value.as_ref(), None)
-    });
-
-    let steps = conditions.chain(changes);
-    let mut parts = steps
-        .clone()
-        .flat_map(|(_, key, value, _)| value.into_iter().chain([key]));
+        .flat_map(|term| term.value.into_iter().chain([term.key]));
     let is_text = parts.all(|part| as_text(part).is_some());
     let string = |bytes: &[u8]| match as_text(bytes) {
         Some(text) if is_text => Value::from(text).to_string(),
         _ => format!("\"{}\"", hex(bytes)),
     };
 
-    let steps = Vec::from_iter(steps.map(|(kind, key, value, version)| {
+    let steps = Vec::from_iter(terms.iter().map(|term| {
+        let Term {
+            kind,
+            key,
+            value,
+            version,
+        } = *term;
         let mut fields = format!("\"key\":{}", string(key));
         if let Some(value) = value {
             let nested = json::check(value).ok();

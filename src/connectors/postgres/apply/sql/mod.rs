@@ -15,6 +15,7 @@ mod json;
 mod listing;
 mod outbox;
 mod reload;
+mod rights;
 mod row;
 mod state;
 mod table;
@@ -23,6 +24,7 @@ mod upkeep;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use consortium_api::{DetailedEvent, SignerEntry};
@@ -50,6 +52,12 @@ pub struct SqlOptions {
     pub has_forgettable: bool,
     /// Whether to send the requests in the outbox (`--outbox`).
     pub has_outbox: bool,
+    /// The prefixes that the outbox may write besides those of the spaces (`--writes-under`).
+    pub writes_under: Vec<String>,
+    /// The keystore in which the outbox remembers confidential spaces.
+    pub keystore: PathBuf,
+    /// The arguments with which another command selects the same ledger and key.
+    pub ledger_arguments: Vec<String>,
     /// How long a settled request is kept (`--keep-requests`).
     pub requests_kept_for: Duration,
     /// The member in `--dir`, whose agreements are copied unless the key belongs to another one.
@@ -95,8 +103,12 @@ impl<'a> Sql<'a> {
         let member = signer.map(|signer| signer.member);
         let member = member.or_else(|| plan.sql.member.clone());
 
-        let copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
+        rights::require_ownership(client).await?;
+        let mut copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
+        agreements::set_up(client, &mut copies.saved).await?;
         let outbox = Outbox::open(plan, client, &now, member).await?;
+        // `upkeep` reports the problems that remain.
+        rights::review(client, plan.report, outbox.is_some()).await?;
         if outbox.is_some() && !plan.sql.has_outbox {
             plan.report.warning(
                 "the requests in ledger.outbox are not sent, because apply runs without --outbox. \

@@ -11,7 +11,13 @@ use crate::Halt;
 use crate::apply::state::has_table;
 
 /// The names that the schema `ledger` uses for itself.
-const RESERVED: [&str; 4] = ["agreements", "history", "outbox", "spaces"];
+const RESERVED: [&str; 5] = [
+    "agreement_changes",
+    "agreements",
+    "history",
+    "outbox",
+    "spaces",
+];
 
 /// The position of the copies, the options with which they were made, and their tables.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::state::{self, Condition};
-use super::{Signals, fetch, outbox};
+use super::{Signals, fetch, outbox, rights};
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::state::has_table;
@@ -22,6 +22,8 @@ use crate::lag::LOOK_EVERY;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// The longest interval between two clean-ups, each of which reads all requests.
 const CLEAN_EVERY: Duration = Duration::from_secs(3600);
+/// The interval between two reviews of the roles' rights, each of which reads several catalogs.
+const REVIEW_EVERY: Duration = Duration::from_secs(3);
 
 /// Runs `round` again after every error, which it passes to `on_error`.
 pub(super) async fn repeat(
@@ -58,7 +60,8 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
     repeat(round, |why| plan.report.note(&why)).await
 }
 
-/// Reports the tables that are not copied, and the requests that are stuck, unknown or undelivered.
+/// Reports the tables that are not copied, the rights that cannot be revoked, and the requests that
+/// are stuck, waiting, unknown or undelivered.
 async fn watch(
     plan: &Plan<'_>,
     signals: &Signals,
@@ -68,17 +71,31 @@ async fn watch(
     let first = |state| {
         format!(
             "(SELECT requested_at FROM consortium.requests WHERE state = '{state}'
-                AND settled_at IS NULL AND id IS NOT NULL ORDER BY number LIMIT 1)"
+                AND settled_at IS NULL AND id IS NOT NULL AND code IS DISTINCT FROM 'waiting'
+                ORDER BY number LIMIT 1)"
         )
     };
     let pending = first("pending");
     let unknown = first("unknown");
     let ask = format!(
         "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL,
-            EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered')"
+            EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered'),
+            (SELECT format('the request %L in ledger.outbox waits, because %s', id, message)
+                FROM consortium.requests WHERE code = 'waiting' ORDER BY number LIMIT 1)"
     );
 
+    let mut review_at = Instant::now();
+    let mut rights_problems = Vec::new();
     loop {
+        if Instant::now() >= review_at {
+            let reviewed = rights::review(client, plan.report, has_outbox).await;
+            rights_problems = reviewed.unwrap_or_else(|halt| {
+                let why = halt.into_text();
+                vec![format!("the rights of the roles cannot be checked: {why}")]
+            });
+            review_at = Instant::now() + REVIEW_EVERY;
+        }
+
         let mut problems = Vec::new();
         for (name, space) in state::load(client).await?.unwrap_or_default().tables {
             let why = match space.condition {
@@ -97,6 +114,7 @@ async fn watch(
             )));
         }
 
+        problems.extend_from_slice(&rights_problems);
         if has_outbox {
             let found = client.query_typed_one(&ask, &[]).await?;
             if found.get::<_, Option<bool>>(0) == Some(true) {
@@ -123,6 +141,9 @@ async fn watch(
                      values must be written again"
                         .into(),
                 );
+            }
+            if let Some(waiting) = found.get(3) {
+                problems.push(plain(waiting));
             }
         }
 

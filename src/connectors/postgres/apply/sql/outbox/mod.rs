@@ -21,6 +21,7 @@
 //! includes later requests, because they may repeat one that a failover has lost. A restored
 //! database may not know of a change, so nothing is signed until it has caught up with the ledger.
 
+mod holds;
 mod request;
 mod sender;
 mod uploader;
@@ -53,6 +54,13 @@ const ATTEMPT_MASK: u64 = 3;
 /// The number of outcomes at which they are committed without waiting for more.
 const OUTCOMES_MAX: usize = 8192;
 
+/// The scripts that complete a new outbox, or one of release 0.4.
+const UPGRADE: [&str; 3] = [
+    include_str!("upgrade.sql"),
+    include_str!("rights.sql"),
+    include_str!("functions.sql"),
+];
+
 const SETTLE: &str = "
     INSERT INTO consortium.requests AS r (sequence, number, state, attempt, code, message, height,
         expiry, executed, settled_at)
@@ -61,10 +69,11 @@ const SETTLE: &str = "
     FROM unnest($1, $2, $3, $4, $5, $6, $7, $8)
         u(sequence, state, attempt, code, message, height, expiry, executed)
     ON CONFLICT (sequence) DO UPDATE SET state = excluded.state, attempt = excluded.attempt,
-        code = CASE WHEN excluded.code = 'refused' THEN coalesce(r.code, excluded.code)
+        code = CASE WHEN excluded.code = 'refused'
+                THEN coalesce(nullif(r.code, 'waiting'), excluded.code)
             WHEN excluded.code = 'unmet' AND r.operation = 'cas' THEN 'mismatch'
             ELSE excluded.code END,
-        message = CASE WHEN excluded.code = 'refused' AND r.code IS NOT NULL THEN r.message
+        message = CASE WHEN excluded.code = 'refused' AND r.code <> 'waiting' THEN r.message
             ELSE excluded.message END,
         height = excluded.height, expiry = excluded.expiry, executed = excluded.executed,
         settled_at = excluded.settled_at,
@@ -135,6 +144,14 @@ impl Outbox {
                 return Ok(None);
             };
             create(client, keyring, &chain, now, window).await?;
+        }
+        if !has_table(client, "known_writers").await? {
+            for script in UPGRADE {
+                client.batch_execute(script).await?;
+            }
+        }
+        if plan.sql.has_outbox {
+            set_prefixes(plan, client, !exists).await?;
         }
         let mut outbox = Self::load(client, now, member).await?;
 
@@ -426,6 +443,30 @@ async fn create(
         (&key as _, Type::BYTEA),
     ];
     client.execute_typed(insert, &values).await?;
+    Ok(())
+}
+
+/// Tells the functions under which prefixes they may write. An outbox that has accepted any key
+/// only warns of the others, until the operator names prefixes with `--writes-under`.
+async fn set_prefixes(plan: &Plan<'_>, client: &Client, is_new: bool) -> Result<(), Halt> {
+    let options = &plan.sql;
+    let prefixes = Vec::from_iter(options.spaces.values().chain(&options.writes_under));
+    let becomes_strict = is_new && !prefixes.is_empty() || !options.writes_under.is_empty();
+
+    let update = "UPDATE consortium.outbox SET is_strict = is_strict OR $2,
+            prefixes = CASE WHEN $1 = '{}' THEN prefixes ELSE $1 END
+        RETURNING is_strict";
+    let values = [
+        (&prefixes as _, Type::TEXT_ARRAY),
+        (&becomes_strict as _, Type::BOOL),
+    ];
+    let row = client.query_typed_one(update, &values).await?;
+    if !row.get::<_, bool>(0) {
+        plan.report.warning(
+            "this outbox accepts requests for any key, even with a mistyped prefix. To refuse \
+             them, name the prefixes that it may write with --writes-under",
+        );
+    }
     Ok(())
 }
 

@@ -7,12 +7,13 @@ use consortium_application::records::{
 };
 use consortium_application::{Application, kv};
 use consortium_client::ClientError;
-use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_client::confidential::{ConfidentialError, Keyring, is_private};
 use consortium_crypto::Digest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio_postgres::Row;
 
+use super::holds::has_remedy;
 use crate::apply::sql::problem_of;
 use crate::compare::State;
 use crate::halt::plain;
@@ -20,9 +21,10 @@ use crate::{Halt, LedgerReader};
 
 /// The columns of `consortium.requests` that [`Request::of`] reads.
 pub(super) const COLUMNS: &str =
-    "sequence, attempt, operation, r.key, value, arguments::text, uuid_send(seed)";
+    "sequence, attempt, operation, r.key, value, arguments::text, uuid_send(seed), id, number,
+    state, code, message";
 
-/// A pending request.
+/// A request that is not settled.
 pub(super) struct Request {
     pub(super) sequence: i64,
     pub(super) attempt: i64,
@@ -32,14 +34,29 @@ pub(super) struct Request {
     arguments: Option<String>,
     /// The secret from which its salts and nonces are derived.
     pub(super) seed: Vec<u8>,
+    pub(super) id: String,
+    pub(super) number: i64,
+    pub(super) status: Status,
+    pub(super) message: Option<String>,
 }
 
-/// The column `arguments`, which the functions in `setup.sql` write.
+/// What has happened to a request so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    Ready,
+    Waiting,
+    Cancelled,
+    Unknown,
+}
+
+/// The column `arguments`, which the functions in `functions.sql` write.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Arguments {
     /// The expected value of a `cas`, in hex.
     old: Option<String>,
+    /// Whether `old` is JSON, which also matches another text for the same value.
+    is_json: bool,
     transaction: Option<Value>,
     parties: Vec<String>,
     seconds: i64,
@@ -56,16 +73,22 @@ pub(super) struct UnsentReason {
 /// The reason why a request has no operation now.
 pub(super) enum Unsent {
     Refused(UnsentReason),
+    /// A person can still make the request possible.
+    Blocked(ConfidentialError),
     Failed(Halt),
 }
 
 impl From<ConfidentialError> for Unsent {
     fn from(error: ConfidentialError) -> Self {
+        if has_remedy(&error) {
+            return Self::Blocked(error);
+        }
+
         let code = match &error {
             ConfidentialError::Client(ClientError::Refused { problem }) => plain(&problem.code),
             ConfidentialError::Client(_) | ConfidentialError::Invalid { .. } => "invalid".into(),
             ConfidentialError::NoSpace { .. } => "no_space".into(),
-            ConfidentialError::NotReader { .. } | _ => "confidential".into(),
+            ConfidentialError::Unreadable { .. } | _ => "confidential".into(),
         };
         match problem_of(error) {
             Ok(message) => Self::Refused(UnsentReason { code, message }),
@@ -87,6 +110,13 @@ fn invalid(why: impl ToString) -> Unsent {
 
 impl Request {
     pub(super) fn of(row: &Row) -> Self {
+        let status = match (row.get::<_, &str>(9), row.get::<_, Option<&str>>(10)) {
+            ("unknown", _) => Status::Unknown,
+            (_, Some("waiting")) => Status::Waiting,
+            (_, Some("cancelled")) => Status::Cancelled,
+            _ => Status::Ready,
+        };
+
         Self {
             sequence: row.get(0),
             attempt: row.get(1),
@@ -95,7 +125,65 @@ impl Request {
             value: row.get(4),
             arguments: row.get(5),
             seed: row.get::<_, Option<_>>(6).unwrap_or_default(),
+            id: row.get(7),
+            number: row.get(8),
+            status,
+            message: row.get(11),
         }
+    }
+
+    fn arguments(&self) -> Result<Arguments, Unsent> {
+        let arguments = self.arguments.as_deref().map(serde_json::from_str);
+        Ok(arguments.transpose().map_err(invalid)?.unwrap_or_default())
+    }
+
+    /// Returns the keys that the request names, which an answer to an agreement does not.
+    pub(super) fn keys(&self) -> Vec<Bytes> {
+        if let Some(key) = &self.key {
+            return vec![key.clone().into()];
+        }
+
+        let all = match self.arguments() {
+            Ok(arguments) if arguments.transaction.is_some() => arguments.transaction(&[], &[]),
+            Ok(_) | Err(_) => return Vec::new(),
+        };
+        let all = all.unwrap_or_default();
+        let read = all.conditions.into_iter().map(|(key, _)| key);
+        read.chain(all.changes.into_iter().map(|(key, _)| key))
+            .collect()
+    }
+
+    pub(super) fn key(&self) -> Option<&str> {
+        self.key.as_deref()
+    }
+
+    pub(super) fn is_forget(&self) -> bool {
+        self.operation == "forget"
+    }
+
+    pub(super) fn is_acceptance(&self) -> bool {
+        self.operation == "accept"
+    }
+
+    /// Returns the JSON that a `cas` expects, if it is to be compared as a value.
+    pub(super) fn expected_json(&self) -> Option<String> {
+        if self.operation != "cas" {
+            return None;
+        }
+
+        let arguments = self.arguments().ok()?;
+        if !arguments.is_json {
+            return None;
+        }
+        String::from_utf8(Encoding::Hex.read(&arguments.old?)?).ok()
+    }
+
+    /// Returns the operation of a `cas` that expects exactly the bytes `old`.
+    pub(super) fn cas(&self, old: Option<&[u8]>) -> Result<Vec<u8>, Unsent> {
+        let key = self.key.as_deref().unwrap_or_default().as_bytes();
+        let new = self.value.as_deref().unwrap_or_default();
+        let cas = kv::Operation::CompareAndSet { key, old, new };
+        cas.to_bytes().map_err(invalid)
     }
 
     /// Returns the sequence number of the current attempt.
@@ -111,8 +199,7 @@ impl Request {
         keyring: &Keyring,
         floor: u64,
     ) -> Result<Bytes, Unsent> {
-        let arguments = self.arguments.as_deref().map(serde_json::from_str);
-        let arguments: Arguments = arguments.transpose().map_err(invalid)?.unwrap_or_default();
+        let arguments = self.arguments()?;
         let key = self.key.as_deref().unwrap_or_default().as_bytes();
         let value = self.value.as_deref().unwrap_or_default();
 
@@ -123,12 +210,13 @@ impl Request {
             "delete" => simple(kv::Operation::Delete { key }),
             "cas" => {
                 let old = arguments.old.and_then(|digits| Encoding::Hex.read(&digits));
-                simple(kv::Operation::CompareAndSet {
-                    key,
-                    old: old.as_deref(),
-                    new: value,
-                })
+                self.cas(old.as_deref())
             }
+            "forget" if is_private(key) => {
+                let stored_key = Box::pin(keyring.key_to_forget(key)).await?;
+                whole(Operation::Forget(stored_key))
+            }
+            "forget" => whole(Operation::Forget(Bytes::copy_from_slice(key))),
             "transact" => whole(Operation::Transact(arguments.transaction(key, value)?)),
             "propose" => {
                 let parties = arguments.parties.iter().map(|party| party.parse());

@@ -32,7 +32,7 @@ pub(in crate::apply::sql) async fn upload(
     let keyring = plan.ledger.keyring()?;
 
     let ask = format!(
-        "SELECT {COLUMNS}, executed, height, message FROM consortium.requests r
+        "SELECT {COLUMNS}, executed, height FROM consortium.requests r
         WHERE executed IS NOT NULL AND id IS NOT NULL ORDER BY number LIMIT 64"
     );
     let settle = "WITH done AS (UPDATE consortium.requests SET state = 'executed', code = $2,
@@ -48,7 +48,7 @@ pub(in crate::apply::sql) async fn upload(
         for (row, result) in rows.iter().zip(results) {
             let message = match result {
                 Ok(()) => None,
-                Err(Unsent::Refused(_)) => Some(
+                Err(Unsent::Refused(_) | Unsent::Blocked(_)) => Some(
                     "the ledger may lack a forgettable value, which could not be uploaded. Write \
                      it again",
                 ),
@@ -85,7 +85,7 @@ async fn upload_one(ledger: &LedgerReader, keyring: &Keyring, row: &Row) -> Resu
     let height = Height(row.get::<_, i64>("height").cast_unsigned());
 
     // Members reject the values of a proposal that is no longer open.
-    let message: Option<&str> = row.get("message");
+    let message = request.message.as_deref();
     if let Some(id) = message.and_then(|text| text.parse().ok()) {
         let page = ledger
             .page(&Query::Agreement(id), State::Since(height.0))

@@ -5,10 +5,13 @@
 //!
 //! The ledger keeps the order within a group, and a group follows only once all earlier requests
 //! have a proved result. Only a request that must be encrypted again can be overtaken, so a group
-//! never has two requests for one confidential key.
+//! has no later request for any of its keys. A request that waits for a person is skipped, as
+//! `holds` describes.
 //!
 //! A request that cannot be sent is not simply marked as rejected, because a faulty member may hold
 //! an earlier attempt. An empty operation is sent under its number instead.
+
+mod prepare;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -16,15 +19,18 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::{Code, Condition};
+use consortium_application::records::Code;
 use consortium_client::ClientError;
 use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, private_keys};
+use consortium_client::entries::Entries;
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
-use super::request::{COLUMNS, Request, Unsent, UnsentReason, empty_operation, transaction_of};
+use self::prepare::Prepared;
+use super::holds::Holds;
+use super::request::{COLUMNS, Request, Status, UnsentReason};
 use super::window::Window;
 use super::{ATTEMPT_MASK, genesis, make_block};
 use crate::Halt;
@@ -60,6 +66,8 @@ enum Next {
 struct Sender<'a> {
     plan: &'a Plan<'a>,
     keyring: &'a Keyring,
+    /// Unlike those of the plan, these entries have forgettable values.
+    entries: Entries,
     client: Session,
     group_bytes_max: usize,
     /// The lowest height at which agreements are looked up.
@@ -74,6 +82,7 @@ struct Sender<'a> {
     suspects: BTreeMap<i64, Option<UnsentReason>>,
     /// Whether the keyring has seen a block that was made after the current requests were read.
     is_fresh: bool,
+    holds: Holds,
 }
 
 /// Transactions that will share one signature.
@@ -81,7 +90,8 @@ struct Sender<'a> {
 struct Group {
     transactions: Vec<Transaction>,
     bytes: usize,
-    private_keys: BTreeSet<Bytes>,
+    /// All keys of the requests that may have to be encrypted again.
+    confidential_keys: BTreeSet<Bytes>,
 }
 
 /// Sends requests for ever.
@@ -115,9 +125,11 @@ impl<'a> Sender<'a> {
         let client = session(&plan.address, Access::Write).await?;
         client.batch_execute(SETTINGS).await?;
 
+        let keyring = plan.ledger.keyring()?;
         Ok(Self {
             plan,
-            keyring: plan.ledger.keyring()?,
+            keyring,
+            entries: keyring.client().entries(),
             client,
             group_bytes_max: genesis(plan)?.parameters.bounds().group_bytes_max(),
             floor: 0,
@@ -126,13 +138,18 @@ impl<'a> Sender<'a> {
             executed: BTreeSet::new(),
             suspects: BTreeMap::new(),
             is_fresh: false,
+            holds: Holds::default(),
         })
     }
 
     async fn step(&mut self) -> Result<Next, Halt> {
+        if self.holds.release_if_due() {
+            self.keyring.expire();
+        }
+
         let (sequences, is_waiting) = self.choose().await?;
         if sequences.is_empty() {
-            let is_full = self.executed.len() >= UNSETTLED_MAX;
+            let is_full = self.executed.len() + self.holds.len() >= UNSETTLED_MAX;
             return Ok(if is_full {
                 Next::Events
             } else {
@@ -145,7 +162,8 @@ impl<'a> Sender<'a> {
             "SELECT {COLUMNS}, next, o.height, window_blocks, fence, opened_at, chain,
                 o.key AS signer
             FROM consortium.requests r, consortium.outbox o
-            WHERE is_one AND sequence = ANY ($1) AND state || '' = 'pending' AND executed IS NULL
+            WHERE is_one AND sequence = ANY ($1) AND state || '' IN ('pending', 'unknown')
+                AND executed IS NULL
             ORDER BY number"
         );
         let values = [(&sequences as _, Type::INT8_ARRAY)];
@@ -175,7 +193,9 @@ impl<'a> Sender<'a> {
             return Ok(Next::Nothing);
         }
 
-        if height < number("fence") {
+        let requests = Vec::from_iter(rows.iter().map(Request::of));
+        let is_unknown = |request: &Request| request.status == Status::Unknown;
+        if height < number("fence") && !requests.iter().all(is_unknown) {
             let note = "the outbox waits until the signatures of its previous key have expired";
             self.plan.report.note(note);
             while make_block(self.keyring).await? <= number("fence") {}
@@ -186,17 +206,21 @@ impl<'a> Sender<'a> {
             return Ok(Next::Events);
         }
 
-        let requests = Vec::from_iter(rows.iter().map(Request::of));
         self.send(&requests, is_waiting).await
     }
 
-    /// Returns the oldest requests that have not executed, and whether others are still unsettled.
+    /// Returns the oldest requests that have neither executed nor been held back, and whether
+    /// others have executed but are still unsettled.
     async fn choose(&mut self) -> Result<(Vec<i64>, bool), Halt> {
-        let ask = "SELECT sequence | attempt, executed IS NOT NULL,
-                coalesce(octet_length(value), 0) + coalesce(octet_length(arguments::text), 0)
-            FROM consortium.requests WHERE state = 'pending' AND settled_at IS NULL
-                AND id IS NOT NULL ORDER BY number LIMIT $1";
-        let limit = UNSETTLED_MAX.min(self.executed.len() + BATCH_MAX) as i64;
+        let ask = "SELECT r.* FROM unnest(ARRAY['pending', 'unknown']) wanted, LATERAL (
+                SELECT sequence | attempt, executed IS NOT NULL,
+                    coalesce(octet_length(value), 0) + coalesce(octet_length(arguments::text), 0),
+                    number
+                FROM consortium.requests WHERE state = wanted AND settled_at IS NULL
+                    AND id IS NOT NULL ORDER BY number LIMIT $1
+            ) r ORDER BY number LIMIT $1";
+        let skipped = self.executed.len() + self.holds.len();
+        let limit = UNSETTLED_MAX.min(skipped + BATCH_MAX) as i64;
         let rows = self
             .client
             .query_typed(ask, &[(&limit, Type::INT8)])
@@ -207,9 +231,10 @@ impl<'a> Sender<'a> {
         let mut bytes = 0;
         for row in &rows {
             let name = row.get(0);
+            let has_room = chosen.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX;
             if row.get(1) || before.contains(&name) {
                 self.executed.insert(name);
-            } else if chosen.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+            } else if has_room && !self.holds.contains(name) {
                 bytes += row.get::<_, i32>(2) as usize;
                 chosen.push(name & !ATTEMPT_MASK.cast_signed());
             }
@@ -230,18 +255,27 @@ impl<'a> Sender<'a> {
 
         let mut group = Group::default();
         for request in requests {
-            let Some(operation) = self.prepare(request, is_waiting).await? else {
-                let next = self.submit(group).await?;
-                return Ok(next.unwrap_or(Next::Events));
+            let operation = match self.prepare(request, is_waiting).await? {
+                Prepared::Send(operation) => operation,
+                Prepared::Held => continue,
+                Prepared::AfterEarlier => {
+                    let next = self.submit(group).await?;
+                    return Ok(next.unwrap_or(Next::Events));
+                }
             };
 
-            let keys = private_keys(&operation);
+            let mut keys = private_keys(&operation);
+            let is_confidential = !keys.is_empty();
+            if is_confidential || !group.confidential_keys.is_empty() {
+                keys.extend(request.keys());
+            }
+
             let bytes = TRANSACTION_BYTES + operation.len();
             let is_suspect = |name: i64| self.suspects.contains_key(&name);
             let last = group.transactions.last();
             let needs_new_group = group.transactions.len() == GROUP_TRANSACTIONS_MAX
                 || group.bytes + bytes > self.group_bytes_max
-                || keys.iter().any(|key| group.private_keys.contains(key))
+                || keys.iter().any(|key| group.confidential_keys.contains(key))
                 || is_suspect(request.name())
                 || last.is_some_and(|last| is_suspect(last.sequence.cast_signed()));
             if needs_new_group && let Some(next) = self.submit(mem::take(&mut group)).await? {
@@ -249,7 +283,9 @@ impl<'a> Sender<'a> {
             }
 
             group.bytes += bytes;
-            group.private_keys.extend(keys);
+            if is_confidential {
+                group.confidential_keys.extend(keys);
+            }
             group.transactions.push(Transaction {
                 sequence: request.name().cast_unsigned(),
                 expiry: Height(self.expiry),
@@ -259,59 +295,6 @@ impl<'a> Sender<'a> {
         }
 
         Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
-    }
-
-    /// Returns the bytes to sign, or `None` if they depend on earlier requests, which `is_waiting`
-    /// says are not settled.
-    async fn prepare(
-        &mut self,
-        request: &Request,
-        is_waiting: bool,
-    ) -> Result<Option<Bytes>, Halt> {
-        let mut refusal = self.suspects.get(&request.name()).cloned().flatten();
-        while refusal.is_none() {
-            match self.try_to_prepare(request, is_waiting).await {
-                Ok(prepared) => return Ok(prepared),
-                Err(Unsent::Failed(halt)) => return Err(halt),
-                Err(Unsent::Refused(why)) if self.is_fresh => refusal = Some(why),
-                // The reason may be that a member lags, or shows an old state on purpose.
-                Err(Unsent::Refused(_)) => self.refresh().await?,
-            }
-        }
-
-        let (code, message) = refusal
-            .map(|refusal| (refusal.code, refusal.message))
-            .unzip();
-        let note = "UPDATE consortium.requests SET code = $2, message = $3
-            WHERE sequence = $1 AND state || '' = 'pending' AND executed IS NULL";
-        let values = [
-            (&request.sequence as _, Type::INT8),
-            (&code as _, Type::TEXT),
-            (&message as _, Type::TEXT),
-        ];
-        self.client.execute_typed(note, &values).await?;
-        Ok(Some(empty_operation()))
-    }
-
-    async fn try_to_prepare(
-        &self,
-        request: &Request,
-        is_waiting: bool,
-    ) -> Result<Option<Bytes>, Unsent> {
-        let plain = request.operation(&self.plan.ledger, self.keyring, self.floor);
-        let plain = plain.await?;
-        let prepared = self.keyring.prepare(plain.clone(), &request.seed).await;
-
-        // The client itself compares a value that the members cannot see.
-        let compares =
-            |(_, condition): &(Bytes, Condition)| matches!(condition, Condition::Value(_));
-        if is_waiting
-            && prepared.as_ref() != Ok(&plain)
-            && transaction_of(&plain).conditions.iter().any(compares)
-        {
-            return Ok(None);
-        }
-        Ok(Some(prepared?))
     }
 
     /// Makes later reads show a state from after the current requests were committed.
