@@ -171,7 +171,8 @@ LANGUAGE sql IMMUTABLE AS $$
         SELECT coalesce(jsonb_agg(
             coalesce(jsonb_set(step, path, to_jsonb(value)), step) ORDER BY place), '[]')
         FROM jsonb_array_elements(steps) WITH ORDINALITY s(step, place),
-            LATERAL (SELECT ARRAY[CASE part WHEN 'do' THEN 'put' ELSE 'value' END, 'value']) p(path),
+            LATERAL (SELECT ARRAY[CASE part WHEN 'do' THEN 'put' ELSE 'value' END, 'value'])
+                p(path),
             -- The first operator turns the JSON value null into the null of SQL.
             LATERAL (SELECT coalesce(step #>> path, (step #> path)::text)) v(value)
     ) END) FROM jsonb_each(transaction) t(part, steps)
@@ -227,7 +228,8 @@ BEGIN
         UNION ALL SELECT name, 'key text', 'key, NULL, NULL'
             FROM unnest(ARRAY['delete', 'forget']) name
         UNION ALL SELECT 'cas', format('key text, old %s, new %s', old_kind, kind),
-                format($$key, %s, jsonb_strip_nulls(jsonb_build_object('old', encode(%s, 'hex')%s))$$,
+                format(
+                    $$key, %s, jsonb_strip_nulls(jsonb_build_object('old', encode(%s, 'hex')%s))$$,
                     format(form, '$4'), format(old_form, '$3'),
                     CASE old_kind WHEN 'jsonb' THEN $$, 'is_json', true$$ END)
             FROM jsonb_each_text(bytes) b(kind, form), jsonb_each_text(bytes) o(old_kind, old_form)
@@ -253,7 +255,8 @@ BEGIN
             variant.name, variant.parameters,
             format('BEGIN PERFORM consortium.check_caller(%L::regprocedure); RETURN %s; END',
                 signature, CASE variant.name WHEN 'resolve' THEN 'consortium.resolve(id, state)'
-                ELSE format('consortium.request(id, %L, %s)', variant.name, variant.arguments) END));
+                ELSE format('consortium.request(id, %L, %s)', variant.name, variant.arguments) END
+            ));
 
         FOR grantee IN
             SELECT CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END
