@@ -92,6 +92,12 @@ install_webhook_libraries() {
         standardwebhooks==1.4.2
 }
 
+# Adds the JWT library whose tokens the members must accept.
+install_jwt_library() {
+    "$servers/python/bin/python" -c 'import jwt' 2>/dev/null && return
+    "$servers/python/bin/pip" install --quiet --disable-pip-version-check PyJWT==2.15.1
+}
+
 # Installs ESLint and the TypeScript compiler.
 install_javascript_tools() {
     install npm npm

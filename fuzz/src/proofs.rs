@@ -205,6 +205,11 @@ fn check_statement(text: &str) -> bool {
     ];
     let expected = STATEMENTS.1.each_ref().map(|it| it == text);
     assert_eq!(found, expected, "a forged statement");
+
+    let key = &STATEMENTS.0;
+    let token = Unverified::parse_token(text, &Digest::ZERO, key, std::time::Duration::ZERO);
+    let is_token = token.is_ok_and(|token| token.issuer == *key && token.verify().is_ok());
+    assert_eq!(is_token, STATEMENTS.1[2] == text, "a forged token");
     found.contains(&true)
 }
 

@@ -97,8 +97,8 @@ pub struct Unverified<'a, T> {
     pub issuer: PublicKey,
     /// The claims.
     pub claims: T,
-    signed: &'a str,
-    signature: &'a str,
+    pub(super) signed: &'a str,
+    pub(super) signature: &'a str,
 }
 
 impl<'a, T: Statement> Unverified<'a, T> {

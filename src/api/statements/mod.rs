@@ -5,6 +5,7 @@
 //! its clients. None of them is part of the ledger's state. See `docs/reference/key-access.md`.
 
 mod jws;
+mod token;
 
 use std::net::Ipv6Addr;
 
@@ -14,6 +15,7 @@ use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 pub use self::jws::{Statement, StatementError, StatementSigner, Unverified};
+pub use self::token::TokenError;
 use crate::Scopes;
 
 /// The longest time for which a token may be valid, which is a long working day.
@@ -114,7 +116,8 @@ impl KeyToken {
 
 impl Statement for KeyToken {
     const TYPE: &str = "consortium-token+jwt";
-    const BYTES_MAX: usize = 1 << 10;
+    // Libraries add keys and claims of their own. Common proxies accept header lines of 8 KiB.
+    const BYTES_MAX: usize = 8_000;
 }
 
 /// The address at which a member accepts the ledger's keys.

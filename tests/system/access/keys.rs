@@ -126,6 +126,7 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
         err(&added)
     );
     a_token_is_valid_for_one_key_member_ledger_and_time(place);
+    a_jwt_library_signs_tokens(place);
     token_sign_serves_curl_and_the_console(place);
     the_keys_of_one_company_share_a_rate(place);
 
@@ -196,6 +197,56 @@ fn a_token_is_valid_for_one_key_member_ledger_and_time(place: &Place) {
         (stream.get("/v1/events").status == 200).then_some(stream)
     });
     assert!(stream.stream_until("has expired").contains("closing"));
+}
+
+/// Prints a token from PyJWT. Its last argument is a statement that changes the header or claims.
+const PYJWT: &str = r#"
+import sys, time, jwt
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+seed, issuer, chain, member, change = sys.argv[1:]
+now, header = time.time(), {}
+claims = {"iss": issuer, "chain": chain, "aud": member, "exp": now + 900}
+exec(change)
+key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(seed))
+print(jwt.encode(claims, key, "EdDSA", header))
+"#;
+
+fn a_jwt_library_signs_tokens(place: &Place) {
+    let root = env!("CARGO_MANIFEST_DIR");
+    let python = || std::process::Command::new(format!("{root}/target/servers/python/bin/python"));
+    let probe = python().args(["-c", "import jwt"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return consortium_testing::skip("PyJWT is not installed");
+    }
+
+    let billing = client_key(place, "billing");
+    let present = |change: &str| {
+        let output = python()
+            .args(["-c", PYJWT, &hex::encode(billing.seed())])
+            .args([billing.public().to_string(), chain(place).to_string()])
+            .args([&identity(place, "bob").public().to_string(), change])
+            .output()
+            .expect("Python");
+        assert!(output.status.success(), "{}", err(&output));
+        let token = String::from_utf8_lossy(&output.stdout);
+        caller(place, "bob")
+            .with_token(token.trim())
+            .get("/v1/kv/a/1")
+    };
+
+    for change in [
+        "pass",
+        "header.update(typ=None, kid='billing'); \
+         claims.update(aud=['gateway', member], nbf=now, iat=now, jti='17', tenant='north')",
+    ] {
+        assert_eq!(present(change).status, 200, "{change}");
+    }
+    for (change, field) in [
+        ("claims['nbf'] = now + 600", "`nbf`"),
+        ("claims['scope'] = 'read'", "`scope`"),
+    ] {
+        present(change).is(401, "unauthenticated", field);
+    }
 }
 
 fn token_sign_serves_curl_and_the_console(place: &Place) {

@@ -23,8 +23,8 @@ use consortium_crypto::{Digest, PublicKey, SecretKey};
 
 use super::grant::Grant;
 use super::rate::Rate;
-use super::{Credential, Gate, Grants, Identity, Pass, lock, show_time, token_digest};
-use crate::statements::{Greeting, KeyToken, Statement, TOKEN_SECONDS_MAX, Unverified};
+use super::{Credential, Gate, Grants, Identity, Pass, lock, token_digest};
+use crate::statements::{Greeting, Statement, Unverified};
 use crate::{Problem, Scopes};
 
 /// The member on whose behalf a gate admits keys.
@@ -173,9 +173,9 @@ impl Gate {
         secret: &[u8],
         from: IpAddr,
     ) -> Result<Pass, Problem> {
-        // Every JWT starts with the encoding of `{"`.
+        // A JWT has three parts, and even a truncated one usually starts with the encoding of `{"`.
         let text = match str::from_utf8(secret) {
-            Ok(text) if text.starts_with("eyJ") => text,
+            Ok(text) if text.starts_with("eyJ") || text.split('.').count() == 3 => text,
             _ => return Err(Problem::unknown_token()),
         };
         let host = match self.key_host() {
@@ -184,9 +184,10 @@ impl Gate {
             Err(_) => return Err(Problem::unknown_token()),
         };
 
-        let token = Unverified::<KeyToken>::parse(text, &host.chain);
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let token = Unverified::parse_token(text, &host.chain, &host.identity.public(), now);
         let token = token.map_err(Problem::bad_key_token)?;
-        let expires = check_claims(&token.claims, &host)?;
+        let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(token.claims.exp);
 
         let grant = grants.get(&Identity::Key(token.issuer));
         let digest = token_digest(secret);
@@ -203,25 +204,6 @@ impl Gate {
 
         Ok(Pass::new(Some(Arc::clone(grant)), from).until(expires))
     }
-}
-
-/// Returns when `token` expires, if it is valid for `host` now.
-fn check_claims(token: &KeyToken, host: &KeyHost) -> Result<SystemTime, Problem> {
-    let now = now_seconds();
-    if token.aud != host.identity.public() {
-        return Err(Problem::bad_key_token("was signed for another member"));
-    }
-    if token.exp > now + TOKEN_SECONDS_MAX {
-        return Err(Problem::bad_key_token("is valid for more than 12 hours"));
-    }
-
-    let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(token.exp);
-    if token.exp <= now {
-        let at = show_time(expires);
-        return Err(Problem::bad_key_token(format!("expired at {at}")));
-    }
-
-    Ok(expires)
 }
 
 fn now_seconds() -> u64 {
