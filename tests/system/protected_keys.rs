@@ -85,6 +85,9 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
     assert_eq!(exit, Some(1));
     assert!(said.contains("CONSORTIUM_KEY_COMMAND is not set"), "{said}");
 
+    a_wrong_pin_ends_the_member_for_good_but_an_outage_does_not(&place);
+    the_files_move_to_a_new_key_of_the_hsm(&place);
+
     let member = shell(&place, "exec $PROGRAM start")
         .stderr(Stdio::null())
         .spawn();
@@ -111,10 +114,39 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
         let failed = run(&place, &format!("HSM_PIN=wrong {client}"));
         assert!(err(&failed).contains("cannot decrypt"), "{}", err(&failed));
     }
+    let of_member = node.replace("$CONSORTIUM_HOME/default.key", IDENTITY);
+    assert!(read().contains(&format!("\npublic {}\n", done(&place, &of_member))));
     done(
         &place,
         "grep ^protected $CONSORTIUM_HOME/erp.key; $PROGRAM key unprotect --key erp
          grep ^secret $CONSORTIUM_HOME/erp.key; $PROGRAM key unprotect",
     );
     assert_eq!(read(), plain);
+}
+
+fn a_wrong_pin_ends_the_member_for_good_but_an_outage_does_not(place: &Place) {
+    install(place, "counting", "echo $1 >>calls; exec ./kms $1");
+    let wrong = run(
+        place,
+        "HSM_PIN=4321 CONSORTIUM_KEY_COMMAND=./counting $PROGRAM start",
+    );
+    assert_eq!(wrong.status.code(), Some(2), "{}", err(&wrong));
+    assert!(err(&wrong).contains("CKR_PIN_INCORRECT"), "{}", err(&wrong));
+    assert_eq!(done(place, "cat calls"), "decrypt");
+
+    let down = run(place, "CONSORTIUM_KEY_COMMAND=false $PROGRAM start");
+    assert_eq!(down.status.code(), Some(1), "{}", err(&down));
+    assert!(err(&down).contains("cannot decrypt"), "{}", err(&down));
+}
+
+/// The rest of the test runs without the old key.
+fn the_files_move_to_a_new_key_of_the_hsm(place: &Place) {
+    done(
+        place,
+        "hsm='pkcs11-tool --module /usr/lib/softhsm/libsofthsm2.so --token-label consortium'
+         $hsm --pin 1234 --keypairgen --key-type rsa:2048 --id 02
+         sed -i 's/--id 01/--id 02/' kms
+         $PROGRAM key protect
+         $hsm --pin 1234 --delete-object --type privkey --id 01",
+    );
 }

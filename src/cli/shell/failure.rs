@@ -25,7 +25,7 @@ pub(crate) const SIZE_LIMIT: &str = "a whole operation must fit into transaction
 pub(crate) enum Exit {
     /// The request was rejected, the item does not exist, or something else failed.
     Refused = 1,
-    /// The arguments are invalid.
+    /// The arguments are invalid, or the PIN of the key command was rejected.
     Usage = 2,
     /// No response arrived in time.
     TimedOut = 3,

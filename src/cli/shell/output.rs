@@ -14,7 +14,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::api::Encoding;
-use crate::cli::shell::failure::Failure;
+use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::options::{Common, Format, Progress};
 use crate::cli::shell::terminal;
 
@@ -143,6 +143,14 @@ impl Failure {
     /// Prints the failure and returns its exit code. If the advice suggests a command, that command
     /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
     pub(crate) fn report(mut self, common: &Common) -> ExitCode {
+        // The services are not restarted after this status. Each start would try the PIN again.
+        if consortium_keyfiles::protected::credentials_were_rejected() {
+            self.exit = Exit::Usage;
+            self.next = "correct the PIN or the credentials of the key command first, for example \
+                         in /etc/default/consortium, and then start again"
+                .into();
+        }
+
         self.next = self.next.with_options(common);
         self.print();
         ExitCode::from(self.exit as u8)
