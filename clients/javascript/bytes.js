@@ -239,3 +239,15 @@ export function timeOf(microseconds) {
   const second = new Date(Number(time / 1000n)).toISOString().slice(0, 19);
   return `${second}.${String(fraction).padStart(6, "0")}Z`;
 }
+
+/**
+ * Decodes a file that an editor or a shell saved as UTF-8 or UTF-16, without its byte order mark.
+ * @param {Uint8Array} file
+ */
+export function savedText(file) {
+  const [first, second] = file;
+  const isBigEndian = first === 0 || (first === 0xfe && second === 0xff);
+  const isLittleEndian = second === 0 || (first === 0xff && second === 0xfe);
+  const encoding = isBigEndian ? "utf-16be" : isLittleEndian ? "utf-16le" : "utf-8";
+  return new TextDecoder(encoding).decode(file);
+}

@@ -40,7 +40,7 @@ export class Key {
   /** The key of a file `NAME.key`, as the command line keeps them. @param {string} file */
   static async fromText(file, ...surplus) {
     checkNoSurplus("Key.fromText(text)", surplus);
-    const [, digits] = new RegExp(`^${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
+    const [, digits] = new RegExp(`^\\s*${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
     if (!digits) throw new TypeError(`this is not a client key file, which starts with "${HEAD}"`);
     const { subtle } = await platform();
     if (!subtle)

@@ -8,6 +8,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 
 import { checkNoSurplus } from "./arguments.js";
+import { savedText } from "./bytes.js";
 import { Key } from "./key.js";
 
 const COMMAND_VARIABLE = "CONSORTIUM_KEY_COMMAND";
@@ -22,10 +23,7 @@ export function decode(contents) {
   const bytes = Buffer.from(contents);
   const [first, second] = bytes;
   if (first === 0x30 && second === 0x82) return new X509Certificate(bytes).toString();
-  const isBigEndian = first === 0 || (first === 0xfe && second === 0xff);
-  const isLittleEndian = second === 0 || (first === 0xff && second === 0xfe);
-  const encoding = isBigEndian ? "utf-16be" : isLittleEndian ? "utf-16le" : "utf-8";
-  const lines = new TextDecoder(encoding).decode(bytes).split(/\r\n?|[\n\uFEFF]/);
+  const lines = savedText(bytes).split(/\r\n?|[\n\uFEFF]/);
   return `${lines.map((line) => line.trim()).join("\n")}\n`;
 }
 
@@ -54,12 +52,14 @@ export function renewed(files, load) {
 }
 
 /**
- * Reads a client's key file, and decrypts it if `consortium key protect` has encrypted it.
+ * Reads a client's key file or a member's `identity.key`, and decrypts it if `consortium key
+ * protect` has encrypted it.
  * @param {string} path @param {never[]} surplus
  */
 export async function loadKey(path, ...surplus) {
   checkNoSurplus("loadKey(path)", surplus);
-  const text = readText(path);
+  // `Key.fromText` refuses an identity key, because that must not be pasted into a web page.
+  const text = readText(path).replace(/^consortium identity key 1\n/, "consortium client key 1\n");
   const [, head, publicKey, encrypted] = /^(.*)\npublic (\w+)\nprotected (\w+)$/.exec(text) ?? [];
   if (!encrypted) return Key.fromText(text);
   const program = process.env[COMMAND_VARIABLE];

@@ -38,7 +38,7 @@ export function tlsFetch(options: TlsOptions): Fetch;
 /** Stores pins in the command line's files, in `home`, `CONSORTIUM_HOME` or `~/.consortium`. */
 export function pinFiles(home?: string): PinStore;
 
-/** Reads a key file, and decrypts it with `CONSORTIUM_KEY_COMMAND` if it is protected. */
+/** Reads a client's or a member's key file. `CONSORTIUM_KEY_COMMAND` decrypts a protected one. */
 export function loadKey(path: string): Promise<Key>;
 
 /** Reads a credentials file, by default the one that `CONSORTIUM_CREDENTIALS` names. */

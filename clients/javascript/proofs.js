@@ -6,7 +6,18 @@
 import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
 import { detach, verifyAttachment } from "./attachment.js";
-import { bytes, hex, isWide, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
+import {
+  bytes,
+  hex,
+  isWide,
+  parseExactly,
+  Reader,
+  same,
+  savedText,
+  timeOf,
+  uint,
+  unhex,
+} from "./bytes.js";
 import { ENVELOPE_SALT, verifyDisclosure } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
@@ -76,7 +87,7 @@ export class Verifier {
    */
   constructor(genesis, chain, ...surplus) {
     checkNoSurplus("new Verifier(genesis, chain)", surplus);
-    const json = new TextDecoder().decode(bytes(genesis));
+    const json = savedText(bytes(genesis));
     /** What the document says. */
     this.genesis = refusing("the genesis document is malformed", () => readGenesis(json));
     const isThat = chain === undefined || chain === this.genesis.chain;

@@ -57,6 +57,8 @@ test("the chain id is of what a document says, with all 64 bits", () => {
   assert.equal(chainOf(JSON.stringify(successor)), vectors["chain.successor"]);
   delete document.parameters.window;
   assert.equal(chainOf(`\uFEFF${JSON.stringify(document)}`), vectors.chain);
+  const wide = Buffer.from(`\uFEFF${JSON.stringify(document)}`, "utf16le");
+  assert.equal(chainOf(wide), vectors.chain);
   const risking = (digits) =>
     chainOf(golden("genesis.json").replace(/("one_in": )\d+/, `$1${digits}`));
   assert.notEqual(risking("18446744073709551614"), risking("18446744073709551615"));
