@@ -26,6 +26,11 @@ pub(crate) fn printer(common: &Common) -> impl FnMut(Event) {
             }
         }
         Event::TransferEnded => meter = None,
+        Event::StoreCreated { path } => say(format!(
+            "note: created the directory {} as a new store; if you meant an existing one, run the \
+             command again with the right --store",
+            path.display()
+        )),
         Event::NotChecked => {
             say("note: the document's bytes were not checked, because --store was not given");
         }

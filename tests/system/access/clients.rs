@@ -79,7 +79,9 @@ fn two_options_set_both_the_scopes_and_the_limit() {
         err(&output)
     };
 
-    run(place, "client add shop --writes a/");
+    let added = place.run(&words(&format!("client add shop --writes a/ --dir {DIR}")));
+    assert_eq!(code(&added), 0, "{}", err(&added));
+    assert!(err(&added).contains("--reads all --writes a/"));
     assert_eq!(rights(), json!(["read:a/,submit", ["a/"]]));
     let written = as_client(place, "shop", "submit put a/1 one");
     assert_eq!(code(&written), 0, "{}", err(&written));

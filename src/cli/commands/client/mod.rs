@@ -212,6 +212,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 Some(May(may)) => scopes::grant(&targets, &identity, consent.key, may).await?,
                 None => scopes::note_lack(&targets, name).await,
             }
+            rights.note_narrow_reads(name);
 
             changed.remains.extend(announce().await);
             changed.print(common)?;

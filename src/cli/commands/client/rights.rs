@@ -4,6 +4,7 @@
 //! one of the two, and appear only in the complete help.
 
 use clap::Args;
+use consortium_datadir::shell_quoting::word;
 use consortium_procedures::client_rights::{self, LimitError, Reads, Rights, Writes};
 
 use crate::blocks::WriteLimit;
@@ -12,6 +13,7 @@ use crate::cli::commands::client::{Member, refused};
 use crate::cli::shared::formats;
 use crate::cli::shared::membership::submit_operation::unreadable;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::crypto::PublicKey;
 
@@ -134,6 +136,25 @@ impl RightsArgs {
             scopes::parse(&Rights::new(None, Some(writes)).scopes()?).ok()
         };
         Ok(self.scopes()?.or_else(within_limit))
+    }
+
+    /// Says what the new client `name` cannot do if its reads were limited only by default.
+    pub(super) fn note_narrow_reads(&self, name: &str) {
+        let is_default = self.reads.is_none() && self.may.is_none();
+        let Some(limit) = self.limit() else {
+            return;
+        };
+        if !is_default || limit.is_read_only() {
+            return;
+        }
+
+        say(format!(
+            "note: where a member requires credentials, the key can read only single keys under \
+             its prefixes. Lists, imports and agreements need `consortium client allow {} --reads \
+             all --writes {}`",
+            word(name.as_ref()),
+            word(limit.prefixes().join(",").as_ref())
+        ));
     }
 
     /// Sets the write limit of the client `name` of `member`, if the options specify one.

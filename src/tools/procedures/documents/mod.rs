@@ -39,6 +39,10 @@ pub enum Event {
         bytes: u64,
     },
     TransferEnded,
+    /// The store is a directory that did not exist, so its name may be mistyped.
+    StoreCreated {
+        path: PathBuf,
+    },
     /// The document has stored bytes, but no store was named in which to check them.
     NotChecked,
     /// Only the document's digest was recorded, so the store was not used.

@@ -35,7 +35,11 @@ impl<'a> Pieces<'a> {
             Direction::Upload => Access::Write,
             Direction::Download => Access::Read,
         };
+        let missing = Objects::directory_of(url).filter(|path| !path.exists());
         let objects = Objects::open(url, access)?;
+        if let Some(path) = missing {
+            report(Event::StoreCreated { path });
+        }
 
         report(Event::TransferStarted { direction, bytes });
         Ok(Self {
