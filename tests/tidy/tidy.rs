@@ -15,6 +15,7 @@ mod examples;
 mod layers;
 mod source;
 mod style;
+mod text_files;
 
 /// The crates that must be deterministic, because the simulator replays them from a seed. Cargo
 /// controls their dependencies, but not what they use from the standard library.

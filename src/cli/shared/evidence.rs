@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::Path;
 
+use consortium_util::text_file;
 use serde_json::Value;
 
 use crate::blocks::evidence::Evidence;
-use crate::blocks::saved_text;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::next_step::{NextStep, next, on_ledger};
 use crate::cli::shell::packaged;
@@ -37,27 +37,27 @@ pub(crate) enum EvidenceFile {
     Fork(String),
 }
 
-pub(crate) fn read(path: &Path) -> Result<EvidenceFile, Failure> {
-    let mut bytes = Vec::new();
-    let file = packaged::reading([path], || File::open(path));
-    let limited = file.map(|file| file.take(FILE_BYTES_MAX + 1));
-    let read = limited.and_then(|mut file| file.read_to_end(&mut bytes));
-    read.map_err(|error| Failure::file(path, &error))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(Failure::violation(
-            format!(
-                "{} is larger than {} MiB",
-                path.display(),
-                FILE_BYTES_MAX >> 20
-            ),
+fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
+    if error.kind() == ErrorKind::FileTooLarge {
+        let limit_mib = FILE_BYTES_MAX >> 20;
+        return Failure::violation(
+            format!("{} is larger than {limit_mib} MiB", path.display()),
             "save the evidence of one member at a time with `consortium faults --api URL -o json`",
-        ));
+        );
     }
 
-    let text = saved_text(&bytes).map_err(|error| Failure {
-        exit: Exit::Violation,
-        ..Failure::file(path, &error.into())
-    })?;
+    let mut failure = Failure::file(path, error);
+    if error.kind() == ErrorKind::InvalidData {
+        failure.exit = Exit::Violation;
+    }
+    failure
+}
+
+pub(crate) fn read(path: &Path) -> Result<EvidenceFile, Failure> {
+    let file = packaged::reading([path], || File::open(path));
+    let text = file.and_then(|file| text_file::read_from(file, FILE_BYTES_MAX));
+    let text = text.map_err(|error| unreadable(path, &error))?;
+
     let invalid = |why: &dyn Display| {
         Failure::violation(format!("{}: {why}", path.display()), export_again())
     };

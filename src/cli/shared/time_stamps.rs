@@ -1,6 +1,5 @@
 //! What `archive` and `verify` both need for time stamps.
 
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -19,7 +18,7 @@ pub(crate) fn read_roots(path: &Path) -> Result<Roots, Failure> {
         )
     };
 
-    let file = fs::read(path).map_err(|error| Failure::file(path, &error))?;
+    let file = pem::read_file(path).map_err(|error| Failure::file(path, &error))?;
     let certificates = pem::certificates(&file).map_err(|error| invalid(error.to_string()))?;
     Roots::new(certificates).ok_or_else(|| invalid("a certificate is damaged".into()))
 }

@@ -10,6 +10,7 @@ use consortium_crypto::sha256;
 use consortium_keyfiles::pem;
 use consortium_keyfiles::renewed::Renewed;
 use consortium_keyfiles::trust::{ServerCheck, Trust, client_config};
+use consortium_util::text_file;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig};
@@ -39,8 +40,10 @@ struct Pinned {
 impl Pinned {
     fn accepts(&self, leaf: &CertificateDer<'_>) -> bool {
         let fingerprint = sha256(&[leaf]).to_string();
-        let is_served =
-            |path| std::fs::read_to_string(path).is_ok_and(|text| text.contains(&fingerprint));
+        let is_served = |path: &PathBuf| {
+            text_file::read(path, text_file::BYTES_MAX)
+                .is_ok_and(|text| text.contains(&fingerprint))
+        };
 
         self.first.as_ref() == Some(leaf)
             || read_certificates(&self.path).is_ok_and(|renewed| renewed[0] == *leaf)
@@ -149,7 +152,7 @@ impl ServerCheck for Roots {
 
 /// Returns the certificates in a file, of which there is at least one.
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    let bytes = std::fs::read(path).map_err(|error| bad_file(path, error))?;
+    let bytes = pem::read_file(path).map_err(|error| bad_file(path, error))?;
     pem::certificates(&bytes).map_err(|error| bad_file(path, error))
 }
 

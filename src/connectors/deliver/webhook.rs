@@ -9,8 +9,7 @@
 //!   by `a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret`.
 
 use std::error::Error;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::iter::successors;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -154,10 +153,8 @@ fn causes(error: &dyn Error) -> String {
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<hmac::Key>, WebhookError> {
-    let mut text = String::new();
-    let limit = SECRET_FILE_BYTES_MAX as u64 + 1;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text));
-    read.map_err(WebhookError::SecretFile)?;
+    let text = consortium_util::text_file::read(path, SECRET_FILE_BYTES_MAX as u64);
+    let text = text.map_err(|error| WebhookError::SecretFile(error.cause))?;
     parse_secrets(&text).ok_or(WebhookError::Secret)
 }
 

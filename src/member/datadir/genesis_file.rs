@@ -1,9 +1,9 @@
 //! Reads the genesis file of a member.
 
-use std::fs;
 use std::path::Path;
 
-use consortium_blocks::{Genesis, saved_text};
+use consortium_blocks::Genesis;
+use consortium_util::text_file;
 
 use crate::config::Config;
 use crate::error::GenesisFile;
@@ -15,8 +15,7 @@ use crate::error::GenesisFile;
 /// Fails if the file cannot be read or is invalid.
 pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile> {
     let path = dir.join(&config.genesis);
-    let text = fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?));
-    let text = match text {
+    let text = match text_file::read(&path, text_file::BYTES_MAX).map_err(|error| error.cause) {
         Ok(text) => text,
         Err(source) => return Err(GenesisFile::Read { path, source }),
     };

@@ -8,9 +8,9 @@
 //! - A location contains no credentials. Tested by
 //!   `a_location_names_the_account_and_the_server_but_no_secret`.
 
-use std::fs;
 use std::path::Path;
 
+use consortium_util::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3};
 use object_store::azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Google};
@@ -81,7 +81,7 @@ pub(super) fn of_google(address: &str, builder: &GoogleCloudStorageBuilder) -> S
     let setting = |key| builder.get_config_value(&key);
     let in_service_account = || {
         let key = match setting(Google::ServiceAccount) {
-            Some(path) => fs::read_to_string(path).ok()?,
+            Some(path) => text_file::read(path.as_ref(), text_file::BYTES_MAX).ok()?,
             None => setting(Google::ServiceAccountKey)?,
         };
         let key: Value = serde_json::from_str(&key).ok()?;
@@ -129,7 +129,8 @@ fn describe(bucket: &str, prefix: &str, endpoint: Option<String>) -> String {
 /// Returns this machine's name, with its domain if the machine knows that. It asks no name server,
 /// because the result must not change during an outage.
 fn host_name() -> String {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let read =
+        |path: &str| text_file::read(path.as_ref(), text_file::BYTES_MAX).unwrap_or_default();
     let name = read("/proc/sys/kernel/hostname");
     if name.trim().is_empty() {
         return "localhost".into();
@@ -156,6 +157,8 @@ fn with_domain<'a>(name: &'a str, hosts: &'a str) -> &'a str {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::super::{Access, Objects};
     use super::*;
 

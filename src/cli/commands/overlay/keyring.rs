@@ -4,13 +4,13 @@
 //! `--force` is given, a change is rejected if it would lock out a peer that the running member
 //! knows. See `docs/operate/overlay.md`.
 
-use std::io::Read;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use consortium_datadir::NodeError;
 use consortium_datadir::keys::{self, keyring_file};
+use consortium_util::text_file;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -30,7 +30,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(8);
 /// How often the member is polled during that wait.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// The limit on a key that is read from standard input.
-const INPUT_BYTES_MAX: usize = 256;
+const INPUT_BYTES_MAX: u64 = 256;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyringCommand {
@@ -142,10 +142,8 @@ fn given(text: &str) -> Result<Key, Failure> {
         return text.parse().map_err(refusal);
     }
 
-    let mut text = Zeroizing::new(String::with_capacity(INPUT_BYTES_MAX));
-    let mut input = std::io::stdin().take(INPUT_BYTES_MAX as u64);
-    let read = input.read_to_string(&mut text);
-    read.map_err(|_| refusal(KeyringError::NoKey))?;
+    let text = text_file::read_from(std::io::stdin(), INPUT_BYTES_MAX).map(Zeroizing::new);
+    let text = text.map_err(|_| refusal(KeyringError::NoKey))?;
 
     text.trim().parse().map_err(refusal)
 }

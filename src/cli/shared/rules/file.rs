@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use consortium_rules::{Case, Revision, RuleSet, SourceError, read_cases_at};
+use consortium_util::text_file;
 
-use crate::blocks::{lookalike, saved_text};
+use crate::blocks::lookalike;
 use crate::cli::shell::failure::Failure;
 
 /// The most characters that an error shows on each side of its position.
@@ -62,8 +63,13 @@ fn toml_text(path: &Path) -> Result<String, Failure> {
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
-    let bytes = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
-    saved_text(&bytes).map_err(|why| Failure::usage(format!("{}: {why}", path.display()), ""))
+    text_file::read(path, text_file::BYTES_MAX).map_err(|error| {
+        if error.cause.kind() == std::io::ErrorKind::InvalidData {
+            Failure::usage(format!("{}: {}", path.display(), error.cause), "")
+        } else {
+            Failure::file(path, &error.cause)
+        }
+    })
 }
 
 /// Describes `error` with the line in which it occurs, and a mark under its column.

@@ -14,15 +14,15 @@ mod file;
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consortium_blocks::saved_text;
 use consortium_keyfiles::pem::{self, PemError};
 use consortium_keyfiles::protected;
 use consortium_keyfiles::renewed::Renewed;
+use consortium_util::text_file;
 use hyper::header::HeaderValue;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
@@ -235,7 +235,8 @@ fn read_operator_token(path: &Path) -> Result<HeaderValue, ClientError> {
 
 fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, ClientError> {
     let chain = read_certificates(certificate)?;
-    pem::certified_key(chain, &read_file(key, "private key")?).map_err(|error| {
+    let secret = pem::read_file(key).map_err(|error| unreadable(key, "private key", &error))?;
+    pem::certified_key(chain, &secret).map_err(|error| {
         let shown = certificate.display();
         if error == PemError::Mismatch {
             bad_file(
@@ -252,26 +253,18 @@ fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, ClientE
 
 /// Reads a text file in any encoding that an editor may have saved. `what` names its contents.
 fn read_text(path: &Path, what: &str) -> Result<Zeroizing<String>, ClientError> {
-    let text = saved_text(&read_file(path, what)?).map(Zeroizing::new);
-    text.map_err(|_| {
-        bad_file(
-            path,
-            format!("cannot read the {what}: this is not a text file"),
-        )
-    })
+    let text = text_file::read(path, FILE_BYTES_MAX).map(Zeroizing::new);
+    text.map_err(|error| unreadable(path, what, &error.cause))
 }
 
-fn read_file(path: &Path, what: &str) -> Result<Zeroizing<Vec<u8>>, ClientError> {
-    let bad = |why: &dyn fmt::Display| bad_file(path, format!("cannot read the {what}: {why}"));
-
-    let mut bytes = Zeroizing::new(Vec::new());
-    let read =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    let read_bytes = read.map_err(|error| bad(&error))?;
-    if read_bytes as u64 > FILE_BYTES_MAX {
-        return Err(bad(&"the file is too large"));
-    }
-    Ok(bytes)
+fn unreadable(path: &Path, what: &str, error: &io::Error) -> ClientError {
+    // The decoder's message would quote a byte of the secret.
+    let why: &dyn fmt::Display = if error.kind() == io::ErrorKind::InvalidData {
+        &"this is not a text file"
+    } else {
+        error
+    };
+    bad_file(path, format!("cannot read the {what}: {why}"))
 }
 
 #[cfg(test)]

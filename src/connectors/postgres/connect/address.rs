@@ -14,6 +14,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use consortium_util::text_file;
 use percent_encoding::percent_decode_str;
 
 /// The supported parameters, each with the environment variable that provides its default.
@@ -314,7 +315,7 @@ impl Address {
         if !is_owner_only {
             return None;
         }
-        let text = std::fs::read_to_string(path).ok()?;
+        let text = text_file::read(&path, text_file::BYTES_MAX).ok()?;
 
         let host = match self.host() {
             host if SOCKETS.contains(&host) => "localhost",

@@ -100,7 +100,7 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
         ));
     }
 
-    let key = std::fs::read(&path).map_err(|why| unusable(&path, why))?;
+    let key = pem::read_file(&path).map_err(|why| unusable(&path, why))?;
     let identity = pem::certified_key(certificates(&chain)?, &key);
     let identity = SingleCertAndKey::from(identity.map_err(|why| unusable(&path, why))?);
     Ok(builder.with_client_cert_resolver(Arc::new(identity)))
@@ -120,7 +120,7 @@ fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, H
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
-    let file = std::fs::read(path).map_err(|why| unusable(path, why))?;
+    let file = pem::read_file(path).map_err(|why| unusable(path, why))?;
     pem::certificates(&file).map_err(|why| unusable(path, why))
 }
 

@@ -10,18 +10,17 @@ mod settings;
 mod text;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use consortium_blocks::saved_text;
 use consortium_bootstrap::Pin;
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_fsm::PaceOptions;
 use consortium_machine::Span;
 use consortium_util::fs::replace_file;
+use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
 
 pub use self::engine_name::is_engine_name;
@@ -464,7 +463,7 @@ impl Config {
 /// not exist.
 fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
     let path = dir.join(CONFIG_FILE);
-    let text = match fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?)) {
+    let text = match text_file::read(&path, text_file::BYTES_MAX).map_err(|error| error.cause) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         Err(source) => return Err(ConfigError::Read { path, source }),
@@ -474,6 +473,8 @@ fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn parse(text: &str) -> Result<Config, ConfigError> {

@@ -536,6 +536,10 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
             path: path.into(),
             what: "it is not a text file",
         }),
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(KeyError::Damaged {
+            path: path.into(),
+            what: "it is too large",
+        }),
         Err(source) => Err(failed(path)(source)),
     }
 }

@@ -12,12 +12,13 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use consortium_blocks::{Founder, Genesis, saved_text};
+use consortium_blocks::{Founder, Genesis};
 use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::Digest;
 use consortium_membership::register::is_signer_name;
 use consortium_storage::{Store, StoreError};
 use consortium_util::fs::replace_file;
+use consortium_util::text_file;
 use serde::Serialize;
 
 pub use self::data::LockedData;
@@ -221,7 +222,7 @@ pub fn genesis_file(dir: &Path) -> Result<PathBuf, DirError> {
 
 /// Reads a text file, accepting a byte order mark, UTF-16 and any line endings.
 pub fn read_text(path: &Path) -> Result<String, FileError> {
-    let text = fs::read(path).and_then(|bytes| Ok(saved_text(&bytes)?));
+    let text = text_file::read(path, text_file::BYTES_MAX).map_err(|error| error.cause);
     text.map_err(FileError::at(path))
 }
 

@@ -4,12 +4,13 @@
 //! member signs that consent, it records the new rules in its data directory's ID file. From then
 //! on, no program that lacks those rules starts there, so the others can rely on the consent.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use consortium_blocks::{LedgerRules, saved_text};
+use consortium_blocks::LedgerRules;
 use consortium_storage::{Requirement, Store, StoreError};
 use consortium_util::fs::replace_file;
+use consortium_util::text_file;
 use serde::Deserialize;
 
 use crate::config::ConfigError;
@@ -33,7 +34,7 @@ struct ConsentFile {
 /// Fails if the file exists but cannot be read or is invalid.
 pub fn read_consent(dir: &Path) -> Result<Option<LedgerRules>, ConfigError> {
     let path = dir.join(CONSENT_FILE);
-    let text = match fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?)) {
+    let text = match text_file::read(&path, text_file::BYTES_MAX).map_err(|error| error.cause) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(ConfigError::Read { path, source }),
@@ -111,6 +112,8 @@ impl Fence {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use consortium_storage::StoreId;
 
     use super::*;

@@ -20,7 +20,7 @@ use consortium_committee::MemberId;
 use consortium_datadir::access::{AccessError, OPERATOR_FILE, access_error, unreadable_file};
 use consortium_datadir::config::{CONFIG_FILE, Settings};
 use consortium_datadir::shell_quoting::word;
-use zeroize::Zeroizing;
+use consortium_keyfiles::pem;
 
 use self::tokens::{TOKENS_FILE, Token};
 use self::vouched::Vouched;
@@ -58,12 +58,13 @@ impl TlsFiles {
     }
 
     fn load(&self) -> Result<Tls, AccessError> {
-        let read = |path: &Path| fs::read(path).map_err(|why| unreadable_file(path, why));
+        let read = |path: &Path| pem::read_file(path).map_err(|why| unreadable_file(path, why));
         let chain = read(&self.certificate)?;
-        let key = Zeroizing::new(read(&self.key)?);
+        let key = read(&self.key)?;
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
 
-        Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| self.explain(&error))
+        let client_ca = client_ca.as_ref().map(|file| file.as_slice());
+        Tls::from_pem(&chain, &key, client_ca).map_err(|error| self.explain(&error))
     }
 
     /// Names the file that caused `error`, and adds a next step.

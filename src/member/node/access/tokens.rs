@@ -9,7 +9,7 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read};
+use std::io;
 use std::num::NonZeroU32;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use consortium_api::Scopes;
 use consortium_api::access::{Credential, Identity, show_time, token_digest};
-use consortium_blocks::{saved_text, time};
+use consortium_blocks::time;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_datadir::access::files::{create_new, give_to_member, replace_private, unwritable};
 use consortium_datadir::access::{
@@ -26,6 +26,7 @@ use consortium_datadir::access::{
 use consortium_datadir::config::Settings;
 use consortium_datadir::keys::{self, CLIENTS_DIR};
 use consortium_storage::Store;
+use consortium_util::text_file;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -227,7 +228,7 @@ pub(super) struct Version {
 pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
     let path = dir.join(TOKENS_FILE);
     let unreadable = |error| unreadable_file(&path, error);
-    let mut handle = match File::open(&path) {
+    let handle = match File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let tokens = None;
             let handle = File::open(dir).map_err(unreadable)?;
@@ -236,9 +237,7 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
         opened => opened.map_err(unreadable)?,
     };
 
-    let mut bytes = Vec::new();
-    handle.read_to_end(&mut bytes).map_err(unreadable)?;
-    let text = saved_text(&bytes).map_err(|error| unreadable(error.into()))?;
+    let text = text_file::read_from(&handle, text_file::BYTES_MAX).map_err(unreadable)?;
 
     let help = "correct the file, or restore it from a backup";
     let invalid = |reason: String| access_error(&path, reason, help);

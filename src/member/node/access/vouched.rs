@@ -69,7 +69,7 @@ impl Vouched {
 }
 
 fn read_leaf(path: &Path) -> Result<Vec<u8>, AccessError> {
-    let file = std::fs::read(path).map_err(|why| unreadable_file(path, why))?;
+    let file = pem::read_file(path).map_err(|why| unreadable_file(path, why))?;
     let help = "set api_proxy_certificate to the certificate that the proxy presents";
     let chain = pem::certificates(&file).map_err(|why| access_error(path, why, help))?;
     Ok(chain[0].to_vec())

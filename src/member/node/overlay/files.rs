@@ -9,23 +9,24 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Bytes;
-use consortium_blocks::{json, saved_text};
+use consortium_blocks::json;
 use consortium_datadir::config::ConfigError;
 use consortium_overlays::{KEPT_BYTES_MAX, Tags};
 use consortium_util::fs::replace_file;
+use consortium_util::text_file;
 
 /// The file of tags, which contains one JSON object.
 const TAGS_FILE: &str = "tags.json";
 /// The maximum size of the tags file. The largest permitted set of tags fits, however its JSON is
 /// escaped or encoded.
-const TAGS_FILE_BYTES_MAX: usize = 16 << 10;
+const TAGS_FILE_BYTES_MAX: u64 = 16 << 10;
 /// The file of the overlay's persistent state.
 const KEPT_FILE: &str = "overlay.kept";
 
 /// Reads the tags in `dir`. There are none if the file does not exist.
 pub fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     let path = dir.join(TAGS_FILE);
-    let text = read(&path, TAGS_FILE_BYTES_MAX).and_then(|bytes| Ok(saved_text(&bytes)?));
+    let text = text_file::read(&path, TAGS_FILE_BYTES_MAX).map_err(|error| error.cause);
     match text {
         Ok(text) => json::parse(text.as_bytes()).map_err(|error| ConfigError::Refused {
             place: path.display().to_string(),

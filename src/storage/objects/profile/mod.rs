@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+use consortium_util::text_file;
 use object_store::aws::AmazonS3ConfigKey as Key;
 
 use super::environment::Environment;
@@ -55,7 +56,8 @@ impl Profile {
 
         let file = |variable, path, names| {
             let path = environment.path(environment.get(variable).unwrap_or(path));
-            let (text, error) = match std::fs::read_to_string(&path) {
+            let read = text_file::read(&path, text_file::BYTES_MAX);
+            let (text, error) = match read.map_err(|error| error.cause) {
                 Ok(text) => (text, None),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => (String::new(), None),
                 Err(error) => (String::new(), Some(error)),

@@ -1,8 +1,8 @@
 //! The file beside a successor's genesis file that lists the old ledger's named clients.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use consortium_blocks::{Signer, WriteLimit};
 use consortium_crypto::PublicKey;
@@ -10,6 +10,7 @@ use consortium_datadir::access::AccessError;
 use consortium_datadir::access::files::replace_with_mode;
 use consortium_datadir::member_dir::{FileError, set_aside};
 use consortium_membership::register::Register;
+use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
 
 /// The clients that do not have their names back yet, by `MEMBER/NAME`.
@@ -80,7 +81,8 @@ impl FormerClients {
     /// merged with this list, because that could bring back a revoked client.
     pub(super) fn write_keeping(&self, path: &Path) -> Result<Option<PathBuf>, ListError> {
         let is_repeated = path.is_file()
-            && fs::read_to_string(path).is_ok_and(|text| text.trim_end() == self.to_json());
+            && text_file::read(path, text_file::BYTES_MAX)
+                .is_ok_and(|text| text.trim_end() == self.to_json());
         let aside = if is_repeated {
             None
         } else {
@@ -97,8 +99,9 @@ impl FormerClients {
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, ListError> {
-        let read = || io::Result::Ok(serde_json::from_slice(&fs::read(path)?)?);
-        read().map(Self).map_err(|source| ListError::Unreadable {
+        let text = text_file::read(path, text_file::BYTES_MAX).map_err(|error| error.cause);
+        let list = text.and_then(|text| Ok(serde_json::from_str(&text)?));
+        list.map(Self).map_err(|source| ListError::Unreadable {
             path: path.into(),
             source,
         })
