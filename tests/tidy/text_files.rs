@@ -48,7 +48,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/tools/admin/cluster.rs",
             "src/tools/admin/ports.rs",
             "src/tools/admin/processes.rs",
-            "src/tools/procedures/closing/copy.rs",
+            "src/tools/procedures/keeping/records.rs",
             "src/tools/procedures/repair/owed.rs",
             "src/tools/procedures/replace/plan.rs",
             "src/tools/procedures/restore/mod.rs",

@@ -6,9 +6,9 @@
 //!
 //! Every member must reach the same result in every release. Everything that a result depends on
 //! is therefore frozen for each [`Revision`]: which rules compile, what they evaluate to, how many
-//! steps they take, and the text of a [`Rejection`]. None of it depends on a third-party crate or on
-//! the tables of Unicode. The text of a [`SourceError`] is advice for the author of a rule, which
-//! may improve and must not become part of a result.
+//! steps they take, and the text of a [`Rejection`]. None of it depends on a third-party crate or
+//! on the tables of Unicode. The text of a [`SourceError`] is advice for the author of a rule,
+//! which may improve and must not become part of a result.
 //!
 //! Invariants:
 //! - No rule and no value can cause a panic. Tested by
