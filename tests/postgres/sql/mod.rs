@@ -4,6 +4,8 @@
 
 mod drivers;
 mod exactly_once;
+mod history;
+mod own_objects;
 mod reading;
 mod rights;
 mod waiting;

@@ -7,7 +7,7 @@ use crate::postgres::run;
 use crate::{Rig, assert_says, program};
 
 impl Rig {
-    fn put_all(&self, entries: &[(&[u8], &[u8])]) {
+    pub(super) fn put_all(&self, entries: &[(&[u8], &[u8])]) {
         let put = |(key, value): &(&[u8], &[u8])| {
             let (key, value) = (hex::encode(key), hex::encode(value));
             json!({"put": {"key": key, "value": value}})
@@ -17,7 +17,7 @@ impl Rig {
         self.cli(&format!("submit {all}"));
     }
 
-    fn passes_check(&mut self) {
+    pub(super) fn passes_check(&mut self) {
         self.until("a check without differences", |rig| {
             let url = rig.bob.url("bob");
             let output = rig

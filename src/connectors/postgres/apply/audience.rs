@@ -413,7 +413,8 @@ impl Writer<'_> {
         }
 
         if plan.has_history {
-            history::record_gap(self.begun().await?, owner, &at).await?;
+            let plan = self.plan;
+            history::record_gap(self.begun().await?, plan, owner, &at).await?;
         }
 
         if !position.as_ref().is_some_and(Position::is_open) {

@@ -26,6 +26,8 @@ pub(super) struct Backlog<'a> {
 pub(super) struct Reader<'a> {
     backlog: Backlog<'a>,
     reads_deletions: bool,
+    /// Whether an update is read as a deletion and an insertion.
+    splits_updates: bool,
     /// The lowest key that has not been read yet.
     from: Vec<u8>,
 }
@@ -93,10 +95,11 @@ impl<'a> Backlog<'a> {
         self.client.execute_typed(adjust, &names).await
     }
 
-    pub(super) fn read(self) -> Reader<'a> {
+    pub(super) fn read(self, splits_updates: bool) -> Reader<'a> {
         Reader {
             backlog: self,
             reads_deletions: true,
+            splits_updates,
             from: Vec::new(),
         }
     }
@@ -117,11 +120,12 @@ impl Reader<'_> {
     async fn batch(&mut self) -> Result<Rows, Error> {
         // `octet_length` does not read a long value, so only the returned values are loaded.
         let select = format!(
-            "SELECT key, existed, value FROM (
+            "SELECT key, existed AND ($4 OR NOT $5), CASE WHEN NOT $4 THEN value END FROM (
                 SELECT *, sum(bytes) OVER (ORDER BY key) - bytes AS bytes_before FROM (
                     SELECT key, existed, value, coalesce(octet_length(value), 0) AS bytes
                     FROM consortium.backlog
-                    WHERE owner = $1 AND name = $2 AND key >= $3 AND (value IS NULL) = $4
+                    WHERE owner = $1 AND name = $2 AND key >= $3
+                        AND ((value IS NULL) = $4 OR $4 AND $5 AND existed)
                     ORDER BY key LIMIT {TAKEN_ROWS_MAX}) first) summed
             WHERE bytes_before < {BATCH_BYTES_MAX}"
         );
@@ -130,6 +134,7 @@ impl Reader<'_> {
             (&self.backlog.table as _, Type::TEXT),
             (&self.from as _, Type::BYTEA),
             (&self.reads_deletions as _, Type::BOOL),
+            (&self.splits_updates as _, Type::BOOL),
         ];
 
         // The statistics of this table are rarely current. Without this setting, the planner may

@@ -71,6 +71,8 @@ pub struct Checked {
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address, Access::Read).await?;
+    // Even a query fails if PostgreSQL cannot read the function of an index.
+    super::search_path::widen(&client).await?;
 
     let mut snapshots_count = 0;
     loop {

@@ -7,6 +7,7 @@
 use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
+use tokio_postgres::error::DbError;
 
 use super::super::Halt;
 use super::super::halt::plain;
@@ -17,7 +18,15 @@ pub(super) const FILL_AGAIN: &str = "add --again to reload the copies from the c
 pub(super) const ASK_OWNER: &str = "the member that shares the table must correct or delete this";
 const REMOVE_OBSTACLE: &str = "drop or change the object that is named";
 const DROP_COPY: &str = "drop the copy, so that it is loaded again from the ledger";
+/// The advice if a function of the application uses a name that is not found. See `search_path`.
+const FIX_FUNCTION: &str = "correct the function that is named, or give it a search path with \
+    ALTER FUNCTION NAME SET search_path, because apply does not search a schema in which other \
+    roles can create objects";
 
+/// The SQLSTATEs of an unknown function, table and type.
+const UNKNOWN_NAME: [&str; 3] = ["42883", "42P01", "42704"];
+/// The SQLSTATEs with which a unique index and an exclusion constraint reject a row.
+const CONFLICT: [&str; 2] = ["23505", "23P01"];
 /// The SQLSTATE prefixes of connection failures, a full disk, and a server that is read-only or
 /// stopping.
 const UNAVAILABLE: [&str; 4] = ["08", "25006", "53100", "57P"];
@@ -47,9 +56,15 @@ const NEXT: [(&str, &str); 11] = [
 pub(super) struct Fault {
     what: String,
     next: String,
+    /// `what` without the server's details.
+    #[serde(skip)]
+    summary: Option<String>,
     /// Whether the server has rejected a value or a type.
     #[serde(skip)]
     is_about_data: bool,
+    /// Whether a row conflicts with another one, which may be about to change.
+    #[serde(skip)]
+    pub(super) is_conflict: bool,
 }
 
 /// An error while one member's changes were being applied.
@@ -66,8 +81,19 @@ impl Fault {
         Self {
             what: plain(&what.to_string()),
             next: plain(&next.to_string()),
+            summary: None,
             is_about_data: false,
+            is_conflict: false,
         }
+    }
+
+    /// Returns this fault without the server's details, which can quote a row. The values and
+    /// hidden names of a space must stay out of logs.
+    pub(super) fn without_detail(mut self) -> Self {
+        if let Some(summary) = self.summary.take() {
+            self.what = summary;
+        }
+        self
     }
 
     /// Names both major versions if the owner's newer PostgreSQL may explain the fault.
@@ -142,19 +168,47 @@ impl From<tokio_postgres::Error> for Trouble {
             return Self::Halt(error.into());
         }
 
-        let what = format!(
-            "{}. {}",
-            db_error.message(),
-            db_error.detail().unwrap_or_default()
-        );
-        let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
-        let mut fault = Fault::new(
-            what.trim_end_matches([' ', '.']).replace('\n', "; "),
-            next.map_or("", |(_, next)| next),
-        );
+        let summary = summary(db_error);
+        let what = format!("{summary}. {}", db_error.detail().unwrap_or_default());
+        let listed = NEXT.iter().find(|(start, _)| code.starts_with(start));
+        let next = match failed_function(db_error) {
+            Some(_) if UNKNOWN_NAME.contains(&code) => FIX_FUNCTION,
+            Some(_) if code != "42501" && code != "55P03" => REMOVE_OBSTACLE,
+            Some(_) | None => listed.map_or("", |(_, next)| next),
+        };
+
+        let mut fault = Fault::new(what.trim_end_matches([' ', '.']).replace('\n', "; "), next);
+        fault.summary = Some(plain(&summary));
         fault.is_about_data = ABOUT_DATA.iter().any(|start| code.starts_with(start));
+        fault.is_conflict = is_conflict(db_error);
         Self::Fault(fault)
     }
+}
+
+impl From<Halt> for Trouble {
+    fn from(halt: Halt) -> Self {
+        Self::Halt(halt)
+    }
+}
+
+pub(super) fn is_conflict(error: &DbError) -> bool {
+    CONFLICT.contains(&error.code().code())
+}
+
+/// Returns the message of `error`, with the application's function in which it occurred.
+pub(super) fn summary(error: &DbError) -> String {
+    match failed_function(error) {
+        Some(function) => format!("{}, in {function}", error.message()),
+        None => error.message().into(),
+    }
+}
+
+/// Returns the line of the error's context that names the outermost function, unless it is ours.
+fn failed_function(error: &DbError) -> Option<&str> {
+    let line = error.where_()?.lines().last()?;
+    let is_function = line.starts_with("SQL ") || line.starts_with("PL/");
+    let is_ours = line.contains(" consortium.") || line.starts_with("SQL statement");
+    (is_function && !is_ours).then_some(line)
 }
 
 impl Display for Fault {

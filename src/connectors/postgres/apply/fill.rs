@@ -43,6 +43,8 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
         signer: String::new(),
     };
 
+    history::set_aside_lost(writer.begun().await?, plan).await?;
+
     report.begin("fill", rows);
     let mut done = 0;
     let mut filled: Option<Filled> = None;
@@ -61,7 +63,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
             }
 
             if filled.is_none() && plan.has_history {
-                history::record_gap(writer.begun().await?, owner, &at).await?;
+                history::record_gap(writer.begun().await?, plan, owner, &at).await?;
             }
 
             let tables = shared.entry(owner.into()).or_default();

@@ -7,9 +7,57 @@ use consortium_tables::{Change, Stamp};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
+use super::Plan;
+
 /// An SQL prefix that converts a number of microseconds since the Unix epoch into a timestamp. The
 /// number is appended to it.
-const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
+pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
+
+/// The last block that a successor ledger has inherited. Its own blocks have later times, but their
+/// heights start again.
+#[derive(Clone, Copy)]
+pub(super) struct Restore {
+    pub(super) time_us: u64,
+    height: u64,
+}
+
+impl Restore {
+    /// Returns `None` unless the ledger is a successor.
+    pub(super) fn of(plan: &Plan<'_>) -> Option<Self> {
+        let genesis = plan.ledger.rules.genesis()?;
+        Some(Self {
+            time_us: genesis.founded_us,
+            height: genesis.successor_of.as_ref()?.height.0,
+        })
+    }
+
+    /// Returns the SQL condition that a version from the earlier ledger has not been inherited.
+    pub(super) fn is_lost(self) -> String {
+        format!(
+            "(time, height) > ({TIME} {}, {})",
+            self.time_us, self.height
+        )
+    }
+}
+
+/// If the copies are moving to a successor, sets aside the versions that it has not inherited.
+pub(super) async fn set_aside_lost(client: &Client, plan: &Plan<'_>) -> Result<u64, Error> {
+    let Some(restore) = Restore::of(plan) else {
+        return Ok(0);
+    };
+
+    let is_lost = restore.is_lost();
+    let statement = format!(
+        "WITH lost AS (DELETE FROM consortium.history
+            WHERE {is_lost} AND (SELECT chain FROM consortium.position) <> $1 RETURNING *)
+        INSERT INTO consortium.lost_history
+        SELECT owner, name, key, version, height, time, signer, value FROM lost"
+    );
+    let chain = plan.ledger.rules.chain().to_string();
+    client
+        .execute_typed(&statement, &[(&chain, Type::TEXT)])
+        .await
+}
 
 /// Inserts `changes`, whose rows must have been sanitized. Those without a stamp of their own
 /// receive `at`. Duplicates are ignored, because reloading the copies can repeat a version.
@@ -92,10 +140,17 @@ pub(super) async fn record_disappeared(
 
 /// Records that versions are missing from the history of the tables of `owner`. The gap reaches
 /// from the last stored version to the ledger state `at`.
-pub(super) async fn record_gap(client: &Client, owner: &str, at: &Stamp) -> Result<u64, Error> {
+pub(super) async fn record_gap(
+    client: &Client,
+    plan: &Plan<'_>,
+    owner: &str,
+    at: &Stamp,
+) -> Result<u64, Error> {
+    let restored_us = Restore::of(plan).map_or(0, |restore| restore.time_us);
+    let last_height = format!("max(height) FILTER (WHERE time > {TIME} {restored_us})");
     let insert = format!(
         "INSERT INTO consortium.gaps
-        SELECT $3, int8range(least(coalesce(max(height), 0), $1), $1),
+        SELECT $3, int8range(least(coalesce({last_height}, 0), $1), $1),
             tstzrange(least(coalesce(max(time), '-infinity'), {TIME} $2), {TIME} $2)
         FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
     );

@@ -57,6 +57,13 @@ pub(super) async fn find(client: &Client, namespace: &str, table: &str) -> Resul
     })
 }
 
+/// Returns whether a foreign key refers to `table`. Deleting a row only to insert it again could
+/// then delete the application's rows.
+pub(super) async fn is_referenced(client: &Client, table: &str) -> Result<bool, Error> {
+    let ask = "SELECT FROM pg_constraint WHERE confrelid = $1::regclass";
+    Ok(client.execute_typed(ask, &[(&table, Type::TEXT)]).await? > 0)
+}
+
 pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
     let columns: Vec<String> = copy.schema.columns.iter().map(definition).collect();
     let name = copy.name();

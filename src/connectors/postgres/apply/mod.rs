@@ -27,6 +27,7 @@ mod prepared;
 mod recent;
 mod retry;
 mod rows;
+mod search_path;
 mod snapshot;
 mod sql;
 mod state;

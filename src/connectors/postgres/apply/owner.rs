@@ -236,12 +236,33 @@ impl<'a> Owner<'a> {
         table.is_held = false;
         self.migrate(name, schema).await?;
 
-        let backlog = self.backlog(name);
-        let mut reader = backlog.read();
+        self.client.batch_execute("SAVEPOINT backlog").await?;
+        match self.write_backlog(name, false).await {
+            // A unique index is checked after each row, so it rejects rows that exchange their
+            // values. If all old rows are deleted first, only a real duplicate conflicts.
+            Err(Trouble::Fault(fault)) if fault.is_conflict => {
+                self.client.batch_execute("ROLLBACK TO backlog").await?;
+                let schema = self.table(name).target()?;
+                let storage = self.copy(name, &schema).storage();
+                if migrate::is_referenced(self.client, &storage).await? {
+                    let next = "drop the index that is named, or make it a DEFERRABLE constraint";
+                    return Err(Trouble::Fault(fault).or_next(next));
+                }
+                self.write_backlog(name, true).await?;
+            }
+            written => written?,
+        }
+        self.client.batch_execute("RELEASE backlog").await?;
+
+        self.backlog(name).clear().await?;
+        Ok(())
+    }
+
+    async fn write_backlog(&mut self, name: &str, splits_updates: bool) -> Result<(), Trouble> {
+        let mut reader = self.backlog(name).read(splits_updates);
         while let Some(rows) = reader.next().await? {
             self.write_rows(name, &rows, None).await?;
         }
-        backlog.clear().await?;
         Ok(())
     }
 

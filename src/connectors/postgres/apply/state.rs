@@ -17,6 +17,7 @@ use super::super::halt::plain;
 use super::Plan;
 use super::audience::Subscription;
 use super::fault::Fault;
+use super::history::{Restore, TIME};
 use super::retry::Retry;
 use super::table::{Definition, Table};
 
@@ -292,6 +293,10 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     if client.execute_typed(ask, &[]).await? == 0 {
         client.batch_execute(include_str!("setup-3.sql")).await?;
     }
+    if !has_table(client, "lost_history").await? {
+        let statements = include_str!("setup-restores.sql");
+        client.batch_execute(statements).await?;
+    }
     Ok(())
 }
 
@@ -340,8 +345,12 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
 
 /// Saves the options, and `next` as the position in the event stream.
 pub(super) async fn save_position(client: &Client, plan: &Plan<'_>, next: u64) -> Result<(), Halt> {
-    let save = "INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4)
-        ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted) = ($1, $2, $3, $4)";
+    let save = format!(
+        "INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4, {TIME} $5)
+        ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted, restored_at)
+            = ($1, $2, $3, $4, excluded.restored_at)"
+    );
+    let restored_us = Restore::of(plan).map(|restore| restore.time_us.cast_signed());
     let chain = plan.ledger.rules.chain().to_string();
     let next = next.cast_signed();
     let excepted: Vec<&String> = plan.excepted.iter().collect();
@@ -350,7 +359,8 @@ pub(super) async fn save_position(client: &Client, plan: &Plan<'_>, next: u64) -
         (&next as _, Type::INT8),
         (&plan.has_history as _, Type::BOOL),
         (&excepted as _, Type::TEXT_ARRAY),
+        (&restored_us as _, Type::INT8),
     ];
-    client.execute_typed(save, &values).await?;
+    client.execute_typed(&save, &values).await?;
     Ok(())
 }

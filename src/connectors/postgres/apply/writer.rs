@@ -24,6 +24,7 @@ use super::fault::{FILL_AGAIN, Trouble};
 use super::owner::{Owner, Transaction};
 use super::retry::Retry;
 use super::rows::BATCH_BYTES_MAX;
+use super::search_path::SearchPath;
 use super::sql::{Signals, Sql};
 use super::state::{self, Received, SourceState, Stored, Waiting};
 use super::strays::{self, Tables};
@@ -47,6 +48,7 @@ pub(super) struct Writer<'a> {
     pub(super) plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
     client: Session,
+    search_path: SearchPath,
     /// The sequence number of the next event to apply.
     pub(super) next: u64,
     /// The schema `ledger`, if there is one. It has its own positions in the event stream.
@@ -84,6 +86,8 @@ impl<'a> Writer<'a> {
         require_utf8(&client).await?;
         alone(&client, "apply").await?;
         client.batch_execute(SETTINGS).await?;
+        let mut search_path = SearchPath::default();
+        search_path.review(&client).await?;
 
         client.batch_execute(BEGIN).await?;
         state::set_up(&client).await?;
@@ -100,6 +104,7 @@ impl<'a> Writer<'a> {
             plan,
             applied,
             client,
+            search_path,
             next,
             sql: None,
             has_sql_changed: false,
@@ -538,6 +543,7 @@ impl<'a> Writer<'a> {
     /// Returns the client, after starting a database transaction if none is open.
     pub(super) async fn begun(&mut self) -> Result<&Client, Halt> {
         if !mem::replace(&mut self.is_begun, true) {
+            self.search_path.review(&self.client).await?;
             self.client.batch_execute(BEGIN).await?;
         }
         Ok(&self.client)

@@ -15,6 +15,7 @@ use super::state::{self, Condition, Saved};
 use super::table::Table;
 use crate::Halt;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER, WHOLE_TABLE};
+use crate::apply::fault::Trouble;
 use crate::apply::snapshot::Snapshot;
 use crate::apply::{self, Checked, Plan};
 use crate::compare::State;
@@ -38,7 +39,6 @@ pub(in crate::apply) async fn check(
     for (name, space) in &saved.tables {
         let table = Table {
             client,
-            report: plan.report,
             name,
             space,
         };
@@ -51,11 +51,17 @@ pub(in crate::apply) async fn check(
         let why_not = match space.condition {
             Condition::Excluded => continue,
             Condition::Loading => Some("is still loading"),
+            Condition::Incomplete if space.is_stale || space.from > saved.next => {
+                Some("is still loading")
+            }
+            Condition::Paused => Some("is paused, and ledger.spaces says why"),
             Condition::Missing | Condition::Removed => Some("has no space on the ledger"),
-            Condition::Current if space.is_confidential && reader != saved.reader => {
+            Condition::Current | Condition::Incomplete
+                if space.is_confidential && reader != saved.reader =>
+            {
                 Some("was decrypted with another key, so check it with that key")
             }
-            Condition::Current => None,
+            Condition::Current | Condition::Incomplete => None,
         };
 
         if let Some(why) = why_not {
@@ -72,7 +78,7 @@ pub(in crate::apply) async fn check(
                 sweep: Sweep::default(),
                 checked: &mut checked,
             };
-            comparison.run(&now).await?;
+            comparison.run(&now).await.map_err(Trouble::into_halt)?;
         } else {
             checked.differs(WHOLE_TABLE, MISSING);
         }
@@ -92,7 +98,7 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    async fn run(&mut self, now: &Page) -> Result<(), Halt> {
+    async fn run(&mut self, now: &Page) -> Result<(), Trouble> {
         let ledger = &self.plan.ledger;
         let space = self.table.space;
         let height = self.checked.height;
@@ -133,7 +139,7 @@ impl Comparison<'_> {
         self.note_strays(&[], &listing.closed).await
     }
 
-    async fn note_strays(&mut self, listed: &[&Row], closed: &[Bytes]) -> Result<(), Halt> {
+    async fn note_strays(&mut self, listed: &[&Row], closed: &[Bytes]) -> Result<(), Trouble> {
         let table = self.table.qualified();
         let select = |strays: &str| {
             format!(

@@ -1,45 +1,39 @@
-//! Turns events into changes of the tables of spaces, and decides when a table is reloaded.
+//! Turns events into changes of the tables of spaces.
 //!
 //! Changes are collected in memory and written at the next commit. Votes, evictions and grants
-//! change a space in ways that no event lists, so they mark its table as stale instead.
+//! change a space in ways that no event lists, so they mark its table as stale instead, and
+//! `schedule` reloads it.
 //!
 //! Invariants:
 //! - Nothing that a partner writes makes a call fail.
 //!   Tested by `no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally`.
 //! - A `forget` always reaches the history, whatever the state of the table.
 //!   Tested by `forget_reaches_the_table_and_its_history_even_across_pruned_events`.
-//! - Reloads take at most half of the time, because the owner of a space can cause them at will.
-//!   The exception is an event that may have created a missing space, which causes a reload at
-//!   once. Enforced by `until_reload`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::records::Operation;
 use consortium_client::Page;
-use consortium_client::committee::Height;
-use consortium_client::feed::{Change, Kind};
+use consortium_client::feed::{Cause, Change, Kind};
 use consortium_tables::{Part, Stamp};
-use tokio::time::Instant;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::action::{Action, write_actions};
-use super::agreements::{self, Step};
-use super::reload::Reload;
+use super::agreements::Step;
+use super::history;
 use super::row::{LEFT_OUT, RowMaker, Stored};
+use super::schedule::Schedule;
 use super::state::{self, Condition, Saved, Space};
 use super::table::{Erased, Table};
 use crate::Halt;
 use crate::apply::Plan;
+use crate::apply::fault::Trouble;
+use crate::apply::history::Restore;
 use crate::apply::rows::BATCH_BYTES_MAX;
 use crate::halt::plain;
-
-/// The interval at which the members are asked whether a removal has ended.
-const REMOVAL_POLL: Duration = Duration::from_secs(2);
 
 /// The tables of spaces and agreements.
 pub(super) struct Copies<'a> {
@@ -48,12 +42,9 @@ pub(super) struct Copies<'a> {
     actions: BTreeMap<String, Vec<Action>>,
     steps: Vec<Step>,
     queued_bytes: usize,
-    /// The height and time after which events have been skipped.
-    gap: Option<(u64, u64)>,
-    /// Whether a missing space may have appeared, whose events cannot be read before a reload.
-    is_reload_urgent: bool,
-    reload_at: Instant,
-    removal_poll_at: Instant,
+    /// The time of the last event before the queued changes.
+    written_until_us: u64,
+    schedule: Schedule<'a>,
 }
 
 impl<'a> Copies<'a> {
@@ -72,34 +63,36 @@ impl<'a> Copies<'a> {
             actions: BTreeMap::new(),
             steps: Vec::new(),
             queued_bytes: 0,
-            gap: None,
-            is_reload_urgent: false,
-            reload_at: Instant::now(),
-            removal_poll_at: Instant::now(),
+            written_until_us: 0,
+            schedule: Schedule::new(plan),
         };
         if is_new {
             state::set_up(client).await?;
         }
+        state::upgrade(client).await?;
 
-        let rules = &plan.ledger.rules;
-        let is_successor = rules
-            .genesis()
-            .is_some_and(|genesis| genesis.successor_of.is_some());
+        let restore = Restore::of(plan);
         // A new history begins with the oldest event, unless the ledger has inherited entries.
-        let replays = is_new && plan.has_history && !is_successor;
-        let chain = rules.chain().to_string();
+        let replays = is_new && plan.has_history && restore.is_none();
+        let chain = plan.ledger.rules.chain().to_string();
         if mem::replace(&mut copies.saved.chain, chain.clone()) != chain && !replays {
             copies.skip_to(now);
             for space in copies.saved.tables.values_mut() {
                 space.from = 0;
                 space.height = 0;
                 space.first = None;
+                space.backfill = None;
+                space.miss_from(0);
+            }
+            if let Some(restore) = restore {
+                history::mark_lost(client, restore).await?;
             }
         }
 
         copies.review_options(member);
-        copies.review_tables(client).await?;
-        copies.record_gap(client).await?;
+        let reviewed = copies.review_tables(client).await;
+        reviewed.map_err(Trouble::into_halt)?;
+        copies.written_until_us = copies.saved.time_us;
         copies.saved.has_forgettable = plan.sql.has_forgettable;
         copies.saved.save(client).await?;
         Ok(copies)
@@ -119,12 +112,12 @@ impl<'a> Copies<'a> {
         saved.reader = reader;
         saved.has_history = plan.has_history;
         if has_changed || plan.is_again.get() {
-            self.mark_all_stale();
+            saved.miss_from(0);
         }
     }
 
     /// Creates the tables that are missing, and stops following those that are no longer named.
-    async fn review_tables(&mut self, client: &Client) -> Result<(), Halt> {
+    async fn review_tables(&mut self, client: &Client) -> Result<(), Trouble> {
         let options = &self.plan.sql;
         let is_again = self.plan.is_again.get();
         let mut earlier = mem::take(&mut self.saved.tables);
@@ -135,7 +128,6 @@ impl<'a> Copies<'a> {
             let mut space = known.clone().unwrap_or_default();
             let table = Table {
                 client,
-                report: self.plan.report,
                 name,
                 space: &space,
             };
@@ -157,6 +149,8 @@ impl<'a> Copies<'a> {
                 None => {
                     space.condition = Condition::Excluded;
                     space.is_stale = false;
+                    space.fault = None;
+                    space.left_out = None;
                     self.plan.report.warning(&plain(&format!(
                         "ledger.{name} is no longer updated, because --spaces does not name it. \
                          Add {name}={} to that option, or drop the table if you do not need it",
@@ -172,7 +166,7 @@ impl<'a> Copies<'a> {
                 Some(prefix) if *prefix != space.prefix => {
                     let what = format!("the table ledger.{name} has the space {}", space.prefix);
                     let next = format!("drop that table, or choose another with NAME={prefix}");
-                    return Err(Halt::stop(plain(&what), next));
+                    return Err(Halt::stop(plain(&what), next).into());
                 }
                 Some(_) if space.condition == Condition::Removed && is_again => {
                     space.condition = Condition::Loading;
@@ -184,26 +178,22 @@ impl<'a> Copies<'a> {
                 }
                 Some(_) => {}
             }
+
+            space.set_history(self.plan.has_history && prefix.is_some());
             self.saved.tables.insert(name.clone(), space);
         }
         Ok(())
     }
 
-    fn mark_all_stale(&mut self) {
-        self.saved.are_agreements_stale = true;
-        self.saved.tables.values_mut().for_each(Space::mark_stale);
-    }
-
     /// Continues with the first event after the state of `now`.
     pub(super) fn skip_to(&mut self, now: &Page) {
         let saved = &mut self.saved;
-        self.gap.get_or_insert((saved.height, saved.time_us));
+        saved.miss_from(saved.time_us);
         saved.skipped_after_us.get_or_insert(saved.time_us);
 
         saved.next = now.sequence;
         saved.height = now.height.0;
         saved.time_us = now.time_us;
-        self.mark_all_stale();
     }
 
     /// Takes an event, and returns whether it has changed anything.
@@ -275,11 +265,7 @@ impl<'a> Copies<'a> {
                     space,
                     has_forgettable: plan.sql.has_forgettable,
                 };
-                let mut row = maker.row(stored).await?;
-
-                // A slice would keep its whole transaction in memory.
-                row.stored_key = Bytes::copy_from_slice(&row.stored_key);
-                row.raw = row.raw.as_deref().map(Bytes::copy_from_slice);
+                let row = maker.row(stored).await?.detached();
                 self.queued_bytes += row.bytes();
                 Action::Write {
                     row,
@@ -301,9 +287,18 @@ impl<'a> Copies<'a> {
         for space in self.saved.tables.values_mut() {
             let prefix = space.prefix.as_bytes();
             let overlaps = prefix.starts_with(&change.key) || change.key.starts_with(prefix);
-            if overlaps && change.sequence >= space.from {
-                space.mark_stale();
-                self.is_reload_urgent |= space.condition == Condition::Missing;
+            if !overlaps {
+                continue;
+            }
+
+            // A grant also opens the earlier versions.
+            let is_grant = change.cause == Some(Cause::Grant);
+            let time_us = if is_grant { 0 } else { change.time_us };
+            if change.sequence >= space.from {
+                space.miss_from(time_us);
+                self.schedule.is_urgent |= space.condition == Condition::Missing;
+            } else {
+                space.miss_versions_from(time_us);
             }
         }
         true
@@ -331,10 +326,13 @@ impl<'a> Copies<'a> {
                 space.condition = Condition::Removed;
                 space.is_stale = true;
                 let actions = self.actions.entry(name.clone()).or_default();
-                actions.push(Action::DeleteSince(event.event.height.0));
+                actions.push(Action::DeleteSince {
+                    height: event.event.height.0,
+                    time_us: Stamp::of(event).time_us,
+                });
             } else if sequence >= space.from {
                 space.mark_stale();
-                self.is_reload_urgent |= space.condition == Condition::Missing;
+                self.schedule.is_urgent |= space.condition == Condition::Missing;
             } else if space.first > Some(sequence) {
                 let actions = self.actions.entry(name.clone()).or_default();
                 actions.push(Action::ClearHistory);
@@ -344,22 +342,12 @@ impl<'a> Copies<'a> {
     }
 
     pub(super) fn is_urgent(&self) -> bool {
-        self.is_reload_urgent || self.queued_bytes > BATCH_BYTES_MAX
+        self.schedule.is_urgent || self.queued_bytes > BATCH_BYTES_MAX
     }
 
-    /// Returns the time until [`Copies::write`] reloads a table or asks about a removal.
-    pub(super) fn until_reload(&self) -> Option<Duration> {
-        let saved = &self.saved;
-        let is_stale =
-            saved.are_agreements_stale || saved.tables.values().any(|space| space.is_stale);
-        let due_at = if is_stale {
-            self.reload_at
-        } else if saved.is_removing {
-            self.removal_poll_at
-        } else {
-            return None;
-        };
-        Some(due_at.saturating_duration_since(Instant::now()))
+    /// Returns the time until [`Copies::write`] has work to do even without an event.
+    pub(super) fn until_due(&self) -> Option<Duration> {
+        self.schedule.until_due(&self.saved)
     }
 
     /// Writes the changes, the reloads that are due and the position. Returns the changed tables.
@@ -368,11 +356,13 @@ impl<'a> Copies<'a> {
         for (name, actions) in mem::take(&mut self.actions) {
             let table = Table {
                 client,
-                report: self.plan.report,
                 name: &name,
                 space: &self.saved.tables[&name],
             };
-            write_actions(table, &actions).await?;
+            let outcome = write_actions(table, &actions).await?;
+            if let Some(space) = self.saved.tables.get_mut(&name) {
+                space.on_written(outcome, self.written_until_us);
+            }
             changed.insert(name);
         }
 
@@ -382,76 +372,12 @@ impl<'a> Copies<'a> {
             }
         }
         self.queued_bytes = 0;
+        self.written_until_us = self.saved.time_us;
 
-        self.record_gap(client).await?;
-        if mem::take(&mut self.is_reload_urgent) || self.until_reload() == Some(Duration::ZERO) {
-            let start = Instant::now();
-            Box::pin(self.reload(client, &mut changed)).await?;
-            self.reload_at = Instant::now() + start.elapsed();
-            self.removal_poll_at = self.reload_at + REMOVAL_POLL;
-        }
-
+        self.schedule
+            .run(client, &mut self.saved, &mut changed)
+            .await?;
         self.saved.save(client).await?;
         Ok(changed)
-    }
-
-    async fn reload(
-        &mut self,
-        client: &Client,
-        changed: &mut BTreeSet<String>,
-    ) -> Result<(), Halt> {
-        let plan = self.plan;
-        let ledger = &self.plan.ledger;
-        let floor = Height(self.saved.height);
-        let (is_removing, height) = ledger.members.is_removing(floor, &ledger.rules).await?;
-        if mem::replace(&mut self.saved.is_removing, is_removing) && !is_removing {
-            self.mark_all_stale();
-        }
-
-        let floor = floor.max(height);
-        ledger.include(floor);
-        ledger.expire_spaces();
-
-        let saved = &mut self.saved;
-        let reload = Reload {
-            plan,
-            client,
-            floor: floor.0,
-            next: saved.next,
-            time_us: saved.time_us,
-        };
-        for (name, space) in saved.tables.iter_mut().filter(|(_, space)| space.is_stale) {
-            reload.run(name, space).await?;
-            changed.insert(name.clone());
-        }
-
-        if mem::take(&mut saved.are_agreements_stale)
-            && let Some(member) = &saved.member
-        {
-            let followed_until_us = saved.skipped_after_us.take().unwrap_or(saved.time_us);
-            agreements::expire(client, followed_until_us).await?;
-            agreements::reload(ledger, client, member, floor.0).await?;
-            changed.insert("agreements".into());
-        }
-        Ok(())
-    }
-
-    async fn record_gap(&mut self, client: &Client) -> Result<(), Halt> {
-        let Some((height, time_us)) = self.gap.take() else {
-            return Ok(());
-        };
-        if !self.plan.has_history {
-            return Ok(());
-        }
-
-        let insert = "INSERT INTO consortium.gaps VALUES ('ledger.history',
-            int8range(least($1, $2), $2),
-            tstzrange(to_timestamp(least($3, $4) / 1e6), to_timestamp($4 / 1e6)))
-            ON CONFLICT DO NOTHING";
-        let numbers = [height, self.saved.height, time_us, self.saved.time_us];
-        let numbers = numbers.map(u64::cast_signed);
-        let values = numbers.each_ref().map(|number| (number as _, Type::INT8));
-        client.execute_typed(insert, &values).await?;
-        Ok(())
     }
 }

@@ -26,7 +26,8 @@ use super::row::{Content, FORGOTTEN, RowMaker};
 use super::state::{self, Condition};
 use super::table::{Erased, Table, rejection};
 use crate::Halt;
-use crate::apply::Plan;
+use crate::apply::fault::Trouble;
+use crate::apply::{Plan, search_path};
 
 /// The number of values that are downloaded at once.
 const DOWNLOADS_MAX: usize = 16;
@@ -60,34 +61,45 @@ pub(super) async fn run(
             let number: i64 = wanted.get(0);
             let name: &str = wanted.get(1);
             let space = tables.get(name);
-            let is_done = match space.filter(|space| space.condition != Condition::Excluded) {
+            let fetched = match space.filter(|space| space.condition != Condition::Excluded) {
                 Some(space) => {
                     let table = Table {
                         client,
-                        report: plan.report,
                         name,
                         space,
                     };
-                    fetch(plan, table, wanted.get(2), wanted.get(3), wanted.get(4)).await?
+                    fetch(plan, table, wanted.get(2), wanted.get(3), wanted.get(4)).await
                 }
-                None => true,
+                None => Ok(true),
             };
 
-            let statement = if is_done {
-                "DELETE FROM consortium.wanted WHERE number = $1"
-            } else {
-                "UPDATE consortium.wanted SET attempts = attempts + 1,
-                    due_at = now() + interval '50 ms' * 2 ^ least(attempts, 16) WHERE number = $1"
+            let mut fault = None;
+            let statement = match fetched {
+                Ok(true) => "DELETE FROM consortium.wanted WHERE number = $1",
+                Ok(false) => {
+                    "UPDATE consortium.wanted SET attempts = attempts + 1, fault = $2,
+                        due_at = now() + interval '50 ms' * 2 ^ least(attempts, 16)
+                    WHERE number = $1"
+                }
+                // `ledger.spaces` shows the fault, and the values of other tables are still stored.
+                Err(Trouble::Fault(found)) => {
+                    fault = Some(found.without_detail().to_string());
+                    "UPDATE consortium.wanted SET fault = $2, due_at = now() + interval '10 s'
+                    WHERE number = $1"
+                }
+                Err(Trouble::Halt(halt)) => return Err(halt),
             };
-            let values = [(&number as _, Type::INT8)];
+            let values = [(&number as _, Type::INT8), (&fault as _, Type::TEXT)];
             client.execute_typed(statement, &values).await?;
             Ok::<(), Halt>(())
         };
 
+        search_path::widen(client).await?;
         let all = stream::iter(wanted).map(fetch);
         all.buffer_unordered(DOWNLOADS_MAX)
             .try_collect::<()>()
             .await?;
+        search_path::narrow(client).await?;
     }
 }
 
@@ -98,7 +110,7 @@ async fn fetch(
     stored_key: &[u8],
     reference: &str,
     attempts: i32,
-) -> Result<bool, Halt> {
+) -> Result<bool, Trouble> {
     let (stand_in, signer) = reference.split_once(' ').unwrap_or_default();
     let Ok(signer) = signer.parse::<PublicKey>() else {
         return Ok(true);
@@ -139,7 +151,7 @@ async fn store(
     stored_key: &[u8],
     reference: &str,
     content: &Content,
-) -> Result<(), Halt> {
+) -> Result<(), Trouble> {
     let in_history = format!("space = {}", table.literal());
     for (target, scope) in [
         ("ledger.history", &in_history[..]),
@@ -153,7 +165,7 @@ async fn store(
 
         let mut problem = content.problem.as_deref().map(str::to_owned);
         // The second attempt leaves out a value that the operator's index or constraint rejects.
-        for _ in 0..2 {
+        for is_last in [false, true] {
             let raw = content.raw.as_deref();
             let values = [
                 (&content.key as _, Type::TEXT),
@@ -164,7 +176,8 @@ async fn store(
             ];
             match table.client.execute_typed(&update, &values).await {
                 Ok(_) => break,
-                Err(error) => problem = Some(rejection(error)?),
+                Err(error) if is_last => return Err(error.into()),
+                Err(error) => problem = Some(rejection(error)?.why),
             }
         }
     }

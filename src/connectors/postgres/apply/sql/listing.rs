@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 use tokio_postgres::types::Type;
 
 use super::row::{Row, as_text};
-use super::table::{Table, retry};
+use super::table::Table;
+use crate::apply::fault::Trouble;
 use crate::compare::State;
 use crate::{Halt, LedgerReader};
 
@@ -79,7 +80,7 @@ impl<'a> Listing<'a> {
                 listing.sequence = page.sequence;
                 listing.height = page.height.0;
                 listing.time_us = page.time_us;
-            } else if !listing.is_frozen(&query, &range.prefix).await? {
+            } else if !listing.is_frozen(&query, &range.prefix).await {
                 if start.elapsed() > RECENT_WITHIN {
                     let why = format!("no member can list a space at block {}", recent.height);
                     return Err(Halt::Passing(why));
@@ -124,7 +125,7 @@ impl<'a> Listing<'a> {
     async fn skip(&mut self, query: &Query, error: AskError) -> Result<Closing, Halt> {
         let is_closed = matches!(&error, AskError::Problem(problem) if problem.code == CLOSED_CODE);
         let closing = if is_closed {
-            self.dropped(query).await?
+            dropped(self.ledger, query).await
         } else {
             None
         };
@@ -135,22 +136,18 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns whether all of `prefix` is closed, so that any state has its current entries.
-    async fn is_frozen(&self, query: &Query, prefix: &[u8]) -> Result<bool, Halt> {
-        let closing = self.dropped(query).await?;
-        Ok(closing.is_some_and(|closing| prefix.starts_with(&closing.prefix)))
+    async fn is_frozen(&self, query: &Query, prefix: &[u8]) -> bool {
+        let closing = dropped(self.ledger, query).await;
+        closing.is_some_and(|closing| prefix.starts_with(&closing.prefix))
     }
+}
 
-    async fn dropped(&self, query: &Query) -> Result<Option<Closing>, Halt> {
-        let Some(asked) = closing_query(query) else {
-            return Ok(None);
-        };
-
-        let closings = self.ledger.page(&asked, State::Since(0)).await;
-        // Members of earlier releases do not know this query, and have no closings.
-        Ok(closings
-            .ok()
-            .and_then(|page| dropped_at(query, &page).cloned()))
-    }
+/// Returns the closing in which `query` starts, if the members have begun to drop it.
+pub(super) async fn dropped(ledger: &LedgerReader, query: &Query) -> Option<Closing> {
+    let asked = closing_query(query)?;
+    // Members of earlier releases do not know this query, and have no closings.
+    let closings = ledger.page(&asked, State::Since(0)).await.ok()?;
+    dropped_at(query, &closings).cloned()
 }
 
 /// A point in a table, which has one index for plain keys and one for stored keys.
@@ -195,7 +192,7 @@ impl Sweep {
         listed: &[&Row],
         closed: &[Bytes],
         statement: impl FnOnce(&str) -> String,
-    ) -> Result<Vec<tokio_postgres::Row>, Halt> {
+    ) -> Result<Vec<tokio_postgres::Row>, Trouble> {
         let is_last = self.is_last;
         let condition = format!(
             "(stored_key IS NULL AND ($1 IS NULL OR key > $1) AND ({is_last} OR key <= $2)
@@ -222,7 +219,6 @@ impl Sweep {
         ];
 
         let statement = statement(&condition);
-        let found = table.client.query_typed(&statement, &values).await;
-        found.map_err(retry)
+        Ok(table.client.query_typed(&statement, &values).await?)
     }
 }

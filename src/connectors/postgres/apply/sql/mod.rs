@@ -8,15 +8,19 @@
 
 mod action;
 mod agreements;
+mod backfill;
 mod check;
 mod copies;
+mod displaced;
 mod fetch;
+mod history;
 mod json;
 mod listing;
 mod outbox;
 mod reload;
 mod rights;
 mod row;
+mod schedule;
 mod state;
 mod table;
 mod upkeep;
@@ -148,7 +152,7 @@ impl<'a> Sql<'a> {
 
     /// Returns the time until a commit has work to do even without an event.
     pub(super) fn until_due(&self) -> Option<Duration> {
-        self.copies.until_reload()
+        self.copies.until_due()
     }
 
     /// Moves the parts that need the pruned event `sequence` to the present.

@@ -1,24 +1,29 @@
 //! Makes the table of a space equal to a certified state, by writing only the differences.
 //!
 //! That state can be ahead of the event stream. The table then ignores the events in between, but
-//! the history still records them, so it takes from the listing only what the stream has passed.
+//! the history still records them. Of the listing, the history takes only the disappearance of
+//! keys, because `backfill` adds the versions.
 
 use std::collections::BTreeSet;
+use std::mem;
 
 use bytes::Bytes;
-use consortium_application::records::{Entry, Query, Range};
+use consortium_application::records::{Entry, Keep, Query, Range, Rules};
 use consortium_client::Page;
 use consortium_client::confidential::{Names, is_private};
+use futures_util::TryFutureExt;
 use futures_util::future::try_join;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use super::displaced::Written;
 use super::listing::{Listing, Sweep};
 use super::row::{FORGOTTEN, Row, RowMaker, Stored, key_text};
 use super::state::{Condition, Space};
 use super::table::{Erased, Table};
 use crate::Halt;
 use crate::apply::Plan;
+use crate::apply::fault::Trouble;
 use crate::compare::State;
 
 /// The number of skipped prefixes that `ledger.spaces` names. An owner can close very many.
@@ -31,9 +36,6 @@ pub(super) struct Reload<'a> {
     pub(super) client: &'a Client,
     /// The height that the listed state must have reached.
     pub(super) floor: u64,
-    /// The position of the event stream, and the time of its last block.
-    pub(super) next: u64,
-    pub(super) time_us: u64,
 }
 
 /// A reload in progress.
@@ -45,18 +47,16 @@ struct Merge<'a> {
     /// The height and time of the listed state.
     height: u64,
     time_us: u64,
-    /// The history takes the listed versions up to this time.
-    recorded_until_us: u64,
+    written: Written,
 }
 
 impl Reload<'_> {
-    pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Halt> {
+    pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Trouble> {
         let before = space.clone();
         let recent = self.describe(space).await?;
 
         let table = Table {
             client: self.client,
-            report: self.plan.report,
             name,
             space,
         };
@@ -73,11 +73,11 @@ impl Reload<'_> {
             space.from = recent.sequence;
             space.height = recent.height.0;
             space.is_stale = false;
+            space.left_out = None;
             return Ok(());
         }
 
         let mut listing = Listing::start(&self.plan.ledger, &space.prefix, &recent, None).await?;
-        let is_ahead = listing.sequence > self.next;
         let merge = Merge {
             reload: self,
             table,
@@ -85,9 +85,9 @@ impl Reload<'_> {
             was_empty,
             height: listing.height,
             time_us: listing.time_us,
-            recorded_until_us: if is_ahead { self.time_us } else { u64::MAX },
+            written: Written::default(),
         };
-        merge.run(&mut listing).await?;
+        space.left_out = merge.run(&mut listing).await?;
 
         let closed = listing.closed.iter().take(CLOSED_NAMES_MAX);
         space.closed = closed.map(|prefix| key_text(prefix)).collect();
@@ -123,6 +123,8 @@ impl Reload<'_> {
             _ => return Ok(page),
         };
 
+        space.deletions_kept_for_us = deletions_kept_for_us(&found.rules);
+
         let mut names = None;
         if is_private(&prefix) {
             let query = Query::Confidential {
@@ -147,23 +149,41 @@ impl Reload<'_> {
     }
 }
 
+/// Returns for how long the ledger retains a deleted key under `rules`, if that time is limited.
+fn deletions_kept_for_us(rules: &Rules) -> Option<u64> {
+    let seconds = match rules.keep {
+        _ if rules.is_forgettable => return None,
+        Keep {
+            seconds: 0,
+            versions: 1,
+        } => Keep::OUTSIDE.seconds,
+        Keep { seconds: 0, .. } => return None,
+        Keep { seconds, .. } => seconds,
+    };
+    Some(u64::from(seconds) * 1_000_000)
+}
+
 impl Merge<'_> {
-    async fn run(mut self, listing: &mut Listing<'_>) -> Result<(), Halt> {
+    /// Returns [`Written::left_out`].
+    async fn run(mut self, listing: &mut Listing<'_>) -> Result<Option<String>, Trouble> {
         let report = self.reload.plan.report;
         let mut done = 0;
         while let Some(page) = listing.take() {
             done += page.entries.len() as u64;
             let closed = listing.closed.clone();
-            try_join(self.page(page.entries, &closed), listing.advance(page.rest)).await?;
+            let next = listing.advance(page.rest).map_err(Trouble::Halt);
+            try_join(self.page(page.entries, &closed), next).await?;
             report.advance(done);
         }
 
         self.sweep.finish();
         self.delete_strays(&[], &listing.closed).await?;
-        self.want_all(&listing.closed).await
+        let left_out = self.table.finish(mem::take(&mut self.written)).await?;
+        self.want_all(&listing.closed).await?;
+        Ok(left_out)
     }
 
-    async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Halt> {
+    async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Trouble> {
         let plan = self.reload.plan;
         let table = self.table;
         let maker = RowMaker {
@@ -191,11 +211,11 @@ impl Merge<'_> {
 
         let mut rows = Vec::from_iter(&rows);
         if self.was_empty {
-            table.write(&rows, true).await?;
+            table.write(&rows, true, &mut self.written).await?;
         } else if table.space.is_followed() {
             let differing = table.compare(&rows, true).await?;
             let differing = Vec::from_iter(differing.iter().map(|row| rows[row.index]));
-            table.write(&differing, false).await?;
+            table.write(&differing, false, &mut self.written).await?;
         } else {
             let differing = table.compare(&rows, false).await?;
             let differing = BTreeSet::from_iter(differing.iter().map(|row| row.index));
@@ -203,16 +223,11 @@ impl Merge<'_> {
             rows = same.map(|index| rows[index]).collect();
         }
 
-        self.delete_strays(&rows, closed).await?;
-        if plan.has_history && table.space.is_followed() {
-            rows.retain(|row| row.time_us <= self.recorded_until_us);
-            table.record(&rows, true).await?;
-        }
-        Ok(())
+        self.delete_strays(&rows, closed).await
     }
 
     /// Deletes the rows of the current range that the ledger no longer has.
-    async fn delete_strays(&self, listed: &[&Row], closed: &[Bytes]) -> Result<(), Halt> {
+    async fn delete_strays(&self, listed: &[&Row], closed: &[Bytes]) -> Result<(), Trouble> {
         if self.was_empty {
             return Ok(());
         }
@@ -230,8 +245,9 @@ impl Merge<'_> {
                 INSERT INTO ledger.history (space, is_deleted, key, stored_key, height, time)
                 SELECT {space}, true, key, stored_key, {height},
                     timestamptz 'epoch' + interval '1 microsecond' * {time_us}
-                FROM gone WHERE {has_history} AND EXISTS (SELECT FROM ledger.history h
-                    WHERE h.space = {space} AND h.{identity} = gone.{identity})"
+                FROM gone WHERE {has_history} AND (SELECT NOT is_deleted FROM ledger.history h
+                    WHERE h.space = {space} AND h.{identity} = gone.{identity} AND NOT is_lost
+                    ORDER BY time DESC, height DESC, number DESC LIMIT 1)"
             )
         };
 
@@ -241,7 +257,7 @@ impl Merge<'_> {
 
     /// Queues the forgettable values that are missing, and those whose erasure the listing would
     /// not show: earlier versions, and the entries under `closed` prefixes.
-    async fn want_all(&self, closed: &[Bytes]) -> Result<(), Halt> {
+    async fn want_all(&self, closed: &[Bytes]) -> Result<(), Trouble> {
         if !self.table.space.is_forgettable {
             return Ok(());
         }

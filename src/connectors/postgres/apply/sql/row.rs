@@ -178,6 +178,13 @@ impl Content {
 }
 
 impl Row {
+    /// Copies the bytes, because a slice would keep its whole transaction or proof in memory.
+    pub(super) fn detached(mut self) -> Self {
+        self.stored_key = Bytes::copy_from_slice(&self.stored_key);
+        self.raw = self.raw.as_deref().map(Bytes::copy_from_slice);
+        self
+    }
+
     /// Returns roughly how much memory the row takes.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + 2 * self.key.len() + self.raw.as_ref().map_or(0, Bytes::len)

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use consortium_tables::NAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use crate::Halt;
 use crate::apply::state::has_table;
+use crate::halt::plain;
 
 /// The names that the schema `ledger` uses for itself.
-const RESERVED: [&str; 5] = [
+const RESERVED: [&str; 6] = [
     "agreement_changes",
     "agreements",
     "history",
+    "history_gaps",
     "outbox",
     "spaces",
 ];
@@ -61,6 +64,35 @@ pub(super) struct Space {
     pub(super) is_forgettable: bool,
     /// Some of the closed prefixes that the last reload could not read.
     pub(super) closed: Vec<String>,
+    /// Why the table is paused. It is then also stale, so a successful reload ends the pause.
+    pub(super) fault: Option<String>,
+    /// A row that the table lacks because the application rejects it, with the reason.
+    pub(super) left_out: Option<String>,
+    /// When a reload is tried again because of `fault` or `left_out`.
+    #[serde(skip)]
+    pub(super) retry_at: Option<Instant>,
+    /// For how long the ledger retains a deleted key, if that time is limited.
+    pub(super) deletions_kept_for_us: Option<u64>,
+    /// Whether the history has every version, apart from those that the next fields cover.
+    pub(super) has_history: bool,
+    /// The time after which the history may lack versions, for which no backfill has begun yet.
+    pub(super) missed_after_us: Option<u64>,
+    pub(super) backfill: Option<Backfill>,
+}
+
+/// The position of a backfill, which adds the versions after the time `after_us` to the history.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Backfill {
+    pub(super) after_us: u64,
+    /// The stored key that is read next. It is empty at the start.
+    pub(super) key: Vec<u8>,
+    /// The version of that key that is read next, if the newer ones have been recorded.
+    pub(super) version: Option<u64>,
+    /// Why the last step has failed.
+    pub(super) fault: Option<String>,
+    #[serde(skip)]
+    pub(super) retry_at: Option<Instant>,
 }
 
 /// The column `state` of `ledger.spaces`.
@@ -71,6 +103,10 @@ pub(super) enum Condition {
     #[default]
     Loading,
     Current,
+    /// The table follows its space, but lacks a row.
+    Incomplete,
+    /// An object of the application or a lock keeps the table from being written.
+    Paused,
     /// No space has the prefix yet.
     Missing,
     /// The space has been removed, so the table only loses rows.
@@ -82,11 +118,40 @@ pub(super) enum Condition {
 impl Space {
     /// Returns whether the table takes new values.
     pub(super) fn is_followed(&self) -> bool {
-        matches!(self.condition, Condition::Loading | Condition::Current)
+        !matches!(
+            self.condition,
+            Condition::Missing | Condition::Removed | Condition::Excluded
+        )
     }
 
     pub(super) fn mark_stale(&mut self) {
         self.is_stale = self.condition != Condition::Excluded;
+    }
+
+    /// Notes that the table and its history may lack changes from the time `time_us` on.
+    pub(super) fn miss_from(&mut self, time_us: u64) {
+        self.mark_stale();
+        self.miss_versions_from(time_us);
+    }
+
+    /// Like [`Space::miss_from`], if the last reload has included those changes.
+    pub(super) fn miss_versions_from(&mut self, time_us: u64) {
+        if self.has_history {
+            let after_us = time_us.saturating_sub(1);
+            self.missed_after_us = Some(after_us.min(self.missed_after_us.unwrap_or(u64::MAX)));
+        }
+    }
+
+    /// Starts or stops recording the history. A new one needs all versions.
+    pub(super) fn set_history(&mut self, has_history: bool) {
+        if has_history == self.has_history {
+            return;
+        }
+
+        self.has_history = has_history;
+        self.missed_after_us = None;
+        self.backfill = None;
+        self.miss_from(0);
     }
 }
 
@@ -127,6 +192,15 @@ pub(super) async fn load(client: &Client) -> Result<Option<Saved>, Halt> {
     })
 }
 
+/// Returns a sentence for each table that is paused or incomplete, or whose history is stuck.
+pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
+    let ask = "SELECT format('ledger.%s %s: %s', name, CASE state WHEN 'current'
+            THEN 'has an incomplete history' ELSE 'is ' || state END, problem)
+        FROM ledger.spaces WHERE problem IS NOT NULL AND state <> 'excluded' ORDER BY name";
+    let rows = client.query_typed(ask, &[]).await?;
+    Ok(rows.iter().map(|row| plain(row.get(0))).collect())
+}
+
 pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM pg_namespace WHERE nspname = 'ledger'";
     if client.execute_typed(ask, &[]).await? > 0 {
@@ -140,10 +214,31 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     Ok(client.batch_execute(include_str!("setup.sql")).await?)
 }
 
+/// Adds the objects that a schema from `setup.sql` does not have yet.
+pub(super) async fn upgrade(client: &Client) -> Result<(), Halt> {
+    if !has_table(client, "history_gaps").await? {
+        let statements = include_str!("setup-history.sql");
+        client.batch_execute(statements).await?;
+    }
+    Ok(())
+}
+
 impl Saved {
+    /// Notes that all tables may lack changes from the time `time_us` on.
+    pub(super) fn miss_from(&mut self, time_us: u64) {
+        self.are_agreements_stale = true;
+        for space in self.tables.values_mut() {
+            space.miss_from(time_us);
+        }
+    }
+
     pub(super) async fn save(&mut self, client: &Client) -> Result<(), Halt> {
         for space in self.tables.values_mut().filter(|space| space.is_followed()) {
-            space.condition = if space.is_stale || space.from > self.next {
+            space.condition = if space.fault.is_some() {
+                Condition::Paused
+            } else if space.left_out.is_some() {
+                Condition::Incomplete
+            } else if space.is_stale || space.from > self.next {
                 Condition::Loading
             } else {
                 Condition::Current

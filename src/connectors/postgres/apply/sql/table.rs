@@ -1,9 +1,10 @@
-//! The statements that write and compare the table of one space, and its part of the history.
+//! The statements that write and compare the table of one space.
 //!
 //! Rows travel as arrays, so that one statement handles thousands. An operator's index or
 //! constraint can reject a partner's value, which must not stop the copy. A batch that fails is
 //! therefore halved until the row is found, and that row is stored without its value. If that
-//! fails too, the row is left out and reported.
+//! fails too, the row is left out and reported. Any other error is a fault, which pauses only this
+//! table.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +14,23 @@ use postgres_protocol::escape::escape_literal;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
+use super::displaced::Written;
 use super::row::{Row, key_text};
 use super::state::Space;
+use crate::Halt;
 use crate::apply::copy::with_suffix;
+use crate::apply::fault::{Fault, Trouble, is_conflict, summary};
+use crate::apply::migrate::is_referenced;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;
-use crate::{Halt, Report};
 
 /// The columns that a space's table and the history have in common.
-const COLUMNS: &str = "key, value, raw, signers, height, time, problem, stored_key, reference";
+pub(super) const COLUMNS: &str =
+    "key, value, raw, signers, height, time, problem, stored_key, reference";
 /// The rows that [`query`] passes, as a table `u`. The arrays are expanded in a select list,
 /// because PostgreSQL stores the whole result of a function in `FROM` before it reads any of it.
-const ROWS: &str = "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stored_key, reference,
+pub(super) const ROWS: &str =
+    "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stored_key, reference,
         CASE WHEN problem IS NULL THEN convert_from(raw, 'UTF8')::jsonb END AS value,
         string_to_array(signers, ',') AS signers, is_deleted, place,
         timestamptz 'epoch' + interval '1 microsecond' * us AS time
@@ -36,7 +42,6 @@ const ROWS: &str = "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stor
 #[derive(Clone, Copy)]
 pub(super) struct Table<'a> {
     pub(super) client: &'a Client,
-    pub(super) report: &'a dyn Report,
     pub(super) name: &'a str,
     pub(super) space: &'a Space,
 }
@@ -46,6 +51,19 @@ pub(super) struct Differing {
     /// Its index among the compared rows.
     pub(super) index: usize,
     pub(super) is_missing: bool,
+}
+
+/// Why the database rejects some rows.
+pub(super) struct Rejection {
+    /// The text for the column `problem`.
+    pub(super) why: String,
+    is_conflict: bool,
+}
+
+/// A row that the database rejects even without its value.
+pub(super) struct Rejected<'r> {
+    pub(super) row: &'r Row,
+    why: String,
 }
 
 /// Selects the values to erase.
@@ -85,9 +103,9 @@ impl Table<'_> {
         Ok(found? > 0)
     }
 
-    pub(super) async fn is_empty(self) -> Result<bool, Halt> {
+    pub(super) async fn is_empty(self) -> Result<bool, Trouble> {
         let ask = format!("SELECT FROM {} LIMIT 1", self.qualified());
-        Ok(self.client.execute_typed(&ask, &[]).await.map_err(retry)? == 0)
+        Ok(self.client.execute_typed(&ask, &[]).await? == 0)
     }
 
     pub(super) async fn create(self) -> Result<(), Halt> {
@@ -109,33 +127,113 @@ impl Table<'_> {
         Ok(self.client.batch_execute(&create).await?)
     }
 
-    /// Applies puts and deletions in order. If `are_new`, the table has none of their keys.
-    pub(super) async fn write(self, rows: &[&Row], are_new: bool) -> Result<(), Halt> {
+    /// Runs `work` in a savepoint. If the table or an object on it makes `work` fail, undoes it and
+    /// returns the reason.
+    pub(super) async fn isolate<T>(
+        self,
+        work: impl Future<Output = Result<T, Trouble>>,
+    ) -> Result<Result<T, Fault>, Halt> {
+        self.client.batch_execute("SAVEPOINT space").await?;
+        let fault = match Box::pin(work).await {
+            Ok(done) => {
+                self.client.batch_execute("RELEASE space").await?;
+                return Ok(Ok(done));
+            }
+            Err(Trouble::Halt(halt)) => return Err(halt),
+            Err(Trouble::Fault(fault)) => fault.without_detail(),
+        };
+
+        let undo = "ROLLBACK TO space; RELEASE space";
+        self.client.batch_execute(undo).await?;
+        if !self.exists().await? {
+            // The next round creates the table again.
+            let why = format!("the table ledger.{} has been dropped", self.name);
+            return Err(Halt::Passing(plain(&why)));
+        }
+        Ok(Err(fault))
+    }
+
+    /// Applies puts and deletions in order. If `are_new`, the table has none of their keys. Call
+    /// [`Table::finish`] once the table has been given a whole state of the ledger.
+    pub(super) async fn write(
+        self,
+        rows: &[&Row],
+        are_new: bool,
+        written: &mut Written,
+    ) -> Result<(), Trouble> {
         let mut seen = BTreeSet::new();
         let is_last = |row: &&&Row| are_new || seen.insert(row.stored_key.clone());
         let mut rows = Vec::from_iter(rows.iter().rev().filter(is_last).copied());
         rows.reverse();
         let puts = Vec::from_iter(rows.iter().copied().filter(|row| !row.is_deleted));
-
-        let table = self.qualified();
-        let mut insert = format!("INSERT INTO {table} ({COLUMNS}) SELECT {COLUMNS} FROM {ROWS}");
-        if !are_new {
-            // An entry with a hidden name changes its `key` if it becomes readable or unreadable.
-            rows.retain(|row| row.is_deleted || self.space.is_hidden);
-            self.delete(&rows, &puts).await?;
-
-            let excluded = COLUMNS.replace(", ", ", excluded.");
-            let old = &COLUMNS["key, ".len()..];
-            let new = &excluded["key, ".len()..];
-            insert += &format!(" ON CONFLICT (key) DO UPDATE SET ({old}) = ({new})");
+        if are_new {
+            return self.put(&self.plain_insert(), &puts, written).await;
         }
 
-        let rejected = self.insert(&insert, &puts).await?;
-        self.delete(&rejected, &[]).await
+        // An entry with a hidden name changes its `key` if it becomes readable or unreadable.
+        rows.retain(|row| row.is_deleted || self.space.is_hidden);
+        self.delete(&rows, &puts).await?;
+
+        // Another rejection can hide a conflict, so the batch is halved until all are known.
+        let upsert = self.upsert();
+        let mut parts = vec![&puts[..]];
+        while let Some(part) = parts.pop() {
+            let Some(rejection) = self.attempt(&upsert, part).await? else {
+                continue;
+            };
+
+            if rejection.is_conflict {
+                written.has_displaced = true;
+                self.displace(part).await?;
+            } else if part.len() == 1 {
+                self.put(&upsert, part, written).await?;
+            } else {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+            }
+        }
+        Ok(())
+    }
+
+    fn plain_insert(self) -> String {
+        let table = self.qualified();
+        format!("INSERT INTO {table} ({COLUMNS}) SELECT {COLUMNS} FROM {ROWS}")
+    }
+
+    pub(super) fn upsert(self) -> String {
+        let insert = self.plain_insert();
+        let excluded = COLUMNS.replace(", ", ", excluded.");
+        let old = &COLUMNS["key, ".len()..];
+        let new = &excluded["key, ".len()..];
+        format!("{insert} ON CONFLICT (key) DO UPDATE SET ({old}) = ({new})")
+    }
+
+    /// Runs `insert` for all `rows`, and leaves out those that it rejects even without a value.
+    pub(super) async fn put(
+        self,
+        insert: &str,
+        rows: &[&Row],
+        written: &mut Written,
+    ) -> Result<(), Trouble> {
+        let rejected = self.insert(insert, rows).await?;
+        let Some(first) = rejected.first() else {
+            return Ok(());
+        };
+
+        // The stored key is no hidden name, which must stay out of the log.
+        let key = key_text(&first.row.stored_key);
+        let left_out = plain(&format!("{key} is left out, because {}", first.why));
+        written.left_out.get_or_insert(left_out);
+
+        if !is_referenced(self.client, &self.qualified()).await? {
+            let outdated = Vec::from_iter(rejected.iter().map(|rejected| rejected.row));
+            self.delete(&outdated, &[]).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the entries of `rows`, except under the keys of `kept`.
-    async fn delete(self, rows: &[&Row], kept: &[&Row]) -> Result<(), Halt> {
+    pub(super) async fn delete(self, rows: &[&Row], kept: &[&Row]) -> Result<(), Trouble> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -158,45 +256,12 @@ impl Table<'_> {
             (&kept as _, Type::TEXT_ARRAY),
         ];
 
-        let deleted = self.client.execute_typed(&delete, &values).await;
-        deleted.map(drop).map_err(retry)
-    }
-
-    /// Adds `rows` to the history. If they `may_repeat`, versions that it already has are skipped.
-    pub(super) async fn record(self, rows: &[&Row], may_repeat: bool) -> Result<(), Halt> {
-        let space = self.literal();
-        let identity = self.identity();
-        let same = format!("h.space = {space} AND h.{identity} = u.{identity}");
-        let condition = if may_repeat {
-            format!(
-                "WHERE NOT EXISTS (SELECT FROM ledger.history h
-                    WHERE {same} AND h.height = u.height AND NOT h.is_deleted OFFSET 0)"
-            )
-        } else {
-            String::new()
-        };
-        let insert = format!(
-            "INSERT INTO ledger.history (space, is_deleted, {COLUMNS})
-            SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} {condition} ORDER BY place"
-        );
-        self.insert(&insert, rows).await?;
-
-        let deletions = Vec::from_iter(rows.iter().copied().filter(|row| row.is_deleted));
-        if self.space.is_hidden && !deletions.is_empty() {
-            // A deletion does not carry its hidden name.
-            let name = format!(
-                "UPDATE ledger.history h SET key = coalesce((SELECT key FROM ledger.history e
-                    WHERE e.space = h.space AND e.stored_key = h.stored_key AND NOT e.is_deleted
-                    ORDER BY e.height DESC LIMIT 1), h.key)
-                FROM {ROWS} WHERE {same} AND h.height = u.height AND h.is_deleted"
-            );
-            query(self.client, &name, &deletions).await.map_err(retry)?;
-        }
+        self.client.execute_typed(&delete, &values).await?;
         Ok(())
     }
 
     /// Asks for the forgettable values among `rows` to be fetched.
-    pub(super) async fn want(self, rows: &[&Row]) -> Result<(), Halt> {
+    pub(super) async fn want(self, rows: &[&Row]) -> Result<(), Trouble> {
         let rows = Vec::from_iter(rows.iter().copied().filter(|row| row.reference.is_some()));
         if !rows.is_empty() {
             let insert = format!(
@@ -210,11 +275,15 @@ impl Table<'_> {
     }
 
     /// Runs `insert` for all `rows`, and returns those that it rejects even without a value.
-    async fn insert<'r>(self, insert: &str, rows: &[&'r Row]) -> Result<Vec<&'r Row>, Halt> {
+    pub(super) async fn insert<'r>(
+        self,
+        insert: &str,
+        rows: &[&'r Row],
+    ) -> Result<Vec<Rejected<'r>>, Trouble> {
         let mut parts = vec![rows];
         let mut rejected = Vec::new();
         while let Some(part) = parts.pop() {
-            let Some(why) = self.attempt(insert, part).await? else {
+            let Some(rejection) = self.attempt(insert, part).await? else {
                 continue;
             };
 
@@ -225,23 +294,22 @@ impl Table<'_> {
             };
 
             let without_value = Row {
-                problem: Some(why.into()),
+                problem: Some(rejection.why.into()),
                 ..row.clone()
             };
-            if let Some(why) = self.attempt(insert, &[&without_value]).await? {
-                // The stored key is no hidden name, which must stay out of the log.
-                let key = key_text(&row.stored_key);
-                let name = self.name;
-                let note = format!("{key} is left out of ledger.{name} or its history: {why}");
-                self.report.note(&plain(&note));
-                rejected.push(row);
+            if let Some(Rejection { why, .. }) = self.attempt(insert, &[&without_value]).await? {
+                rejected.push(Rejected { row, why });
             }
         }
         Ok(rejected)
     }
 
     /// Runs `statement` in a savepoint, and returns why the database rejects the rows, if it does.
-    async fn attempt(self, statement: &str, rows: &[&Row]) -> Result<Option<String>, Halt> {
+    pub(super) async fn attempt(
+        self,
+        statement: &str,
+        rows: &[&Row],
+    ) -> Result<Option<Rejection>, Trouble> {
         if rows.is_empty() {
             return Ok(None);
         }
@@ -270,7 +338,7 @@ impl Table<'_> {
         self,
         rows: &[&Row],
         is_exact: bool,
-    ) -> Result<Vec<Differing>, Halt> {
+    ) -> Result<Vec<Differing>, Trouble> {
         let table = self.qualified();
         let identity = self.identity();
         let compare = format!(
@@ -283,7 +351,7 @@ impl Table<'_> {
                         OR {is_exact} AND t.problem IS DISTINCT FROM u.problem END"
         );
 
-        let found = query(self.client, &compare, rows).await.map_err(retry)?;
+        let found = query(self.client, &compare, rows).await?;
         let differing = found.iter().map(|row| Differing {
             index: row.get::<_, i64>(0) as usize - 1,
             is_missing: row.get(1),
@@ -292,13 +360,13 @@ impl Table<'_> {
     }
 
     /// Erases forgettable values and their hidden names from the table.
-    pub(super) async fn erase(self, erased: Erased<'_>, why: &str) -> Result<(), Halt> {
+    pub(super) async fn erase(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
         let update = format!("UPDATE {} SET problem = $1", self.qualified());
         self.erase_with(&update, "true", "false", erased, why).await
     }
 
     /// Like [`Table::erase`], for the history.
-    pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Halt> {
+    pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
         let update = "UPDATE ledger.history SET problem = CASE WHEN NOT is_deleted THEN $1 END";
         let scope = format!("space = {}", self.literal());
         self.erase_with(update, &scope, "is_deleted", erased, why)
@@ -312,7 +380,7 @@ impl Table<'_> {
         is_deletion: &str,
         erased: Erased<'_>,
         why: &str,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), Trouble> {
         let (keys, reference) = match erased {
             Erased::All => (None, None),
             Erased::Keys(keys) => (Some(keys.to_vec()), None),
@@ -333,13 +401,13 @@ impl Table<'_> {
             (&keys as _, Type::BYTEA_ARRAY),
             (&reference as _, Type::TEXT),
         ];
-        let erased = self.client.execute_typed(&update, &values).await;
-        erased.map(drop).map_err(retry)
+        self.client.execute_typed(&update, &values).await?;
+        Ok(())
     }
 }
 
 /// Runs a statement that reads `rows` from [`ROWS`].
-async fn query(
+pub(super) async fn query(
     client: &Client,
     statement: &str,
     rows: &[&Row],
@@ -372,25 +440,23 @@ async fn query(
     client.query_typed(statement, &values).await
 }
 
-/// Returns the `problem` for a row that `error` rejects, or fails if the row is not the cause.
-pub(super) fn rejection(error: Error) -> Result<String, Halt> {
-    // Errors of class 42 concern the statement, for example because its table is gone.
-    let why = match error.as_db_error() {
-        Some(db_error) if !db_error.code().code().starts_with("42") => Some(format!(
-            "this database rejects the value: {}",
-            plain(db_error.message())
-        )),
-        _ => None,
+/// Returns why `error` rejects a row, or fails if the row is not the cause.
+pub(super) fn rejection(error: Error) -> Result<Rejection, Trouble> {
+    let Some(db_error) = error.as_db_error() else {
+        return Err(error.into());
     };
 
-    match (why, Halt::from(error)) {
-        (Some(why), Halt::Stop(..)) => Ok(why),
-        (_, Halt::Passing(what) | Halt::Stop(what, _)) => Err(Halt::Passing(what)),
+    // Errors of class 42 concern the statement, for example because a function is missing.
+    let code = db_error.code().code();
+    if code.starts_with("42") || matches!(Halt::of_server(code, ""), Halt::Passing(_)) {
+        return Err(error.into());
     }
-}
 
-/// Makes `error` transient. The next round creates a table that was dropped, and an operator can
-/// remove a foreign key that is in the way while `apply` keeps trying.
-pub(super) fn retry(error: Error) -> Halt {
-    Halt::Passing(Halt::from(error).into_text())
+    Ok(Rejection {
+        why: format!(
+            "this database rejects the value: {}",
+            plain(&summary(db_error))
+        ),
+        is_conflict: is_conflict(db_error),
+    })
 }

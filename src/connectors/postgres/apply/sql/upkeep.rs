@@ -106,7 +106,11 @@ async fn watch(
                     "that space was removed. Take it out of --spaces, or restart with --again if \
                      you trust a new space there"
                 }
-                Condition::Loading | Condition::Current | Condition::Excluded => continue,
+                Condition::Loading
+                | Condition::Current
+                | Condition::Incomplete
+                | Condition::Paused
+                | Condition::Excluded => continue,
             };
             let prefix = space.prefix;
             problems.push(plain(&format!(
@@ -115,6 +119,8 @@ async fn watch(
         }
 
         problems.extend_from_slice(&rights_problems);
+        problems.extend(state::problems(client).await?);
+
         if has_outbox {
             let found = client.query_typed_one(&ask, &[]).await?;
             if found.get::<_, Option<bool>>(0) == Some(true) {

@@ -1,0 +1,207 @@
+//! The statements that write one space's part of `ledger.history`, and its gaps.
+//!
+//! Heights start again after a restore, so a block is identified by its time and its height
+//! together. A deletion without `signers` was inferred by a reload that no longer found the key.
+
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::row::{Row, key_text};
+use super::table::{COLUMNS, ROWS, Table, query};
+use crate::Halt;
+use crate::apply::fault::Trouble;
+use crate::apply::history::{Restore, TIME};
+
+/// Why versions are missing. The column `reason` of `ledger.history_gaps` has further values.
+#[derive(Clone, Copy)]
+pub(super) enum Reason {
+    /// The ledger has dropped earlier versions of the key.
+    NotRetained,
+    /// The ledger may have dropped deleted keys under the prefix, which leaves no trace.
+    Expired,
+    /// No member serves the closed prefix.
+    Closed,
+    /// An object of the application rejects a version even without its value.
+    Rejected,
+}
+
+/// Versions of a key or a prefix that the history may lack.
+pub(super) struct Gap<'a> {
+    pub(super) reason: Reason,
+    pub(super) stored_key: &'a [u8],
+    /// No later version is missing.
+    pub(super) until_us: u64,
+}
+
+impl Reason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::NotRetained => "not_retained",
+            Self::Expired => "expired",
+            Self::Closed => "closed",
+            Self::Rejected => "rejected",
+        }
+    }
+}
+
+/// Marks the versions that the ledger has lost in `restore`.
+pub(super) async fn mark_lost(client: &Client, restore: Restore) -> Result<(), Halt> {
+    let is_lost = restore.is_lost();
+    let mark = format!("UPDATE ledger.history SET is_lost = true WHERE {is_lost}");
+    Ok(client.batch_execute(&mark).await?)
+}
+
+impl Table<'_> {
+    /// Returns the condition that the version `h` belongs to the key of the row `u`.
+    fn is_same_key(self) -> String {
+        let space = self.literal();
+        let identity = self.identity();
+        format!("h.space = {space} AND h.{identity} = u.{identity}")
+    }
+
+    /// Adds `rows` to the history, in their order.
+    pub(super) async fn record(self, rows: &[&Row]) -> Result<(), Trouble> {
+        let space = self.literal();
+        let insert = format!(
+            "INSERT INTO ledger.history (space, is_deleted, {COLUMNS})
+            SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} ORDER BY place"
+        );
+        for rejected in self.insert(&insert, rows).await? {
+            let gap = Gap {
+                reason: Reason::Rejected,
+                stored_key: &rejected.row.stored_key,
+                until_us: rejected.row.time_us,
+            };
+            self.add_gap(gap).await?;
+        }
+
+        let deletions = Vec::from_iter(rows.iter().copied().filter(|row| row.is_deleted));
+        if self.space.is_hidden && !deletions.is_empty() {
+            // A deletion does not carry its hidden name.
+            let is_same_key = self.is_same_key();
+            let name = format!(
+                "UPDATE ledger.history h SET key = coalesce((SELECT key FROM ledger.history e
+                    WHERE e.space = h.space AND e.stored_key = h.stored_key AND NOT e.is_deleted
+                    ORDER BY e.time DESC, e.height DESC LIMIT 1), h.key)
+                FROM {ROWS}
+                WHERE {is_same_key} AND (h.height, h.time) = (u.height, u.time) AND h.is_deleted"
+            );
+            query(self.client, &name, &deletions).await?;
+        }
+        Ok(())
+    }
+
+    /// Records those of `rows` that the history lacks or could not read, and returns whether there
+    /// were any. With a version, `rows` must have all others of its key in its block.
+    ///
+    /// Events carry no version numbers, so the versions of a key in one block are compared by their
+    /// count, and are replaced together.
+    pub(super) async fn complete_history(self, rows: &[&Row]) -> Result<bool, Trouble> {
+        if rows.is_empty() {
+            return Ok(false);
+        }
+
+        let identity = self.identity();
+        let is_same_key = self.is_same_key();
+        let is_same_block = format!(
+            "{is_same_key} AND (h.height, h.time) = (u.height, u.time) AND h.signers IS NOT NULL"
+        );
+        let counts = "count(*) AS versions,
+            count(*) FILTER (WHERE raw IS NOT NULL OR reference IS NOT NULL) AS readable";
+        let lacking = format!(
+            "SELECT unnest(places) FROM (
+                SELECT {identity}, height, time, array_agg(place) AS places, {counts}
+                FROM {ROWS} GROUP BY 1, 2, 3) u,
+            LATERAL (SELECT {counts} FROM ledger.history h WHERE {is_same_block}) recorded
+            WHERE recorded.versions < u.versions OR recorded.readable < u.readable ORDER BY 1"
+        );
+        let places = query(self.client, &lacking, rows).await?;
+        let at_place = |place: &tokio_postgres::Row| rows[place.get::<_, i64>(0) as usize - 1];
+        let lacking = Vec::from_iter(places.iter().map(at_place));
+
+        if !lacking.is_empty() {
+            let delete = format!("DELETE FROM ledger.history h USING {ROWS} WHERE {is_same_block}");
+            query(self.client, &delete, &lacking).await?;
+            self.record(&lacking).await?;
+            self.want(&lacking).await?;
+        }
+
+        // The real deletion takes the place of one that a reload has inferred.
+        let deletions = Vec::from_iter(rows.iter().copied().filter(|row| row.is_deleted));
+        if !deletions.is_empty() {
+            let delete = format!(
+                "DELETE FROM ledger.history h USING {ROWS}
+                WHERE {is_same_key} AND h.signers IS NULL AND h.time >= u.time AND NOT EXISTS (
+                    SELECT FROM ledger.history e
+                    WHERE e.space = h.space AND e.{identity} = h.{identity} AND NOT e.is_deleted
+                        AND NOT e.is_lost AND e.time > u.time AND e.time <= h.time)"
+            );
+            query(self.client, &delete, &deletions).await?;
+        }
+        Ok(!lacking.is_empty())
+    }
+
+    /// Returns how many versions the history has of `stored_key` up to the time `until_us`.
+    pub(super) async fn count_versions(
+        self,
+        stored_key: &[u8],
+        until_us: u64,
+    ) -> Result<u64, Trouble> {
+        let is_same_key = self.is_same_key();
+        let count = format!(
+            "SELECT count(*) FROM ledger.history h, (SELECT $1 AS key, $2 AS stored_key) u
+            WHERE {is_same_key} AND time <= {TIME} $3 AND signers IS NOT NULL AND NOT is_lost"
+        );
+
+        let key = key_text(stored_key);
+        let until_us = until_us.cast_signed();
+        let values = [
+            (&key as _, Type::TEXT),
+            (&stored_key as _, Type::BYTEA),
+            (&until_us as _, Type::INT8),
+        ];
+        let found = self.client.query_typed_one(&count, &values).await?;
+        Ok(found.get::<_, i64>(0).cast_unsigned())
+    }
+
+    pub(super) async fn add_gap(self, gap: Gap<'_>) -> Result<(), Trouble> {
+        let insert = format!(
+            "INSERT INTO consortium.history_gaps AS old VALUES ($1, $2, $3, $4, {TIME} $5)
+            ON CONFLICT (space, stored_key, reason)
+            DO UPDATE SET until = greatest(old.until, excluded.until)"
+        );
+
+        let reason = gap.reason.name();
+        let key = key_text(gap.stored_key);
+        let until_us = gap.until_us.cast_signed();
+        let values = [
+            (&self.name as _, Type::TEXT),
+            (&gap.stored_key as _, Type::BYTEA),
+            (&reason as _, Type::TEXT),
+            (&key as _, Type::TEXT),
+            (&until_us as _, Type::INT8),
+        ];
+        self.client.execute_typed(&insert, &values).await?;
+        Ok(())
+    }
+
+    /// Removes the gaps that reading all versions again can close, or else finds again.
+    pub(super) async fn reopen_gaps(self) -> Result<(), Trouble> {
+        let delete = format!(
+            "DELETE FROM consortium.history_gaps WHERE space = {} AND reason IN ('{}', '{}')",
+            self.literal(),
+            Reason::Closed.name(),
+            Reason::Rejected.name()
+        );
+        Ok(self.client.batch_execute(&delete).await?)
+    }
+
+    pub(super) async fn clear_history(self) -> Result<(), Trouble> {
+        let space = self.literal();
+        let clear = format!(
+            "DELETE FROM ledger.history WHERE space = {space};
+            DELETE FROM consortium.history_gaps WHERE space = {space}"
+        );
+        Ok(self.client.batch_execute(&clear).await?)
+    }
+}
