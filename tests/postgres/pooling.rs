@@ -19,13 +19,15 @@ const TRACES: &str = "SELECT (SELECT count(*) FROM pg_settings
 pub(super) struct Pooler(Child);
 
 impl Pooler {
-    /// Offers the database `bob` under the name of each pool mode.
+    /// Offers the database `bob` under the name of each pool mode, and as `small` with the pool
+    /// that the manual asks for.
     fn start(server: &Server) -> Option<Self> {
         let socket = server.socket().display();
         let pools = ["session", "transaction", "statement"].map(|mode| {
             format!("{mode} = host={socket} dbname=bob user=postgres pool_mode={mode}\n")
         });
-        Self::with_pools(server, &pools.concat())
+        let small = format!("small = host={socket} dbname=bob user=postgres pool_size=3\n");
+        Self::with_pools(server, &(pools.concat() + &small))
     }
 
     pub(super) fn with_pools(server: &Server, pools: &str) -> Option<Self> {
@@ -83,11 +85,18 @@ fn a_pool_that_shares_sessions_is_refused_untouched_and_apply_works_in_session_m
     }
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     rig.share(&["--tables=t"]);
-    let url = rig.bob.url("session") + "&port=6432";
-    rig.start("apply", &["apply", &url, "--dir=bob"]);
+    rig.done(&["space", "create", "notes/", "--writers=bob", "--dir=bob"]);
+    let small = rig.bob.url("small") + "&port=6432";
+    let outbox = ["--spaces=notes/", "--outbox", "--dir=bob"];
+    rig.start("apply", &[&["apply", &small][..], &outbox].concat());
     rig.equal("t");
+    rig.until("a request of the outbox", |rig| {
+        let request = "SELECT ledger.put('1', 'notes/1', 'due')";
+        rig.bob.try_sql("bob", request).as_deref() == Ok("executed")
+    });
 
     // PgBouncer passes replication connections through since version 1.23.
+    let url = rig.bob.url("session") + "&port=6432";
     let replication = format!("{url}&replication=database");
     rig.start("pooled", &["share", &url, "--all-tables", "--dir=bob"]);
     if rig.bob.try_sql(&replication, "IDENTIFY_SYSTEM").is_ok() {

@@ -17,6 +17,8 @@ use std::time::Duration;
 use consortium_util::text_file;
 use percent_encoding::percent_decode_str;
 
+use super::siblings::Siblings;
+
 /// The supported parameters, each with the environment variable that provides its default.
 const KEYS: [(&str, &str); 20] = [
     ("application_name", "PGAPPNAME"),
@@ -118,6 +120,7 @@ pub struct Address {
     ports: Vec<u16>,
     pub(super) tls: Tls,
     pub(super) limit: Duration,
+    pub(super) siblings: Siblings,
 }
 
 impl Address {
@@ -231,6 +234,7 @@ impl Address {
             tls,
             given,
             home,
+            siblings: Siblings::default(),
         })
     }
 

@@ -7,6 +7,7 @@
 mod address;
 mod link;
 mod pooler;
+mod siblings;
 mod tls;
 mod watchdog;
 
@@ -154,6 +155,7 @@ async fn session_with(address: Address, access: Access) -> Result<Session, Halt>
     let backend = in_time(&address, text_of(&connection.client, &set_up)).await?;
 
     let connection = Arc::new(connection);
+    address.siblings.add(&address, &connection);
     let mut watchdog = JoinSet::new();
     // A check reads its rows only as fast as the ledger responds, which would look like silence.
     if access == Access::Write {

@@ -43,6 +43,11 @@ pub(super) async fn check(address: &Address, client: &Client, process: i32) -> R
         return Ok(false);
     }
 
+    // The pool may have no connection left for a second test.
+    if address.siblings.has_session_with(address) {
+        return Ok(true);
+    }
+
     let mut ours = vec![process];
     let mut others = Vec::new();
     let sampled = in_time(address, async {

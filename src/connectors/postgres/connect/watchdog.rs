@@ -53,6 +53,7 @@ async fn until_lost(address: &Address, connection: &Connection, backend: &str) {
             continue;
         }
 
+        let all_before = address.siblings.transfers(address);
         let is_lost = in_time(address, async {
             let other = match connect(address).await? {
                 // A server that has no connection to spare can still be working for us.
@@ -68,7 +69,11 @@ async fn until_lost(address: &Address, connection: &Connection, backend: &str) {
             other.client.batch_execute(&end).await?;
             Ok(true)
         });
-        if is_lost.await.unwrap_or_else(|_| transfers() == before) {
+
+        // A pool that our own sessions have filled lets the question wait. The server is still
+        // there if any of those sessions has made progress in the meantime.
+        let are_all_silent = || address.siblings.transfers(address) == all_before;
+        if is_lost.await.unwrap_or_else(|_| are_all_silent()) {
             return;
         }
     }
