@@ -117,18 +117,23 @@ fn a_condition_follows_its_types_labels_and_functions_in_one_transaction() {
         format!("SELECT * FROM deal WHERE {condition}"),
     );
     rig.apply(&["--history"]);
-    rig.share(&["--tables=deal", "--for=bob", "--where", condition]);
+    let options = ["--tables=deal", "--for=bob", "--where", condition];
+    rig.share(&options);
     rig.copies("bob", copy, &source);
-    for migration in [
-        "INSERT INTO deal VALUES (201, 0, 'sent')",
+    rig.alter("INSERT INTO deal VALUES (201, 0, 'sent')");
+    rig.copies("bob", copy, &source);
+    rig.alter(
         &(parity(1) + "INSERT INTO deal VALUES (202, 0, 'sent', 'secret'), (203, 1, 'sent', '')"),
+    );
+    rig.copy_becomes("alice/bob.deal", "no longer shared");
+    rig.widen(&options, "the function public.parity()");
+    rig.copies("bob", copy, &source);
+    rig.alter(
         "CREATE TYPE stage AS ENUM ('draft', 'sent');
         ALTER TABLE deal ALTER status TYPE stage USING status::stage;
         INSERT INTO deal VALUES (204, 1, 'sent'), (205, 1, 'draft')",
-    ] {
-        rig.alter(migration);
-        rig.copies("bob", copy, &source);
-    }
+    );
+    rig.copies("bob", copy, &source);
     let kinds = "SELECT max((SELECT count(DISTINCT kind)
             FROM consortium.as_of(null::alice_for_bob.deal, h.height)))
         FROM (SELECT DISTINCT height FROM consortium.history) h";
@@ -138,6 +143,7 @@ fn a_condition_follows_its_types_labels_and_functions_in_one_transaction() {
     rig.wait_for_log("share", "correct --where");
     rig.copy_becomes("alice/bob.deal", "no longer shared");
     rig.alter("ALTER TYPE stage ADD VALUE 'sent'; UPDATE deal SET status = 'sent' WHERE id = 1");
+    rig.widen(&options, "the label 'sent' of public.stage");
     rig.copies("bob", copy, &source);
     assert!(!rig.seen_by("bob").contains("secret"));
 

@@ -26,8 +26,10 @@ mod following;
 #[expect(dead_code, reason = "the system tests use the rest")]
 #[path = "../system/confidential/front.rs"]
 mod front;
+mod hosting;
 mod isolating;
 mod jdbc;
+mod meanings;
 mod migrating;
 mod monitoring;
 mod pooling;

@@ -82,6 +82,8 @@ pub trait Report {
     fn end(&self);
     /// Reports how much WAL the slot retains, and the amount at which it will be lost.
     fn slot(&self, retained_bytes: u64, bytes_max: u64);
+    /// Reports a problem with a standby of the source, or `None` if there is none.
+    fn standby(&self, _problem: Option<String>) {}
     /// Reports the latest lag measurement.
     fn lag(&self, lag: Lag);
     /// Reports the state of the tables that `share` follows.

@@ -44,6 +44,8 @@ pub(super) struct Reporter<'a> {
     standing: watch::Sender<ProcessStatus>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
+    /// The problem with a standby, which is reported unless the slot has one.
+    standby_problem: RefCell<Option<String>>,
 }
 
 impl<'a> Reporter<'a> {
@@ -69,6 +71,7 @@ impl<'a> Reporter<'a> {
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
             said: RefCell::default(),
+            standby_problem: RefCell::default(),
         }
     }
 
@@ -211,7 +214,16 @@ impl Report for Reporter<'_> {
         self.job.gauge("retained_wal_limit_bytes", bytes_max);
         let problem = "its replication slot has reached half of the limit on retained WAL";
         let is_near_limit = retained_bytes > bytes_max / 2;
-        self.job.problem(is_near_limit.then(|| problem.into()));
+        let problem = is_near_limit.then(|| problem.into());
+        self.job
+            .problem(problem.or_else(|| self.standby_problem.borrow().clone()));
+    }
+
+    fn standby(&self, problem: Option<String>) {
+        if let Some(problem) = &problem {
+            self.warning(problem);
+        }
+        self.standby_problem.replace(problem);
     }
 
     fn lag(&self, lag: Lag) {

@@ -124,10 +124,16 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub(super) async fn prepare(client: &Client) -> Result<Self, Halt> {
+        let dependencies = format!(
+            "SELECT encode(sha256(convert_to( \
+                string_agg(fact::text, ' ' ORDER BY key COLLATE \"C\"), \
+                getdatabaseencoding())), 'hex') FROM ({}) fact",
+            include_str!("dependencies.sql")
+        );
         Ok(Self {
             definitions: client.prepare(include_str!("definitions.sql")).await?,
             types: client.prepare(include_str!("types.sql")).await?,
-            dependencies: client.prepare(include_str!("dependencies.sql")).await?,
+            dependencies: client.prepare(&dependencies).await?,
         })
     }
 
@@ -152,8 +158,8 @@ impl Catalog {
         rows.iter().map(read).collect()
     }
 
-    /// Returns a digest of the user-defined functions and types that `condition` may use on
-    /// `columns`, if there are any.
+    /// Returns a digest of the user-defined objects that `condition` may use on `columns`, if there
+    /// are any.
     pub(super) async fn dependencies(
         &self,
         client: &Client,
@@ -162,7 +168,7 @@ impl Catalog {
     ) -> Result<Option<String>, Halt> {
         let types: Vec<u32> = columns.iter().map(|column| column.kind.type_oid).collect();
         let row = client
-            .query_one(&self.dependencies, &[&condition, &types])
+            .query_one(&self.dependencies, &[&condition, &types, &0_u32])
             .await?;
         Ok(row.get(0))
     }

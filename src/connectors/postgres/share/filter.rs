@@ -23,6 +23,7 @@ use tokio_postgres::types::Type;
 use super::super::Halt;
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, TypeId};
+use super::meaning::Meaning;
 use super::source::SourceSession;
 use super::table::published;
 
@@ -57,6 +58,9 @@ pub(super) struct Filter {
     /// The role's settings when the condition was first read. Earlier releases did not store them.
     #[serde(default)]
     settings: Settings,
+    /// What the condition's names and constants stood for. Earlier releases did not store this.
+    #[serde(default)]
+    meaning: Option<Meaning>,
     #[serde(skip)]
     parsed: Parsed,
 }
@@ -117,7 +121,7 @@ impl Filter {
         replaced: Option<&Self>,
     ) -> Result<Self, Halt> {
         if let Some(bound) = bound.filter(|bound| !bound.parsed.text.is_empty())
-            && bound.columns(definition).eq(&bound.parsed.columns)
+            && bound.has_columns_of(definition)
             && bound.is_current(source).await?
         {
             return Ok(bound.clone());
@@ -146,25 +150,39 @@ impl Filter {
             None => psql_settings(source, &defaults),
         };
 
-        source.client.batch_execute("BEGIN").await?;
-        let parsed = filter.parse(source, definition.oid, conditions).await;
-        source.client.batch_execute("ROLLBACK").await?;
-        parsed?;
+        // The dependencies are read first, so that a migration during the parsing makes the filter
+        // outdated. They depend on the inputs, which a new filter has to find out beforehand.
+        if bound.is_none() {
+            filter.parse(source, definition.oid, conditions).await?;
+        }
+        filter.parsed.columns = filter.columns(definition).cloned().collect();
+        filter.parsed.dependencies = filter.dependencies(source).await?;
+        filter.parse(source, definition.oid, conditions).await?;
 
         if let Some(word) = relative_time(&filter.parsed.text, &filter.sql) {
             return Err(invalid(&format!(
                 "the meaning of '{word}' changes over time"
             )));
         }
-
-        filter.parsed.columns = filter.columns(definition).cloned().collect();
-        filter.parsed.dependencies = filter.dependencies(source).await?;
         Ok(filter)
     }
 
-    /// Makes the conditions a constraint of an empty temporary table, which the caller's rollback
-    /// removes, and keeps only the inputs that they use.
+    /// Has the server check the conditions, and keeps only the inputs that they use.
     async fn parse(
+        &mut self,
+        source: &SourceSession,
+        oid: u32,
+        conditions: &[String],
+    ) -> Result<(), Halt> {
+        source.client.batch_execute("BEGIN").await?;
+        let parsed = self.constrain(source, oid, conditions).await;
+        source.client.batch_execute("ROLLBACK").await?;
+        parsed
+    }
+
+    /// Makes the conditions a constraint of an empty temporary table, which the caller's rollback
+    /// removes.
+    async fn constrain(
         &mut self,
         source: &SourceSession,
         oid: u32,
@@ -202,7 +220,7 @@ impl Filter {
         }
 
         client.batch_execute(&setting(SETTINGS)).await?;
-        let ask = "SELECT pg_get_expr(conbin, conrelid), coalesce(conkey, '{}') \
+        let ask = "SELECT pg_get_expr(conbin, conrelid), coalesce(conkey, '{}'), oid \
             FROM pg_constraint WHERE conrelid = $1::regclass";
         let row = client.query_typed_one(ask, &[(&table, Type::TEXT)]).await?;
 
@@ -211,18 +229,31 @@ impl Filter {
         self.inputs =
             inputs.ok_or_else(|| invalid("it refers to the whole row or to a system column"))?;
         self.sql = row.get(0);
+        self.meaning = Some(Meaning::of(source, row.get(2), &self.sql).await?);
         self.parsed.types = self.input_types(&types);
         Ok(())
     }
 
-    /// Returns whether `new`, which has the same text, may have been read with other settings. If
-    /// an earlier release stored this filter, only the printed constants can show that.
-    pub(super) fn is_reinterpreted_by(&self, new: &Self) -> bool {
+    /// Says why `new`, which has the same text, may select other rows.
+    pub(super) fn reinterpretation(&self, new: &Self) -> Option<String> {
         fn constants(sql: &str) -> impl Iterator<Item = &str> {
             sql.split('\'').skip(1).step_by(2)
         }
 
-        self.settings.is_empty() && !constants(&self.sql).eq(constants(&new.sql))
+        // If an earlier release stored this filter, only the printed constants can show that it
+        // was read with other settings.
+        if self.settings.is_empty() && !constants(&self.sql).eq(constants(&new.sql)) {
+            return Some(
+                "its constants have other values than before, for example because the time zone \
+                 has changed"
+                    .into(),
+            );
+        }
+
+        let changes = self.meaning.as_ref()?.changes(new.meaning.as_ref()?)?;
+        Some(format!(
+            "it may select other rows than before, because a migration has changed {changes}"
+        ))
     }
 
     fn input_types(&self, types: &BTreeMap<i16, ColumnType>) -> String {
@@ -257,6 +288,11 @@ impl Filter {
             .catalog
             .dependencies(&source.client, text, columns)
             .await
+    }
+
+    /// Returns whether no input has been altered since the condition was parsed.
+    pub(super) fn has_columns_of(&self, definition: &Definition) -> bool {
+        self.columns(definition).eq(&self.parsed.columns)
     }
 
     /// Returns whether the functions and types that the condition uses are still the same.

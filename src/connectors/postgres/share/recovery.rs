@@ -118,8 +118,9 @@ impl From<Discontinuity> for Halt {
             ),
             Discontinuity::LostSlot => Self::stop(
                 "the changes since the last shared transaction are no longer available: the slot \
-                 or the publication was dropped, the slot exceeded its WAL limit, or the database \
-                 or the ledger was restored",
+                 or the publication was dropped (Patroni drops slots that ignore_slots does not \
+                 list), the slot exceeded its WAL limit, or the database or the ledger was \
+                 restored",
                 COMPARE_AGAIN,
             ),
         }

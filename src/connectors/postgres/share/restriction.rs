@@ -197,14 +197,15 @@ impl Binding {
     /// Returns whether `new` selects the same in a table that replaces this binding's table,
     /// provided that its columns have the same names.
     pub(super) fn carries_over(&self, new: &Self) -> bool {
-        self.arguments == new.arguments && !self.is_renamed && !self.is_reinterpreted_by(new)
+        self.arguments == new.arguments && !self.is_renamed && self.reinterpretation(new).is_none()
     }
 
-    /// Returns whether `new` has the same conditions, but their constants have other values.
-    fn is_reinterpreted_by(&self, new: &Self) -> bool {
-        let filters = self.filter.as_ref().zip(new.filter.as_ref());
-        self.arguments.conditions == new.arguments.conditions
-            && filters.is_some_and(|(old, new)| old.is_reinterpreted_by(new))
+    /// Says why `new` may select other rows, although it has the same conditions.
+    fn reinterpretation(&self, new: &Self) -> Option<String> {
+        if self.arguments.conditions != new.arguments.conditions {
+            return None;
+        }
+        self.filter.as_ref()?.reinterpretation(new.filter.as_ref()?)
     }
 
     /// Describes what `new` may select in addition to this binding.
@@ -217,12 +218,8 @@ impl Binding {
         let listed = new.and_then(|new| new.numbers.as_deref());
         let mut additions = added_columns(definition, self.numbers.as_deref(), listed);
 
-        if new.is_some_and(|new| self.is_reinterpreted_by(new)) {
-            additions.push(format!(
-                "{} (its constants have other values than before, for example because the time \
-                 zone has changed)",
-                self.arguments.rows()
-            ));
+        if let Some(why) = new.and_then(|new| self.reinterpretation(new)) {
+            additions.push(format!("{} ({why})", self.arguments.rows()));
         } else if !self.covers_rows(source, definition, new).await? {
             additions.push(format!(
                 "{} (it was shared with --where before, which selected {})",
@@ -260,7 +257,7 @@ impl Binding {
         }
 
         match Filter::of(source, definition, conditions, Some(old), None).await {
-            Ok(parsed) if old.is_reinterpreted_by(&parsed) => Ok(false),
+            Ok(parsed) if old.reinterpretation(&parsed).is_some() => Ok(false),
             Ok(old) => new.implies(&old, &source.client, definition.oid).await,
             Err(Halt::Stop(..)) => Ok(false),
             Err(passing @ Halt::Passing(_)) => Err(passing),
@@ -306,7 +303,7 @@ impl Binding {
 }
 
 /// Returns the name that `text` stands for in SQL.
-fn identifier(text: &str) -> String {
+pub(super) fn identifier(text: &str) -> String {
     let unquoted = text
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));

@@ -505,7 +505,13 @@ impl Scanner {
 
         let definition = &self.table.definition;
         let now = self.common.source.definition(definition.oid).await?;
-        if now.is_some_and(|now| definition.is_stored_like(&now)) {
+        // A new collation changes what the condition selects, but not how the table is stored.
+        let condition = self.table.condition();
+        let is_same = |now| {
+            definition.is_stored_like(now)
+                && condition.is_none_or(|condition| condition.has_columns_of(now))
+        };
+        if now.as_ref().is_some_and(is_same) {
             Ok(())
         } else {
             Err(Interrupted::Outdated)

@@ -221,7 +221,8 @@ impl Screen {
         let row = client.query_typed_one(&self.query, &parameters).await;
         client.batch_execute("ROLLBACK").await?;
 
-        if filter.has_dependencies() && !filter.is_current(source).await? {
+        // Any condition can get a dependency, because a new function can hide a built-in one.
+        if !filter.is_current(source).await? {
             return Ok(false);
         }
         let found: Vec<bool> = match row.map_err(Halt::from) {

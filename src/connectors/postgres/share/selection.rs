@@ -20,9 +20,13 @@ use super::super::Halt;
 use super::Choice;
 use super::catalog::{Attribute, Definition};
 use super::entry::Origin;
+use super::naming::can_name;
 use super::restriction::{Arguments, Binding, Bindings, flaw};
 use super::source::{COMPARE_AGAIN, SourceSession};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
+
+/// How often the tables are looked up if a migration renames one of them in the meantime.
+const LOOKUPS_MAX: usize = 10;
 
 /// The chosen tables at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +49,13 @@ pub(super) struct Selection {
     pub(super) additions: Vec<String>,
     /// Why the arguments that restrict a table could not be bound to it, by the table's OID.
     unbound: BTreeMap<u32, Unbound>,
+}
+
+/// The tables that a choice has matched.
+struct Found {
+    /// The OID for each entry of `--tables`.
+    named: Vec<Option<u32>>,
+    definitions: Vec<Definition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,10 +121,24 @@ impl Selection {
         choice: &Choice,
         earlier: Earlier<'_>,
     ) -> Result<Self, Halt> {
-        let mut selection = Self {
-            main: Publication::read(source, source.publication_of(choice)).await?,
-            ..Self::default()
-        };
+        for _ in 0..LOOKUPS_MAX {
+            let mut selection = Self::default();
+            if let Some(found) = selection.find(source, choice).await? {
+                selection.add_tables(source, choice, found, earlier).await?;
+                return Ok(selection);
+            }
+        }
+        Err(Halt::passing("the selected tables are being renamed"))
+    }
+
+    /// Reads the publications and the chosen tables. Returns `None` if one of the tables was
+    /// renamed or moved in the meantime.
+    async fn find(
+        &mut self,
+        source: &SourceSession,
+        choice: &Choice,
+    ) -> Result<Option<Found>, Halt> {
+        self.main = Publication::read(source, source.publication_of(choice)).await?;
 
         let (names, mut schemas, mut has_all, mut is_via_root) = match choice {
             Choice::Own {
@@ -124,51 +149,80 @@ impl Selection {
             } => (&tables[..], schemas.clone(), *has_all_tables, true),
             Choice::Publication(_) => (&[][..], Vec::new(), false, true),
         };
-        let named = selection.resolve(source, names, &schemas).await?;
-        let mut oids: Vec<u32> = named.iter().flatten().copied().collect();
+        let (named, path) = self.resolve(source, names, &schemas).await?;
+        let mut listed: Vec<u32> = named.iter().flatten().copied().collect();
         if let Choice::Publication(name) = choice {
-            let main = selection.main.as_ref().filter(|main| main.is_complete);
+            let main = self.main.as_ref().filter(|main| main.is_complete);
             let main = main.ok_or_else(|| unusable(name))?;
-            oids.extend(main.entries.keys());
+            listed.extend(main.entries.keys());
             schemas.extend(main.schemas.values().cloned());
             has_all = main.has_all_tables;
             is_via_root = main.is_via_root;
         } else {
-            selection.inserts = Publication::read(source, &source.inserts_publication()).await?;
+            self.inserts = Publication::read(source, &source.inserts_publication()).await?;
         }
 
         let parameters = [
-            (&oids as _, Type::OID_ARRAY),
+            (&listed as _, Type::OID_ARRAY),
             (&schemas as _, Type::TEXT_ARRAY),
             (&has_all as _, Type::BOOL),
             (&is_via_root as _, Type::BOOL),
         ];
         let client = &source.client;
-        let catalog = &source.catalog;
         let select = include_str!("selection.sql");
         let rows = client.query_typed(select, &parameters).await?;
         let oids: Vec<u32> = rows.iter().map(|row| row.get(0)).collect();
-        let definitions = catalog.definitions(client, &oids).await?;
+        let definitions = source.catalog.definitions(client, &oids).await?;
 
+        for definition in &definitions {
+            let stands_for_parent = !is_via_root && definition.ancestors.len() > 1;
+            let is_chosen = has_all
+                || stands_for_parent
+                || listed.contains(&definition.oid)
+                || schemas.contains(&definition.schema);
+            let is_renamed = names.iter().zip(&named).any(|(name, oid)| {
+                *oid == Some(definition.oid) && !can_name(name, &path, definition)
+            });
+            if !is_chosen || is_renamed {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Found { named, definitions }))
+    }
+
+    /// Adds the tables that were found, each with its restriction.
+    async fn add_tables(
+        &mut self,
+        source: &SourceSession,
+        choice: &Choice,
+        found: Found,
+        earlier: Earlier<'_>,
+    ) -> Result<(), Halt> {
+        let Found { named, definitions } = found;
         let kinds = definitions
             .iter()
             .flat_map(|definition| &definition.columns);
-        let types = catalog.types(client, kinds.map(|column| column.kind).collect());
-        let types = types.await?;
+        let kinds = kinds.map(|column| column.kind).collect();
+        let types = source.catalog.types(&source.client, kinds).await?;
 
-        let restriction = match choice {
-            Choice::Own { restriction, .. } => restriction.as_ref(),
-            Choice::Publication(_) => None,
+        let (names, restriction) = match choice {
+            Choice::Own {
+                tables,
+                restriction,
+                ..
+            } => (&tables[..], restriction.as_ref()),
+            Choice::Publication(_) => (&[][..], None),
         };
         let known = match earlier {
-            Earlier::Stored => selection.main.as_ref().map(|main| &main.bindings),
+            Earlier::Stored => self.main.as_ref().map(|main| &main.bindings),
             Earlier::Proposed(bindings) => Some(bindings),
             Earlier::Selection(last) => Some(&last.bindings),
         };
-        selection.earlier = known.cloned().unwrap_or_default();
-        selection.bindings = selection.earlier.clone();
-        if selection.bindings.len() > TABLES_EVER_MAX {
-            selection.bindings.retain(|oid, _| oids.contains(oid));
+        self.earlier = known.cloned().unwrap_or_default();
+        self.bindings = self.earlier.clone();
+        if self.bindings.len() > TABLES_EVER_MAX {
+            let is_selected = |oid| definitions.iter().any(|definition| definition.oid == oid);
+            self.bindings.retain(|oid, _| is_selected(*oid));
         }
 
         for definition in definitions {
@@ -176,35 +230,32 @@ impl Selection {
                 let selectors = names.iter().zip(&named);
                 let selectors = selectors.filter(|(_, oid)| **oid == Some(definition.oid));
                 let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
-                let arguments = match selection.bindings.get(&definition.oid) {
+                let arguments = match self.bindings.get(&definition.oid) {
                     Some(stored) if restriction.is_stored => stored.arguments.clone(),
                     Some(_) | None => restriction.arguments(names, &selectors),
                 };
-                selection
-                    .bind(source, &definition, arguments, earlier)
-                    .await?;
+                self.bind(source, &definition, arguments, earlier).await?;
             }
 
-            let columns = published(&definition, selection.column_list(definition.oid));
-            let columns =
-                columns.map(|column| SourceColumn::new(column, &types, selection.money_scale));
+            let columns = published(&definition, self.column_list(definition.oid));
+            let columns = columns.map(|column| SourceColumn::new(column, &types, self.money_scale));
             let columns = columns.collect();
-            let unbound = selection.unbound.get(&definition.oid);
-            let binding = restriction.and(selection.bindings.get(&definition.oid));
+            let unbound = self.unbound.get(&definition.oid);
+            let binding = restriction.and(self.bindings.get(&definition.oid));
             let mut table = Table::new(definition, columns, binding.cloned(), source.version);
             table.flaw = unbound.map(|unbound| unbound.flaw.clone()).or(table.flaw);
-            selection.complete(&mut table, choice);
-            selection.tables.push(table);
+            self.complete(&mut table, choice);
+            self.tables.push(table);
         }
 
         for (name, oid) in names.iter().zip(named) {
-            let mut tables = selection.tables.iter_mut();
+            let mut tables = self.tables.iter_mut();
             match tables.find(|table| Some(table.definition.oid) == oid) {
                 Some(table) => table.selector = Some(name.clone()),
-                None => selection.missing.push(name.clone()),
+                None => self.missing.push(name.clone()),
             }
         }
-        Ok(selection)
+        Ok(())
     }
 
     /// Binds `arguments` to the table, or records why that is impossible.
@@ -289,7 +340,7 @@ impl Selection {
             );
             additions.push(format!(
                 "{}, with the columns {} (it replaces a table that had other options, or in which \
-                 their names referred to other columns)",
+                 they had another meaning)",
                 arguments.rows(),
                 Vec::from_iter(columns.map(|column| &column.name[..])).join(", ")
             ));
@@ -354,18 +405,20 @@ impl Selection {
     }
 
     /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
+    /// Also returns the schemas of the role's search path.
     async fn resolve(
         &mut self,
         source: &SourceSession,
         names: &[String],
         schemas: &[String],
-    ) -> Result<Vec<Option<u32>>, Halt> {
+    ) -> Result<(Vec<Option<u32>>, Vec<String>), Halt> {
         let begin = "BEGIN; SET LOCAL search_path TO DEFAULT; SET LOCAL lc_monetary TO DEFAULT";
         let ask = "SELECT pg_catalog.scale(0::pg_catalog.money::pg_catalog.numeric), \
             ARRAY(SELECT pg_catalog.to_regclass(name)::pg_catalog.oid \
                 FROM pg_catalog.unnest($1) WITH ORDINALITY u(name, place) ORDER BY place), \
             ARRAY(SELECT pg_catalog.unnest($2) \
-                EXCEPT SELECT nspname::pg_catalog.text FROM pg_catalog.pg_namespace ORDER BY 1)";
+                EXCEPT SELECT nspname::pg_catalog.text FROM pg_catalog.pg_namespace ORDER BY 1), \
+            pg_catalog.current_schemas(true)::pg_catalog.text[]";
         let parameters = [
             (&names as _, Type::TEXT_ARRAY),
             (&schemas as _, Type::TEXT_ARRAY),
@@ -378,7 +431,7 @@ impl Selection {
         let row = row?;
         self.money_scale = row.get::<_, i32>(0).try_into().unwrap_or(MONEY_SCALE);
         self.missing_schemas = row.get(2);
-        Ok(row.get(1))
+        Ok((row.get(1), row.get(3)))
     }
 
     /// Adds to `table` what depends on the publication.

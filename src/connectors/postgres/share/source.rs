@@ -19,6 +19,7 @@ use super::super::replication::Replication;
 use super::super::{Address, Halt};
 use super::catalog::{Catalog, Definition};
 use super::entry::short_hash;
+use super::hosting::{Hosting, check_wal_level};
 use super::recovery::{Descent, Slot, branches};
 use super::restriction::Bindings;
 use super::{Choice, Plan};
@@ -33,7 +34,6 @@ const VERSION_LEAST: i32 = 13;
 /// The interval for checking whether the slot's reader has exited.
 const AGAIN: Duration = Duration::from_millis(20);
 const ALL_CHANGES: &str = "insert, update, delete, truncate";
-const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
 pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with the ledger, \
     share the differences as one transaction, and continue from there";
 
@@ -71,7 +71,12 @@ impl SourceSession {
                 current_setting('synchronous_commit') NOT IN ('off', 'local') \
                     AND pg_has_role('pg_read_all_stats', 'USAGE') \
             FROM pg_control_system(), pg_database WHERE datname = current_database()";
-        let row = client.query_typed_one(who, &[]).await?;
+        let row = client.query_typed_one(who, &[]).await;
+        if row.is_err() {
+            // Aurora refuses the WAL functions until logical replication is enabled.
+            check_wal_level(&client).await?;
+        }
+        let row = row?;
 
         let version: i32 = row.get(3);
         if version < VERSION_LEAST {
@@ -120,6 +125,11 @@ impl SourceSession {
     /// Returns whether `identity` is that of this database, on this timeline or an earlier one.
     pub(super) fn has_had_identity(&self, identity: &str) -> bool {
         (1..=self.timeline).any(|timeline| self.identity_on(timeline) == identity)
+    }
+
+    /// Returns whether this server or one of its predecessors was promoted from a standby.
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.timeline > 1
     }
 
     /// Returns the name of the slot that `owner` has in this database.
@@ -182,42 +192,31 @@ impl SourceSession {
 
     /// Fails if the server cannot stream changes. Otherwise returns warnings for the operator.
     pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
-        let ask = "SELECT current_setting('wal_level') = 'logical', \
-            current_setting('max_slot_wal_keep_size') = '-1', \
+        check_wal_level(&self.client).await?;
+
+        let ask = "SELECT current_setting('max_slot_wal_keep_size') = '-1', \
             current_setting('track_counts')::bool, \
             current_setting('synchronous_standby_names') <> '' \
                 AND NOT pg_has_role('pg_read_all_stats', 'USAGE')";
         let row = self.client.query_typed_one(ask, &[]).await?;
+        let hosting = Hosting::of(&self.client).await;
 
-        let is_unbounded: bool = row.get(1);
-        if !row.get::<_, bool>(0) {
-            let bound = if is_unbounded { BOUND } else { "" };
-            return Err(Halt::stop(
-                "logical replication is disabled, because the server's wal_level is not 'logical'",
-                format!(
-                    "run the following SQL as a superuser, restart the server (on Debian: sudo \
-                     service postgresql restart), and run share again:\n    ALTER SYSTEM SET \
-                     wal_level = logical;\n    {bound}"
-                )
-                .trim_end(),
-            ));
-        }
-
-        let mut warnings = Vec::new();
-        if is_unbounded {
+        let mut warnings = Vec::from_iter(hosting.threat_to(&self.slot));
+        if row.get::<_, bool>(0) {
             warnings.push(format!(
                 "while share is not running, its slot retains WAL without a limit and can fill the \
-                 disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
+                 disk. To set a limit, {}",
+                hosting.bounding()
             ));
         }
-        if !row.get::<_, bool>(2) {
+        if !row.get::<_, bool>(1) {
             warnings.push(
                 "track_counts is off, so if only the insertions into a table are streamed, only \
                  the background comparison finds its updates and deletions"
                     .into(),
             );
         }
-        if row.get::<_, bool>(3) {
+        if row.get::<_, bool>(2) {
             warnings.push(
                 "share cannot see how far the synchronous standbys are, so it may share a commit \
                  whose wait for them was cancelled. To prevent that, grant pg_read_all_stats to \

@@ -16,6 +16,7 @@ use super::check::is_running;
 use super::outbox::Backlog;
 use super::selection::{Earlier, Selection};
 use super::source::{COMPARE_AGAIN, SourceSession};
+use super::standbys::Standbys;
 use super::{Exchange, Plan, arrivals};
 
 /// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
@@ -49,6 +50,7 @@ pub(super) async fn watch(
 ) -> Result<u64, Halt> {
     let mut previous: Option<Rc<Poll>> = None;
     let mut last: Option<Rc<Selection>> = None;
+    let mut standbys = Standbys::default();
     let inserts = source.inserts_publication();
 
     loop {
@@ -58,6 +60,7 @@ pub(super) async fn watch(
         let kept: u64 = kept.try_into().unwrap_or(0);
         let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(4));
         let limit = spare.map_or(u64::MAX, |spare| kept.saturating_add_signed(spare));
+        plan.report.standby(standbys.poll(source).await?);
         plan.report.slot(kept, limit.min(plan.kept_bytes_max));
         report_lag(plan, exchange, slot.as_ref());
         if kept > plan.kept_bytes_max && !plan.is_again.get() {
