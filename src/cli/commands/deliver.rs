@@ -9,8 +9,8 @@ use clap::{ArgGroup, Args};
 use consortium_admin::CLUSTER_FILE;
 use consortium_datadir::member_dir::has_keys;
 use consortium_deliver::{
-    Command, DeliveryStatus, Halt, Plan, Receiver, Report, Selection, Store, StoreError, Webhook,
-    WebhookError,
+    Command, ContentMode, DeliveryStatus, Halt, Plan, Receiver, Report, Selection, Store,
+    StoreError, Webhook, WebhookError,
 };
 
 use crate::application::records::{self, Who};
@@ -53,6 +53,15 @@ pub(crate) struct DeliverArgs {
     /// File with the secrets that sign the requests, one on each line.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// File with further headers for the requests, one NAME: VALUE on each line.
+    #[arg(long, value_name = "FILE", conflicts_with = "command")]
+    headers_file: Option<PathBuf>,
+    /// Post only an event's data, as application/json, and put its attributes into headers.
+    #[arg(long, conflicts_with = "command")]
+    binary_mode: bool,
+    /// Send the values and columns that are JSON as JSON, instead of as strings.
+    #[arg(long)]
+    json_values: bool,
     /// Deliver only the events of keys that start with this prefix.
     #[arg(long)]
     prefix: Option<String>,
@@ -95,17 +104,34 @@ impl DeliverArgs {
             .as_deref()
             .zip(self.secret_file.as_deref())
             .expect("the grammar should require --to and --secret-file");
-        match Webhook::new(url, file) {
+        let mode = if self.binary_mode {
+            ContentMode::Binary
+        } else {
+            ContentMode::Structured
+        };
+
+        match Webhook::new(url, file, self.headers_file.as_deref(), mode) {
             Ok(webhook) => Ok(Receiver::Webhook(Box::new(webhook))),
             Err(error @ WebhookError::Url) => Err(Failure::usage(
                 error,
                 "give --to an address such as https://erp.example/hook",
             )),
-            Err(error) => Err(Failure::usage(
-                format!("{}: {error}", file.display()),
-                "use the receiver's secret, or create one with `echo whsec_$(openssl rand -base64 \
-                 32) > FILE`, and let this user read the file",
+            Err(error @ WebhookError::PlainHttp) => Err(Failure::usage(
+                error,
+                "give --to an address that begins with https://",
             )),
+            Err(WebhookError::Headers(error)) => Err(Failure::usage(
+                error,
+                "give --headers-file a file that this user can read, with lines such as \
+                 `Authorization: Bearer TOKEN`",
+            )),
+            Err(error @ (WebhookError::SecretFile(_) | WebhookError::Secret)) => {
+                Err(Failure::usage(
+                    format!("{}: {error}", file.display()),
+                    "use the receiver's secret, or create one with `echo whsec_$(openssl rand \
+                     -base64 32) > FILE`, and let this user read the file",
+                ))
+            }
         }
     }
 
@@ -159,6 +185,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         selection: args.selection(&targets)?,
         prefix: args.prefix.clone().unwrap_or_default().into(),
         reader,
+        has_json_values: args.json_values,
         receiver,
         report: &job,
     };

@@ -46,6 +46,10 @@ pub struct Change {
     pub is_last: bool,
     /// The position after this change.
     pub position: Position,
+    /// The order within the transaction, from 1 and whatever the prefix. If a reload is read again
+    /// with a greater height, its rank is greater too.
+    #[doc(hidden)]
+    pub rank: u64,
     /// Whether `value` has been decrypted, and so is the plain value whatever it looks like.
     pub(crate) is_decrypted: bool,
     /// The error behind `problem`, if a value did not open for the reader.
@@ -115,6 +119,7 @@ impl Change {
             time_us,
             is_last: false,
             position: Position::default(),
+            rank: 0,
             is_decrypted: false,
             error: None,
         }

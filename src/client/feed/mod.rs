@@ -18,6 +18,7 @@ mod decrypter;
 mod effects;
 mod position;
 mod stored;
+mod votes;
 
 use std::collections::VecDeque;
 
@@ -32,6 +33,7 @@ pub use self::change::{Cause, Change, Kind};
 use self::effects::Interest;
 pub(crate) use self::effects::before_tag;
 pub use self::position::{ParsePositionError, Position};
+use self::votes::UnrelatedBallots;
 use crate::confidential::{Header, is_possible, is_private};
 use crate::error::{invalid, malformed};
 use crate::read::withheld::since;
@@ -61,6 +63,8 @@ pub struct Feed {
     members: Members,
     rules: TrustRoot,
     interest: Interest,
+    /// It is `None` if every ballot that passes causes a reload.
+    unrelated_ballots: Option<UnrelatedBallots>,
     #[cfg(feature = "confidential")]
     decrypter: Option<decrypter::Decrypter>,
     tail: Tail,
@@ -105,6 +109,7 @@ impl Members {
                 prefix: prefix.into(),
                 reader: None,
             },
+            unrelated_ballots: None,
             #[cfg(feature = "confidential")]
             decrypter: None,
             tail: all_events(self, position.sequence, rules),
@@ -144,6 +149,15 @@ impl Feed {
         let rules = self.rules.clone();
         self.interest.reader = Some(secret.public());
         self.decrypter = Some(decrypter::Decrypter::new(members, rules, secret));
+        self
+    }
+
+    /// Leaves out the reload after a vote if the feed has seen the proposal, and that cannot change
+    /// a value under the prefix.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_unrelated_votes(mut self) -> Self {
+        self.unrelated_ballots = Some(UnrelatedBallots::default());
         self
     }
 
@@ -207,7 +221,13 @@ impl Feed {
             ..Change::new(Kind::Put, event.sequence, event.height, time_us)
         };
 
-        let effects = self.interest.effects(event, &base);
+        let mut effects = self.interest.effects(event, &base);
+        if let Some(ballots) = &mut self.unrelated_ballots
+            && ballots.observe(event, &self.interest)
+        {
+            effects.clear();
+        }
+
         self.queue(&base, effects, base.sequence + 1).await?;
         self.event = None;
         Ok(())
@@ -261,8 +281,11 @@ impl Feed {
 
         for (index, mut change) in (1..).zip(effects) {
             change.position = Position { index, ..before };
+            change.rank = index.into();
+
             // A reload is always the last change, so no position inside the transaction follows it.
             if change.kind == Kind::Reload {
+                change.rank += height.0.saturating_sub(change.height.0);
                 change.height = change.height.max(height);
                 changes.push_back(change);
             } else if index > before.index {

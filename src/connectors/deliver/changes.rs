@@ -9,7 +9,8 @@ use crate::event::Event;
 use crate::source::{Outlet, Step};
 use crate::{Plan, Selection};
 
-pub(crate) async fn read(plan: &Plan<'_>, mut feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
+pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
+    let mut feed = feed.without_unrelated_votes();
     if let Some(secret) = plan.reader.clone() {
         feed = feed.read_as(secret);
     }
@@ -25,7 +26,7 @@ pub(crate) async fn read(plan: &Plan<'_>, mut feed: Feed, mut outlet: Outlet<'_>
                 if change.cause == Some(Cause::Pruned) {
                     outlet.send(Step::Gap(change.sequence)).await;
                 }
-                let event = Event::of_change(plan.rules.chain(), &change);
+                let event = Event::of_change(plan, &change);
                 outlet.send(Step::Event(event, change.position)).await;
             }
             Ok(None) => outlet.send(Step::Passed(feed.position())).await,

@@ -1,10 +1,15 @@
-//! Formats changes as CloudEvents 1.0, in the structured JSON mode.
+//! Formats changes as CloudEvents 1.0.
 
 use bytes::Bytes;
 use consortium_blocks::time;
-use consortium_client::feed::{Change, Kind};
-use consortium_crypto::{Digest, sha256};
+use consortium_client::Rules;
+use consortium_client::feed::{Cause, Change, Kind};
+use consortium_crypto::sha256;
+use consortium_tables::{EventOrder, RowEvent};
 use serde_json::{Value, json};
+
+use crate::Plan;
+use crate::json_values::{self, FieldPath};
 
 /// The bytes of a hash that an id contains. A writer cannot find two keys that share that many.
 const ID_HASH_BYTES: usize = 16;
@@ -18,18 +23,37 @@ pub(crate) struct Event {
     pub(crate) message_id: String,
     /// The time of the block, in microseconds since the Unix epoch.
     pub(crate) time_us: u64,
-    /// The CloudEvent on one line.
+    pub(crate) is_reload: bool,
+    /// The name and the text of each attribute.
+    pub(crate) attributes: Vec<(String, String)>,
+    /// The whole CloudEvent on one line.
     pub(crate) json: Bytes,
+    /// The part of `json` that is the event's data.
+    pub(crate) data: Bytes,
 }
 
 impl Event {
-    /// Wraps a CloudEvent. Optional attributes whose text CloudEvents forbids are omitted.
-    pub(crate) fn new(mut event: Value) -> Self {
-        if let Some(fields) = event.as_object_mut() {
-            fields.retain(|name, value| {
-                !matches!(&name[..], "subject" | "signer") || value.as_str().is_some_and(is_allowed)
-            });
+    /// Wraps a CloudEvent, whose data has JSON in the strings at `json_paths`. Optional attributes
+    /// whose text CloudEvents forbids are omitted.
+    pub(crate) fn new(event: Value, json_paths: &[FieldPath<'_>]) -> Self {
+        let mut attributes = Vec::new();
+        let mut json = String::from("{");
+        for (name, value) in event.as_object().into_iter().flatten() {
+            let is_optional = matches!(&name[..], "subject" | "signer");
+            if let Some(text) = value.as_str()
+                && name != "data"
+                && (!is_optional || is_allowed(text))
+            {
+                attributes.push((name.clone(), text.to_owned()));
+                json += &format!("\"{name}\":{value},");
+            }
         }
+
+        json += "\"data\":";
+        let data_start = json.len();
+        json += &json_values::write(&event["data"], json_paths);
+        let data_end = json.len();
+        let json = Bytes::from(json + "}");
 
         let text = |name: &str| event[name].as_str().unwrap_or_default();
         let name = format!("{} {}", text("source"), text("id"));
@@ -37,18 +61,31 @@ impl Event {
             id: text("id").into(),
             message_id: format!("msg_{}", short_hash(name.as_bytes())),
             time_us: time::read(text("time")).unwrap_or_default(),
-            json: event.to_string().into(),
+            is_reload: text("type") == "consortium.reload",
+            attributes,
+            data: json.slice(data_start..data_end),
+            json,
         }
     }
 
     /// Converts an item of the feed. Its id does not depend on the feed's prefix.
-    pub(crate) fn of_change(chain: &Digest, change: &Change) -> Self {
-        let data = change.to_json();
-        if change.kind == Kind::Reload {
-            return Self::of_reload(chain, data);
+    pub(crate) fn of_change(plan: &Plan<'_>, change: &Change) -> Self {
+        let mut data = change.to_json();
+        if change.cause == Some(Cause::Pruned) {
+            let order = end_of_gap(change.position.sequence(), change.time_us);
+            return Self::of_reload(plan.rules, order, data);
         }
 
         let sequence = change.sequence;
+        let order = EventOrder {
+            time_us: change.time_us,
+            transaction: sequence,
+            rank: change.rank,
+        };
+        if change.kind == Kind::Reload {
+            return Self::of_reload(plan.rules, order, data);
+        }
+
         let kind = data["kind"].as_str().unwrap_or_default();
         let (id, kind, subject) = if change.stored_key.is_empty() && change.agreement.is_some() {
             let id = format!("{sequence}.{kind}");
@@ -60,29 +97,58 @@ impl Event {
             (id, format!("key.{kind}"), subject)
         };
 
-        let mut event = envelope(chain, &id, &kind, data);
+        let mut json_paths = Vec::new();
+        if plan.has_json_values
+            && let Some(value) = change.value.as_deref().and_then(json_values::compact)
+        {
+            data["value"] = value.into();
+            data["encoding"] = "json".into();
+            json_paths.push(vec!["value"]);
+        }
+
+        let mut event = envelope(plan.rules, &id, &kind, order, data);
         event["subject"] = subject;
         event["signer"] = change.signers.join(",").into();
-        Self::new(event)
+        Self::new(event, &json_paths)
+    }
+
+    pub(crate) fn of_row(plan: &Plan<'_>, row: RowEvent) -> Self {
+        let mut json_paths = Vec::new();
+        if plan.has_json_values {
+            for column in &row.json_columns {
+                json_paths.extend([vec!["before", column], vec!["after", column]]);
+            }
+        }
+        Self::new(row.event, &json_paths)
     }
 
     /// Converts a reload. Its height can grow when it is read again, and the receiver must then not
     /// drop it as a duplicate, so the id has the height.
-    pub(crate) fn of_reload(chain: &Digest, data: Value) -> Self {
+    pub(crate) fn of_reload(rules: &Rules, order: EventOrder, data: Value) -> Self {
         let prefix = short_hash(data["key"].as_str().unwrap_or_default().as_bytes());
         let id = format!("{}.reload.{}.{prefix}", data["sequence"], data["height"]);
-        Self::new(envelope(chain, &id, "reload", data))
+        Self::new(envelope(rules, &id, "reload", order, data), &[])
     }
 }
 
-fn envelope(chain: &Digest, id: &str, kind: &str, data: Value) -> Value {
+/// Returns the place of the reload for a gap that ends before the transaction `next`. If the gap
+/// has grown when it is read again, the new reload thus sorts after the first one.
+pub(crate) fn end_of_gap(next: u64, time_us: u64) -> EventOrder {
+    EventOrder {
+        time_us,
+        transaction: next.saturating_sub(1),
+        rank: u64::MAX,
+    }
+}
+
+fn envelope(rules: &Rules, id: &str, kind: &str, order: EventOrder, data: Value) -> Value {
     let mut event = json!({
         "specversion": "1.0",
         "id": id,
-        "source": format!("urn:consortium:{chain}"),
+        "source": format!("urn:consortium:{}", rules.chain()),
         "type": format!("consortium.{kind}"),
         "time": data["time"],
-        "sequence": format!("{:020}", data["sequence"].as_u64().unwrap_or_default()),
+        "sequence": order.attribute(rules),
         "datacontenttype": "application/json",
     });
     event["data"] = data;
@@ -117,10 +183,12 @@ mod tests {
             (json!(""), false),
             (Value::Null, false),
         ] {
-            let event = Event::new(json!({"id": "1.a/b.0", "subject": subject, "data": subject}));
+            let event = json!({"id": "1.a/b.0", "subject": subject, "data": subject});
+            let event = Event::new(event, &[]);
             let sent: Value = serde_json::from_slice(&event.json).expect("JSON");
             assert_eq!(sent.get("subject").is_some(), is_kept, "{subject}");
             assert_eq!(sent["data"], subject);
+            assert_eq!(event.data, subject.to_string());
             assert!(!event.json.contains(&b'\n') && !event.message_id.contains(['.', '/']));
         }
     }

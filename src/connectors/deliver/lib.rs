@@ -12,13 +12,16 @@
 //! - An event has the same id in every attempt, in every process and at every member. The exception
 //!   is a reload, whose id contains a height that can grow when it is read again. Enforced by
 //!   `Event`.
-//! - No text from the ledger reaches a URL, a header or the arguments of a command. Enforced by
-//!   `Receiver`.
+//! - The attribute `sequence` rises from each event to the next. Tested by
+//!   `a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_delivery`.
+//! - No text from the ledger reaches a URL or the arguments of a command. Enforced by `Receiver`.
 
 mod audiences;
 mod changes;
 mod command;
 mod event;
+mod headers;
+mod json_values;
 mod lag;
 mod rows;
 mod sender;
@@ -37,9 +40,10 @@ use consortium_crypto::SecretKey;
 use tokio::sync::mpsc;
 
 pub use self::command::Command;
+pub use self::headers::HeadersError;
 pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
-pub use self::webhook::{Webhook, WebhookError};
+pub use self::webhook::{ContentMode, Webhook, WebhookError};
 
 /// The source and the destination of a delivery.
 pub struct Plan<'a> {
@@ -53,6 +57,8 @@ pub struct Plan<'a> {
     pub prefix: Bytes,
     /// The key that decrypts confidential values.
     pub reader: Option<SecretKey>,
+    /// Whether the values and columns that are JSON are sent as JSON, instead of as strings.
+    pub has_json_values: bool,
     /// The destination.
     pub receiver: Receiver,
     /// Receives the log lines and measurements.

@@ -11,18 +11,20 @@ use consortium_application::records::{Operation, Query, TABLES, Transaction};
 use consortium_blocks::time;
 use consortium_client::AskError;
 use consortium_committee::Height;
-use consortium_tables::{OpenedPart, Part, RowEvents, space_of};
+use consortium_tables::{EventOrder, OpenedPart, Part, RowEvents, Stamp, space_of};
 use serde_json::json;
 
 use crate::Plan;
 use crate::audiences::Audiences;
-use crate::event::Event;
+use crate::event::{Event, end_of_gap};
 use crate::source::{Outlet, Step};
 
 struct Rows<'a> {
     plan: &'a Plan<'a>,
     audiences: Audiences<'a>,
     outlet: Outlet<'a>,
+    /// The highest rank that the events of the current transaction have taken.
+    ranks_used: u64,
 }
 
 pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> Infallible {
@@ -30,6 +32,7 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
         plan,
         audiences: Audiences::new(plan),
         outlet,
+        ranks_used: 0,
     };
     let open = |from| plan.members.events(from).verified(plan.rules);
     let mut tail = open(from);
@@ -88,6 +91,7 @@ impl Rows<'_> {
             }
         };
 
+        self.ranks_used = 0;
         for (owner, part) in &plain {
             self.send_part(event, owner, part).await;
         }
@@ -95,9 +99,15 @@ impl Rows<'_> {
             self.send_part(event, owner, part).await;
             if !is_whole {
                 let sequence = event.event.sequence;
+                self.ranks_used += 1;
+                let order = EventOrder {
+                    time_us: Stamp::of(event).time_us,
+                    transaction: sequence,
+                    rank: self.ranks_used,
+                };
+
                 let height = event.event.height;
-                let time = event.time.as_deref().unwrap_or_default();
-                let reload = self.reload(&space_of(owner), "unreadable", sequence, height, time);
+                let reload = self.reload(&space_of(owner), "unreadable", sequence, height, order);
                 self.outlet.send(Step::Event(reload, sequence.into())).await;
             }
         }
@@ -107,15 +117,16 @@ impl Rows<'_> {
         let plan = self.plan;
         let audiences = &self.audiences;
         let read = |query| audiences.version(query, event.event.height);
-        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules.chain());
+        let ranks_used = self.ranks_used;
+        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules, ranks_used);
+        self.ranks_used += part.changes.len() as u64;
         let position = event.event.sequence.into();
 
         loop {
             match events.next(&read).await {
                 Ok(Some(row)) => {
-                    self.outlet
-                        .send(Step::Event(Event::new(row), position))
-                        .await
+                    let step = Step::Event(Event::of_row(plan, row), position);
+                    self.outlet.send(step).await;
                 }
                 Ok(None) => return,
                 Err(error) => self.outlet.pause(&error).await,
@@ -134,8 +145,8 @@ impl Rows<'_> {
         let page = any.await.ok().filter(|page| page.sequence > sequence)?;
 
         let prefix = String::from_utf8_lossy(&plan.prefix);
-        let time = time::write(page.time_us);
-        let reload = self.reload(&prefix, "pruned", sequence, page.height, &time);
+        let order = end_of_gap(page.sequence, page.time_us);
+        let reload = self.reload(&prefix, "pruned", sequence, page.height, order);
 
         self.audiences.expire();
         self.outlet.send(Step::Gap(sequence)).await;
@@ -144,15 +155,22 @@ impl Rows<'_> {
         Some(page.sequence)
     }
 
-    fn reload(&self, key: &str, cause: &str, sequence: u64, height: Height, time: &str) -> Event {
+    fn reload(
+        &self,
+        key: &str,
+        cause: &str,
+        sequence: u64,
+        height: Height,
+        order: EventOrder,
+    ) -> Event {
         let data = json!({
             "kind": "reload",
             "key": key,
             "cause": cause,
             "sequence": sequence,
             "height": height,
-            "time": time,
+            "time": time::write(order.time_us),
         });
-        Event::of_reload(self.plan.rules.chain(), data)
+        Event::of_reload(self.plan.rules, order, data)
     }
 }

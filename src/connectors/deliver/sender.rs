@@ -6,8 +6,9 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use consortium_blocks::time;
 use consortium_client::feed::Position;
 use consortium_util::Backoff;
 use tokio::sync::mpsc;
@@ -26,8 +27,9 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// The longest pause that a receiver can ask for.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+/// The longest pause that a receiver can ask for, so that one wrong date cannot hold up a delivery
+/// until the members have pruned its events.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// A receiver that fails less often than this in a row, as in a restart, needs no operator.
 const FAILURES_TOLERATED: u32 = 3;
 /// How often a blocked delivery looks for the operator's request to skip.
@@ -45,17 +47,22 @@ pub enum Receiver {
 #[derive(Debug)]
 pub(crate) struct SendFailure {
     pub(crate) reason: String,
-    /// The pause that the receiver has asked for.
-    pub(crate) retry_after: Duration,
+    pub(crate) retry: Retry,
+}
+
+/// What the receiver has said about another attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// The attempt must wait for at least this long.
+    After(Duration),
+    /// The endpoint has been retired.
+    Never,
 }
 
 impl From<String> for SendFailure {
     fn from(reason: String) -> Self {
-        let retry_after = Duration::ZERO;
-        Self {
-            reason,
-            retry_after,
-        }
+        let retry = Retry::After(Duration::ZERO);
+        Self { reason, retry }
     }
 }
 
@@ -90,12 +97,15 @@ impl<'a> Sender<'a> {
         let work = async {
             loop {
                 let gap = self.gather(&mut steps).await;
+                let has_reload = self.ends_with_reload();
                 self.send_queue().await?;
                 if let Some(sequence) = gap {
                     self.wait_at_gap(sequence).await?;
                 }
 
-                if self.saved_at.elapsed() >= SAVE_EVERY {
+                // A reload can be a new event when it is read again after a crash. No later event
+                // may have been sent by then, or the two would arrive out of order.
+                if has_reload || self.saved_at.elapsed() >= SAVE_EVERY {
                     self.store.save()?;
                     self.saved_at = Instant::now();
                 }
@@ -116,7 +126,7 @@ impl<'a> Sender<'a> {
         let mut deadline = Instant::now() + SAVE_EVERY;
         let mut bytes = 0;
 
-        while self.queue.len() < events_max && bytes < BATCH_BYTES_MAX {
+        while self.queue.len() < events_max && bytes < BATCH_BYTES_MAX && !self.ends_with_reload() {
             match timeout_at(deadline, steps.recv()).await.ok().flatten()? {
                 Step::Event(event, position) => {
                     deadline = deadline.min(Instant::now() + BATCH_TIME_MAX);
@@ -131,6 +141,10 @@ impl<'a> Sender<'a> {
             }
         }
         None
+    }
+
+    fn ends_with_reload(&self) -> bool {
+        self.queue.back().is_some_and(|(event, _)| event.is_reload)
     }
 
     async fn send_queue(&mut self) -> Result<(), StoreError> {
@@ -175,21 +189,19 @@ impl<'a> Sender<'a> {
 
         while let Err(failure) = self.offer(1).await {
             failures = failures.saturating_add(1);
-            let problem = format!(
-                "event {id} was not accepted, because {}. It is sent again until the receiver \
-                 accepts it, or until you run deliver with --skip {id}",
-                failure.reason
-            );
+            let pause = match failure.retry {
+                Retry::After(requested) => pauses.next_delay().max(requested.min(RETRY_AFTER_MAX)),
+                Retry::Never => Duration::MAX,
+            };
+            let problem = describe(&id, &failure, pause);
 
-            let needs_operator = failures > FAILURES_TOLERATED;
+            let needs_operator = failures > FAILURES_TOLERATED || pause > RETRY_MAX;
             self.block(&id, needs_operator.then(|| problem.clone()))?;
             if problem != logged {
                 self.report.note(&problem);
                 logged = problem;
             }
 
-            let requested = failure.retry_after.min(RETRY_AFTER_MAX);
-            let pause = pauses.next_delay().max(requested);
             if self.is_skipped_within(&id, pause).await? {
                 let path = self.store.set_aside(&self.queue[0].0.json)?;
                 let note = format!("skipped event {id}, and appended it to {}", path.display());
@@ -251,4 +263,25 @@ impl<'a> Sender<'a> {
         progress.problem = None;
         self.store.save_blocked(None)
     }
+}
+
+/// Tells the operator why the event `id` has failed, and what happens after `pause`.
+fn describe(id: &str, failure: &SendFailure, pause: Duration) -> String {
+    let next = match failure.retry {
+        Retry::Never => "Nothing more is sent until you restart deliver, with another --to if the \
+                         endpoint has moved"
+            .to_owned(),
+        Retry::After(_) if pause > RETRY_MAX => {
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            let end = time::write((now + pause).as_micros() as u64);
+            format!("Its Retry-After pauses the delivery until {end}, or until you restart deliver")
+        }
+        Retry::After(_) => "It is sent again until the receiver accepts it".to_owned(),
+    };
+
+    let reason = &failure.reason;
+    format!(
+        "event {id} was not accepted, because {reason}. {next}, or until you run deliver with \
+         --skip {id}"
+    )
 }

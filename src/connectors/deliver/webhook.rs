@@ -2,7 +2,8 @@
 //!
 //! The signature is an HMAC-SHA256 of the message's id, the time of the attempt and the body. There
 //! is one for each secret in a file, which is read for every request, so that a secret can be
-//! replaced without a restart. Redirects are not followed.
+//! replaced without a restart. The same holds for the file of further headers. Redirects are not
+//! followed, so those headers reach only the configured URL.
 //!
 //! Invariants:
 //! - No message contains the URL or the response's body, because either can have a secret. Tested
@@ -11,6 +12,7 @@
 use std::error::Error;
 use std::io;
 use std::iter::successors;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -20,10 +22,11 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
 use consortium_keyfiles::trust::{Trust, client_config};
 use consortium_storage::ProxyConnector;
+use consortium_util::text_file;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use hyper::header::{CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use hyper::http::uri::Authority;
-use hyper::{Request, Uri};
+use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -32,7 +35,8 @@ use ring::hmac;
 use tokio::time::timeout;
 
 use crate::event::Event;
-use crate::sender::SendFailure;
+use crate::headers::{self, HeadersError};
+use crate::sender::{Retry, SendFailure};
 
 /// The specification recommends 15 to 30 seconds.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -44,7 +48,9 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The lengths of a secret that the specification allows.
 const SECRET_BYTES: RangeInclusive<usize> = 24..=64;
 /// This is room for ten secrets, whose signatures fit into any server's limit for a header.
-const SECRET_FILE_BYTES_MAX: usize = 1024;
+const SECRET_TEXT_BYTES_MAX: usize = 1024;
+/// The same text in UTF-16, with a byte order mark.
+const SECRET_FILE_BYTES_MAX: u64 = 2 * SECRET_TEXT_BYTES_MAX as u64 + 2;
 
 /// The reason why a webhook cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -60,22 +66,47 @@ pub enum WebhookError {
         "the secret file must have up to ten lines, each with whsec_ and 24 to 64 bytes in base64"
     )]
     Secret,
+    /// The file of headers cannot be used.
+    #[error(transparent)]
+    Headers(HeadersError),
+    /// The headers would cross the network without encryption.
+    #[error(
+        "headers from a file are sent over plain HTTP only to a loopback address, because others \
+         could read them"
+    )]
+    PlainHttp,
+}
+
+/// How a request carries an event, in the terms of CloudEvents' HTTP binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContentMode {
+    /// The body is the whole event, so the signature covers all of it.
+    Structured,
+    /// The body is the event's data. The attributes are headers, which are not signed.
+    Binary,
 }
 
 /// An HTTP endpoint that accepts an event with a status from 200 to 299.
 pub struct Webhook {
     url: Uri,
     secret_file: PathBuf,
+    headers_file: Option<PathBuf>,
+    mode: ContentMode,
     client: Client<HttpsConnector<ProxyConnector>, Full<Bytes>>,
 }
 
 impl Webhook {
-    /// Checks the URL and the secrets, without contacting the endpoint.
+    /// Checks the URL and the files, without contacting the endpoint.
     ///
     /// # Errors
     ///
-    /// Fails if either is invalid.
-    pub fn new(url: &str, secret_file: &Path) -> Result<Self, WebhookError> {
+    /// Fails if any of them is invalid, or if others could read the headers on their way.
+    pub fn new(
+        url: &str,
+        secret_file: &Path,
+        headers_file: Option<&Path>,
+        mode: ContentMode,
+    ) -> Result<Self, WebhookError> {
         let url: Uri = url.parse().map_err(|_| WebhookError::Url)?;
         let has_host = |authority: &Authority| {
             !authority.host().is_empty() && !authority.as_str().contains('@')
@@ -85,7 +116,14 @@ impl Webhook {
         {
             return Err(WebhookError::Url);
         }
+
         read_secrets(secret_file)?;
+        if let Some(path) = headers_file {
+            if !is_private(&url) {
+                return Err(WebhookError::PlainHttp);
+            }
+            headers::read(path).map_err(WebhookError::Headers)?;
+        }
 
         let mut sockets = HttpConnector::new();
         sockets.enforce_http(false);
@@ -104,17 +142,25 @@ impl Webhook {
         Ok(Self {
             url,
             secret_file: secret_file.to_owned(),
+            headers_file: headers_file.map(Path::to_owned),
+            mode,
             client,
         })
     }
 
-    pub(crate) async fn send(&self, event: &Event) -> Result<(), SendFailure> {
-        let secrets = read_secrets(&self.secret_file).map_err(|error| error.to_string())?;
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let signatures = signatures(&secrets, &event.message_id, now.as_secs(), &event.json);
+    /// Returns the signed request for one attempt.
+    fn request(&self, event: &Event) -> Result<Request<Full<Bytes>>, WebhookError> {
+        let (content_type, body) = match self.mode {
+            ContentMode::Structured => ("application/cloudevents+json; charset=utf-8", &event.json),
+            ContentMode::Binary => ("application/json", &event.data),
+        };
 
-        let request = Request::post(&self.url)
-            .header(CONTENT_TYPE, "application/cloudevents+json; charset=utf-8")
+        let secrets = read_secrets(&self.secret_file)?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let signatures = signatures(&secrets, &event.message_id, now.as_secs(), body);
+
+        let mut request = Request::post(&self.url)
+            .header(CONTENT_TYPE, content_type)
             .header(
                 USER_AGENT,
                 concat!("consortium/", env!("CARGO_PKG_VERSION")),
@@ -122,9 +168,21 @@ impl Webhook {
             .header("webhook-id", &event.message_id)
             .header("webhook-timestamp", now.as_secs())
             .header("webhook-signature", signatures)
-            .body(Full::new(event.json.clone()))
+            .body(Full::new(body.clone()))
             .expect("all headers should be ASCII");
 
+        if self.mode == ContentMode::Binary {
+            request.headers_mut().extend(headers::of_attributes(event));
+        }
+        if let Some(path) = &self.headers_file {
+            let further = headers::read(path).map_err(WebhookError::Headers)?;
+            request.headers_mut().extend(further);
+        }
+        Ok(request)
+    }
+
+    pub(crate) async fn send(&self, event: &Event) -> Result<(), SendFailure> {
+        let request = self.request(event).map_err(|error| error.to_string())?;
         let response = timeout(RESPONSE_TIME_MAX, self.client.request(request)).await;
         let seconds = RESPONSE_TIME_MAX.as_secs();
         let response = response
@@ -137,13 +195,37 @@ impl Webhook {
             return Ok(());
         }
 
-        let pause = head.headers.get(RETRY_AFTER);
-        let seconds = pause.and_then(|text| text.to_str().ok()?.parse().ok());
-        Err(SendFailure {
-            reason: format!("the receiver has responded with {}", head.status),
-            retry_after: Duration::from_secs(seconds.unwrap_or(0)),
-        })
+        let retry = if head.status == StatusCode::GONE {
+            Retry::Never
+        } else {
+            Retry::After(retry_after(&head.headers, SystemTime::now()).unwrap_or_default())
+        };
+        let reason = format!("the receiver has responded with {}", head.status);
+        Err(SendFailure { reason, retry })
     }
+}
+
+/// Returns whether requests to `url` are encrypted or stay on this machine. Plain HTTP never goes
+/// through a proxy.
+fn is_private(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    url.scheme_str() == Some("https")
+        || host.eq_ignore_ascii_case("localhost")
+        || address.is_ok_and(|address| address.to_canonical().is_loopback())
+}
+
+/// Returns the pause that a response asks for, in seconds or as a date (RFC 9110, section 10.2.3).
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Some(Duration::from_secs(text.parse().unwrap_or(u64::MAX)));
+    }
+
+    // The date comes from the receiver's clock, which may differ from ours.
+    let date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
+    let responded_at = date(DATE).unwrap_or(now);
+    date(RETRY_AFTER)?.duration_since(responded_at).ok()
 }
 
 /// Returns the causes of a failed request. The error itself only names the phase.
@@ -153,7 +235,7 @@ fn causes(error: &dyn Error) -> String {
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<hmac::Key>, WebhookError> {
-    let text = consortium_util::text_file::read(path, SECRET_FILE_BYTES_MAX as u64);
+    let text = text_file::read(path, SECRET_FILE_BYTES_MAX);
     let text = text.map_err(|error| WebhookError::SecretFile(error.cause))?;
     parse_secrets(&text).ok_or(WebhookError::Secret)
 }
@@ -167,7 +249,7 @@ fn parse_secrets(text: &str) -> Option<Vec<hmac::Key>> {
     };
 
     let secrets: Vec<_> = text.split_whitespace().map(parse).collect::<Option<_>>()?;
-    (!secrets.is_empty() && text.len() <= SECRET_FILE_BYTES_MAX).then_some(secrets)
+    (!secrets.is_empty() && text.len() <= SECRET_TEXT_BYTES_MAX).then_some(secrets)
 }
 
 /// Returns the value of the header `webhook-signature`.
@@ -204,6 +286,45 @@ mod tests {
     }
 
     #[test]
+    fn headers_need_tls_unless_they_stay_on_this_machine() {
+        for (url, expected) in [
+            ("https://erp.example/", true),
+            ("http://localhost:8080/", true),
+            ("http://127.0.0.2/", true),
+            ("http://[::1]:8080/", true),
+            ("http://erp.example/", false),
+            ("http://localhost.example/", false),
+            ("http://127.0.0.1.example/", false),
+            ("http://192.0.2.1/", false),
+        ] {
+            assert_eq!(is_private(&Uri::from_static(url)), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date_on_the_clock_of_the_receiver() {
+        let now = httpdate::parse_http_date("Thu, 01 Jan 2026 10:00:00 GMT").expect("a date");
+        let later = "Thu, 01 Jan 2026 10:02:00 GMT";
+        for (text, date, seconds) in [
+            ("120", "", Some(120)),
+            ("99999999999999999999999", "", Some(u64::MAX)),
+            (later, "", Some(120)),
+            ("Thursday, 01-Jan-26 10:02:00 GMT", "", Some(120)),
+            ("Thu Jan  1 10:02:00 2026", "", Some(120)),
+            (later, "Thu, 01 Jan 2026 09:00:00 GMT", Some(3720)),
+            ("Thu, 01 Jan 2026 09:59:00 GMT", "", None),
+            ("-5", "", None),
+            ("", "", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(RETRY_AFTER, text.parse().expect("ASCII"));
+            headers.insert(DATE, date.parse().expect("ASCII"));
+            let expected = seconds.map(Duration::from_secs);
+            assert_eq!(retry_after(&headers, now), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn a_url_needs_http_and_a_host_and_must_not_have_a_password() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, secret(32)).expect("it is writable");
@@ -215,7 +336,7 @@ mod tests {
             "https://a:b@c/",
             "http://:1/",
         ] {
-            let webhook = Webhook::new(url, file.path());
+            let webhook = Webhook::new(url, file.path(), None, ContentMode::Structured);
             assert!(matches!(webhook, Err(WebhookError::Url)), "{url}");
         }
     }

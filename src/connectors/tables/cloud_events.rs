@@ -13,11 +13,11 @@ use consortium_api::DetailedEvent;
 use consortium_application::records::{Moment, Query, Version};
 use consortium_client::{AskError, Members, Page, Rules};
 use consortium_committee::Height;
-use consortium_crypto::Digest;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::event_order::EventOrder;
 use super::large::LargeRow;
 use super::part::{Change, Part, Stamp};
 use super::place::Place;
@@ -52,11 +52,13 @@ pub async fn row_events(
     };
 
     let mut events = Vec::new();
+    let mut ranks_used = 0;
     for (owner, part) in parts {
-        let mut rows = RowEvents::new(event, owner, part, prefix, rules.chain());
+        let mut rows = RowEvents::new(event, owner, part, prefix, rules, ranks_used);
         while let Some(row) = rows.next(&read).await? {
-            events.push(row);
+            events.push(row.event);
         }
+        ranks_used += part.changes.len() as u64;
     }
     Ok(events)
 }
@@ -80,13 +82,24 @@ pub async fn page_since(
     Err(AskError::Silent)
 }
 
+/// The event for one changed row.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct RowEvent {
+    /// The CloudEvent, which has the values of all columns as text.
+    pub event: Value,
+    /// The names of the columns whose type is `json` or `jsonb`.
+    pub json_columns: Vec<String>,
+}
+
 /// Converts the rows of one part one at a time, because each can have many megabytes.
 #[doc(hidden)]
 pub struct RowEvents<'a> {
     event: &'a DetailedEvent,
     owner: &'a str,
     part: &'a Part,
-    chain: &'a Digest,
+    rules: &'a Rules,
+    ranks_used: u64,
     /// The indexes of the changes that are still to be converted.
     indexes: VecDeque<usize>,
     /// The previous versions of the first of those changes.
@@ -95,20 +108,24 @@ pub struct RowEvents<'a> {
 }
 
 impl<'a> RowEvents<'a> {
-    /// Selects the rows of `part` whose keys start with `prefix`.
+    /// Selects the rows of `part` whose keys start with `prefix`. The earlier parts of the
+    /// transaction have taken the [ranks](EventOrder::rank) up to `ranks_used`, and this one takes
+    /// one for each of its changes.
     pub fn new(
         event: &'a DetailedEvent,
         owner: &'a str,
         part: &'a Part,
         prefix: &[u8],
-        chain: &'a Digest,
+        rules: &'a Rules,
+        ranks_used: u64,
     ) -> Self {
         let is_wanted = |index: &usize| key_of(owner, &part.changes[*index]).starts_with(prefix);
         Self {
             event,
             owner,
             part,
-            chain,
+            rules,
+            ranks_used,
             indexes: (0..part.changes.len()).filter(is_wanted).collect(),
             previous: VecDeque::new(),
             schemas: BTreeMap::new(),
@@ -122,7 +139,7 @@ impl<'a> RowEvents<'a> {
     pub async fn next<F: Future<Output = Result<Option<Version>, AskError>>>(
         &mut self,
         read: &impl Fn(Query) -> F,
-    ) -> Result<Option<Value>, AskError> {
+    ) -> Result<Option<RowEvent>, AskError> {
         let Some(&index) = self.indexes.front() else {
             return Ok(None);
         };
@@ -157,11 +174,25 @@ impl<'a> RowEvents<'a> {
         written["data"]["before"] = object(owner, schema, before, read).await?;
         written["data"]["after"] = object(owner, schema, after.map(str::as_bytes), read).await?;
         written["id"] = format!("{}.{owner}.{index}", self.event.event.sequence).into();
-        written["source"] = format!("urn:consortium:{}", self.chain).into();
+        written["source"] = format!("urn:consortium:{}", self.rules.chain()).into();
+
+        let order = EventOrder {
+            time_us: Stamp::of(self.event).time_us,
+            transaction: self.event.event.sequence,
+            rank: self.ranks_used + index as u64 + 1,
+        };
+        written["sequence"] = order.attribute(self.rules).into();
+
+        let columns = schema.iter().flat_map(|schema| &schema.columns);
+        let json_columns = columns.filter(|column| matches!(&column.kind[..], "json" | "jsonb"));
+        let row = RowEvent {
+            event: written,
+            json_columns: json_columns.map(|column| column.name.clone()).collect(),
+        };
 
         self.indexes.pop_front();
         self.previous.pop_front();
-        Ok(Some(written))
+        Ok(Some(row))
     }
 }
 
@@ -203,14 +234,14 @@ async fn object<F: Future<Output = Result<Option<Version>, AskError>>>(
         row = joined.as_deref().unwrap_or_default().as_bytes();
     }
 
-    let named = schema.and_then(|schema| Some(Row::read(schema, row)?.by_name()));
-    let json = named.as_deref().map_or(row, str::as_bytes);
-    Ok(serde_json::from_slice(json).map_or(Value::Null, Value::Object))
+    if let Some(row) = schema.and_then(|schema| Row::read(schema, row)) {
+        return Ok(row.with_nulls());
+    }
+    Ok(serde_json::from_slice(row).map_or(Value::Null, Value::Object))
 }
 
 fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) -> Value {
     let stamp = Stamp::of(event);
-    let sequence = event.event.sequence;
     let op = match (change.existed, &change.row) {
         (false, _) => "c",
         (true, Some(_)) => "u",
@@ -226,7 +257,6 @@ fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) ->
         "type": "consortium.row.changed",
         "time": event.time,
         "subject": format!("{owner}.{}", change.table),
-        "sequence": format!("{sequence:020}"),
         "signer": stamp.signer,
         "datacontenttype": "application/json",
         "data": {
@@ -239,6 +269,7 @@ fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) ->
                 "table": change.table,
                 "key": super::split_key(&change.key),
                 "version": change.version,
+                "sequence": event.event.sequence,
                 "height": stamp.height,
                 "last_part": is_last,
             },

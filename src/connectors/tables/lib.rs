@@ -17,6 +17,7 @@
 
 mod audience;
 mod cloud_events;
+mod event_order;
 mod large;
 mod part;
 mod place;
@@ -32,7 +33,9 @@ mod tests;
 pub use self::audience::{DELETED, audience_of, is_audience_name, schema_name, split_owner};
 pub use self::cloud_events::row_events;
 #[doc(hidden)]
-pub use self::cloud_events::{RowEvents, page_since};
+pub use self::cloud_events::{RowEvent, RowEvents, page_since};
+#[doc(hidden)]
+pub use self::event_order::EventOrder;
 pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
 pub use self::part::{Change, Flaw, Part, PartError, Stamp};
 pub use self::place::{

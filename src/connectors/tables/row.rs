@@ -108,6 +108,19 @@ impl<'a> Row<'a> {
         String::from_utf8(json).expect("JSON must be UTF-8")
     }
 
+    /// Like [`Row::by_name`], but with the null columns, because the receiver of an event could
+    /// take a missing column for an unchanged one. A value that was left out is unknown, not null.
+    pub(super) fn with_nulls(&self) -> serde_json::Value {
+        let object = self.write(serde_json::value::Serializer, |column| &column.name);
+        let mut object = object.expect("a row must serialise to JSON");
+        for (place, column) in self.schema.columns.iter().enumerate() {
+            if self.values[place].is_none() && !self.left_out.contains(&place) {
+                object[&column.name] = serde_json::Value::Null;
+            }
+        }
+        object
+    }
+
     fn write<S: Serializer>(
         &self,
         serializer: S,

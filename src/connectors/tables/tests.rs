@@ -157,6 +157,14 @@ fn only_a_type_that_prints_every_old_value_unchanged_keeps_the_text() {
 }
 
 #[test]
+fn the_row_of_an_event_has_its_null_columns_but_not_those_that_were_left_out() {
+    let schema = schema(&LARGE_COLUMNS, &["id"]).expect("a schema");
+    let row = Row::read(&schema, br#"{"id":"1","":["scan"]}"#).expect("a row");
+    let expected = json!({"id": "1", "note": null, "": ["scan"]});
+    assert_eq!(row.with_nulls(), expected);
+}
+
+#[test]
 fn a_renamed_column_reads_the_values_that_were_stored_under_its_field() {
     let mut schema = schema(&[("id", "text"), ("state", "text")], &["id"]).expect("a schema");
     schema.fields.insert("state".into(), "status".into());

@@ -62,6 +62,11 @@ fn distinct(mut events: Vec<Value>) -> Vec<Value> {
     events
 }
 
+fn is_in_strict_order(events: &[Value]) -> bool {
+    let sequences = events.iter().map(|it| it["sequence"].as_str());
+    sequences.is_sorted_by(|one, next| one.is_some() && one < next)
+}
+
 /// Waits until `status --check` names an id with which the delivery `name` can skip, and skips it.
 fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
     let warning = place.until(cause, || {
@@ -198,6 +203,67 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
 }
 
 #[test]
+fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_delivery() {
+    let place = &Place::new();
+    let Some((_receiver, url)) = webhook(place) else {
+        return;
+    };
+    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let await_request = |key: &str| {
+        let is_wanted = |it: &Value| it["data"]["key"] == key && it["status"] == 204;
+        await_line(place, "requests.jsonl", is_wanted)
+    };
+
+    // Editors on Windows add a byte order mark.
+    write(place, "hook.secret", &format!("\u{feff}{OLD_SECRET}"));
+    write(place, "headers", "\u{feff}Authorization: Bearer hush1\r\n");
+    let options = format!(
+        "--prefix a/ --to {url} --secret-file hook.secret --headers-file headers --binary-mode \
+         --json-values"
+    );
+    let _erp = deliver(place, "erp", &Vec::from_iter(options.split(' ')));
+
+    let odd_key = "a/ \"100%41\" ü";
+    let puts = [(odd_key, "{\r\n \"n\": 1}"), ("b/1", "1"), ("a/2", "two")];
+    let puts = puts.map(|(key, value)| json!({"put": {"key": key, "value": value}}));
+    let transaction = json!({"transact": {"do": puts}}).to_string();
+    place.done(&["submit", "--dir", BOB, &transaction]);
+    let first = await_request(odd_key);
+    assert_eq!(first["subject"], odd_key);
+    assert_eq!(first["content_type"], "application/json");
+    assert_eq!(first["authorization"], "Bearer hush1");
+    assert_eq!(first["data"]["value"], json!({"n": 1}));
+    assert_eq!(first["data"]["encoding"], "json");
+    assert_eq!(await_request("a/2")["data"]["value"], "two");
+
+    write(place, "headers", "Authorization: Bearer hush2");
+    for space in ["c/", "a/c/"] {
+        bob(place, &format!("space create {space} --writers everybody"));
+        bob(place, &format!("submit put {space}1 one"));
+        bob(place, &format!("space remove {space} --entries --vote"));
+    }
+    assert_eq!(await_request("a/")["authorization"], "Bearer hush2");
+
+    for (status, cause) in [("429", "Retry-After"), ("410", "Nothing more is sent")] {
+        write(place, "status", status);
+        bob(place, &format!("submit put a/{status} one"));
+        skip_as_advised(place, "erp", cause);
+    }
+    fs::remove_file(place.path("status")).expect("it exists");
+    bob(place, "submit put a/last one");
+    await_request("a/last");
+
+    // The vote on `c/` has caused no reload, and no event was sent twice.
+    let requests = lines(place, "requests.jsonl");
+    let keys = Vec::from_iter(requests.iter().map(|it| &it["data"]["key"]));
+    let expected = [odd_key, "a/2", "a/c/1", "a/", "a/429", "a/410", "a/last"];
+    assert_eq!(keys, expected);
+    assert!(is_in_strict_order(&requests), "{requests:?}");
+    let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+    assert!(!log.contains("hush"), "{log}");
+}
+
+#[test]
 fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreements() {
     let place = &Place::new();
     let _dev = Dev::start(place, &["--names", "alice,bob", "--members", "2"]);
@@ -233,6 +299,7 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
     assert_eq!(all[0]["data"]["value"], "300");
     assert_eq!(all[6]["signer"], "alice,bob");
     assert_eq!(distinct(all.clone()), all);
+    assert!(is_in_strict_order(&all), "{all:?}");
     assert_eq!(lines(place, "own.jsonl"), [all[5].clone(), all[7].clone()]);
     assert!(!place.path("ran").exists());
 }
@@ -268,6 +335,7 @@ fn a_delivery_stops_at_pruned_transactions_until_the_operator_skips_them() {
     }
     bob(place, "submit put later 1");
     await_line(place, "keys", |it| it["subject"] == "later");
+    assert!(is_in_strict_order(&lines(place, "keys")));
 }
 
 #[test]

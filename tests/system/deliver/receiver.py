@@ -1,11 +1,12 @@
 """A webhook receiver that checks each request with the reference libraries of both standards.
 
 It listens on a loopback port, which it prints, and works in the current directory. It verifies with
-the secret in `receiver.secret`, and responds with the status in `status` if that file exists. It
-logs each request as a line of `requests.jsonl`.
+the secret in `receiver.secret`, and responds with the status in `status` if that file exists. With
+429, it asks for a pause of ten minutes. It logs each request as a line of `requests.jsonl`.
 """
 
 import json
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -30,6 +31,9 @@ class Receiver(BaseHTTPRequestHandler):
             "path": self.path,
             "status": status,
             "message": headers["webhook-id"],
+            "authorization": headers.get("authorization"),
+            "content_type": headers["content-type"],
+            "sequence": event.get_extension("sequence"),
             "id": event.get_id(),
             "type": event.get_type(),
             "subject": event.get_subject(),
@@ -41,6 +45,8 @@ class Receiver(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         self.send_response(status)
+        if status == 429:
+            self.send_header("retry-after", self.date_time_string(time.time() + 600))
         self.send_header("location", "/elsewhere")
         self.send_header("content-length", "0")
         self.end_headers()
