@@ -2,10 +2,13 @@
 
 use std::io::Cursor;
 
-use consortium_sheets::{Fields, HEADINGS, Locale, Options, Reader, Writer, is_same_value};
+use consortium_sheets::{Fields, HEADINGS, Kind, Locale, Options, Reader, Writer, is_same_value};
 
 use crate::budget::{Budget, Cost};
 use crate::{Run, Target};
+
+/// No amount or date is longer.
+const CELL_BYTES_MAX: usize = 80;
 
 /// The fuzz target that reads its input as a CSV or JSON Lines file, and exports it as a value.
 pub const SHEETS: Target = Target {
@@ -14,7 +17,7 @@ pub const SHEETS: Target = Target {
         // The search for the header creates a parser, with its buffers, for each separator.
         fixed: Cost {
             peak_bytes: 512 << 10,
-            allocated_bytes: 2 << 20,
+            allocated_bytes: 4 << 20,
             time_ns: 200_000_000,
         },
         // A cell of two bytes can repeat a long name, and a value is parsed once for each level.
@@ -37,6 +40,7 @@ fn options() -> Options {
 
 fn body(input: &[u8]) -> Run {
     check_export(input);
+    check_stated_types(input);
     let Ok(reader) = Reader::open(Cursor::new(input), options()) else {
         return Run::accepted_if(false);
     };
@@ -47,6 +51,29 @@ fn body(input: &[u8]) -> Run {
         last_line = entry.line;
     }
     Run::accepted_if(last_line > 0)
+}
+
+/// Reads `input` as one cell of each type that has further forms if it is stated.
+fn check_stated_types(input: &[u8]) {
+    let cell = String::from_utf8_lossy(&input[..input.len().min(CELL_BYTES_MAX)]);
+    let file = format!("key,x\nk,\"{}\"", cell.replace('"', "\"\""));
+    for kind in [Kind::Number, Kind::Date] {
+        let options = Options {
+            types: vec![("x".into(), kind)],
+            locale: "de-DE".parse().ok(),
+            ..options()
+        };
+        let entries = Reader::open(Cursor::new(&file), options)
+            .into_iter()
+            .flatten();
+        for entry in entries.flatten() {
+            let spaced = [&entry.value[..], b" "].concat();
+            assert!(
+                is_same_value(&entry.value, &spaced),
+                "invalid JSON: {entry:?}"
+            );
+        }
+    }
 }
 
 fn check_export(value: &[u8]) {
@@ -75,7 +102,9 @@ fn check_export(value: &[u8]) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let files: [&[u8]; 5] = [
+    let files: [&[u8]; 7] = [
+        b"(1.250,50 EUR)",
+        b"14. Mai 26 9:30:15,5 PM +0100",
         b"key,amount,due,paid\n007,\"1,250.50\",3/14/2026,TRUE\n8,1.5E-3,14 Mar 2026,false\n",
         b"Title\r\n\r\nKey;Name;Sum\r\n1;\"M\xfcller\r\nand S\xf6hne\";1.250,5\r\n",
         b"\xff\xfek\0e\0y\0\n\x001\0",

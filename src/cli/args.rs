@@ -94,7 +94,7 @@ pub(crate) enum Command {
     /// Submit a transaction and wait for its result.
     #[command(after_help = SUBMIT_HELP)]
     Submit(SubmitArgs),
-    /// Write one entry for each row of a CSV or JSON Lines file.
+    /// Write one entry for each row of a workbook, CSV or JSON Lines file.
     #[command(after_help = import::HELP)]
     Import(import::ImportArgs),
     /// Record and fetch documents, whose bytes are kept outside the ledger.

@@ -148,6 +148,33 @@ fn nothing_is_written_unless_every_row_passes() {
 }
 
 #[test]
+fn a_bank_statement_passes_a_rule_about_times_and_continues_an_earlier_import() {
+    let ledger = Ledger::of("alice");
+    let rule = "\"booked in time\" = 'timestamp(new.at) < timestamp(\"2026-03-14T15:00:00Z\")'";
+    ledger.write("rules.toml", rule);
+    ledger.done("space create bank/ --writers alice --rules rules.toml");
+    let rows = "Konto;Nr;Zeit;Betrag;Notiz\nA;1;14.03.2026 09:30;50,00- €;a\n\
+                A;2;14.03.2026 09:45;+80,00 €;b\nSumme;;;30,00 €;\n";
+    ledger.write("bank.csv", rows);
+    let options = "bank.csv --prefix bank/ --key-column konto,nr --rename zeit=at --omit notiz \
+                   --types betrag=number --utc-offset -05:00";
+    ledger.fails(&format!("import {options}"), 2, "line 4*--totals skip");
+    let skipping = format!("{options} --totals skip");
+    assert_eq!(ledger.import(&skipping), [2, 0, 0, 0]);
+    let want = r#"{"at":"2026-03-14T09:30:00-05:00","betrag":-50.00,"konto":"A","nr":"1"}"#;
+    assert_eq!(ledger.done("get bank/A/1").trim(), want);
+
+    // Release 0.4.0 kept times as they were written.
+    ledger.write("value", r#"{"at":"2026-03-14 09:30","key":"old/1"}"#);
+    ledger.done("submit put old/1 --value-file value");
+    let rows = "key,at\nold/1,2026-03-14 09:30\nold/2,2026-03-14 09:45\n";
+    ledger.write("old.csv", rows);
+    assert_eq!(ledger.import("old.csv --existing replace"), [1, 0, 1, 0]);
+    let converting = "old.csv --existing replace --utc-offset UTC";
+    assert_eq!(ledger.import(converting), [0, 1, 1, 0]);
+}
+
+#[test]
 fn a_changed_or_deleted_entry_is_replaced_only_on_request() {
     let ledger = Ledger::of("alice");
     ledger.write("rows.jsonl", "{\"key\":1}\n{\"key\":2}\n{\"key\":3}\n");

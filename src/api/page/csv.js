@@ -27,11 +27,39 @@ const NUMERIC = /[\p{N}\s.,:/+%()$€£¥−'’-]+/u;
 const NUMERIC_WORD = /^(|e|t|[ap]m?|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)$/i;
 const CONVERTED = /^([\t\r\n]|hex:|\s*(true|false|#n\/a|#.*[!?])\s*$)/i;
 
+/** The words of dates in the user's languages, which are probably those of the spreadsheet too. */
+const DATE_WORDS = (globalThis.navigator?.languages ?? []).flatMap(dateWords);
+const LOCAL_BOOLEAN = /^\s*(wahr|falsch|vrai|faux|vero|falso|verdadei?ro|waar|onwaar)\s*$/i;
+
+/** Returns the months of `language`, and the words around them. @param {string} language */
+function dateWords(language) {
+  try {
+    const formats = [
+      new Intl.DateTimeFormat(language, { month: "long" }),
+      new Intl.DateTimeFormat(language, { month: "short" }),
+      new Intl.DateTimeFormat(language, { dateStyle: "long" }),
+    ];
+    const days = Array.from({ length: 12 }, (_, month) => new Date(2000, month, 15));
+    const dates = formats.flatMap((format) => days.map((day) => format.format(day)));
+    return [...new Set(dates.join(" ").toLowerCase().split(NUMERIC))];
+  } catch {
+    // Some systems report a language that is not a valid tag, such as "en-US@posix".
+    return [];
+  }
+}
+
+/** Returns whether `word` can be part of a number or a date. @param {string} word */
+function isNumericWord(word) {
+  const lower = word.toLowerCase();
+  const matches = (/** @type {string} */ known) =>
+    known === lower || (lower.length >= 3 && known.startsWith(lower));
+  return NUMERIC_WORD.test(word) || DATE_WORDS.some(matches);
+}
+
 /** Returns a cell that a spreadsheet treats as text. @param {string} written */
 function textCell(written, /** @type {Separator} */ separator) {
-  const isNumeric =
-    /\p{N}/u.test(written) && written.split(NUMERIC).every((it) => NUMERIC_WORD.test(it));
-  const isConverted = isNumeric || CONVERTED.test(written);
+  const isNumeric = /\p{N}/u.test(written) && written.split(NUMERIC).every(isNumericWord);
+  const isConverted = isNumeric || CONVERTED.test(written) || LOCAL_BOOLEAN.test(written);
   const pieces = written.split(separator === "," ? /(?<=[;\t\r\n])/ : /(?<=[,\t\r\n])/);
   const marked = pieces.map((piece, i) => {
     const isFormula = FORMULA.test(piece.replace(INVISIBLE, ""));

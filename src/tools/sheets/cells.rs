@@ -14,14 +14,17 @@
 
 use std::borrow::Cow;
 
-use crate::Locale;
-use crate::date::month_named;
+use crate::amount::is_amount;
+use crate::date::{self, Form};
 use crate::number::{DIGITS_MAX, WHOLE_DIGITS_MAX, is_digits};
+use crate::{Locale, words};
 
 /// The characters that start a formula, with the full-width forms that East Asian locales accept.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 /// Excel's limit is 32,767 UTF-16 units. It would start another cell with the rest of a longer one.
 const CELL_UNITS_MAX: usize = 32_000;
+/// No language has a longer word for a truth value or an error.
+const WORD_BYTES_MAX: usize = 24;
 const BINARY: &str = "hex:";
 pub(crate) const TRUNCATED: &str = "… (truncated)";
 
@@ -88,8 +91,8 @@ impl Writer {
         let needs_mark = must_mark
             || text.starts_with(['\t', '\r', '\n'])
             || text.starts_with(BINARY)
-            || is_changed_as_number(text, self.locale.decimal)
-            || is_changed_as_word(text);
+            || is_changed_as_number(text, self.locale)
+            || is_changed_as_word(text, self.locale);
 
         let separator = self.locale.separator;
         let pieces = text.split_inclusive(|c| is_foreign_break(c, separator));
@@ -179,26 +182,45 @@ fn is_foreign_break(c: char, separator: u8) -> bool {
 }
 
 /// Returns whether a spreadsheet would read `text` as a number or a date and lose something, as
-/// with `007`, `1e5`, `3/4`, `MAR1` or a number of 12 digits.
-fn is_changed_as_number(text: &str, decimal: char) -> bool {
+/// with `007`, `1e5`, `3/4`, `MAR1`, `1. Mai`, `12 kr` or a number of 12 digits.
+fn is_changed_as_number(text: &str, locale: Locale) -> bool {
+    // Our own timestamps end with Z, and are the most common cells that start with digits.
+    if text.ends_with('Z')
+        || !text.contains(char::is_numeric)
+        || is_plain_number(text, locale.decimal)
+    {
+        return false;
+    }
+
     let is_numeric = |c: char| {
         !c.is_ascii_alphabetic()
-            && (c.is_numeric() || c.is_whitespace() || ".,:/-+%()$€£¥".contains(c))
+            && (c.is_numeric() || c.is_whitespace() || ".,:/-−+%()$€£¥'’".contains(c))
     };
     let is_numeric_word = |word: &str| {
         let is = |other: &str| word.eq_ignore_ascii_case(other);
-        ["", "e", "t", "a", "p", "am", "pm"].into_iter().any(is) || month_named(word).is_some()
+        ["", "e", "t", "a", "p", "am", "pm"].into_iter().any(is)
+            || locale.could_be_month(word)
+            || words::is_date_filler(word)
     };
     let is_time_letter = |word: &str| matches!(word, "t" | "a" | "p" | "T" | "A" | "P");
     // Only a time, which has a colon or a space, can contain a single letter other than `e`.
     let is_label = || !text.contains([':', ' ']) && text.split(is_numeric).any(is_time_letter);
 
-    // Our own timestamps end with Z, and are the most common cells that start with digits.
-    !text.ends_with('Z')
-        && !is_plain_number(text, decimal)
-        && text.split(is_numeric).all(is_numeric_word)
-        && text.contains(char::is_numeric)
-        && !is_label()
+    // A date can start with the day of the week, as in `Fr, 1. Mai 2026`.
+    let is_long_date = || {
+        let Some((_, date)) = text.split_once(' ') else {
+            return false;
+        };
+        let form = Form {
+            locale: Some(locale),
+            ..Form::default()
+        };
+        date.contains(char::is_alphabetic) && date::parse(date, form).is_some()
+    };
+
+    (text.split(is_numeric).all(is_numeric_word) && !is_label())
+        || is_amount(text)
+        || is_long_date()
 }
 
 /// Returns whether `text` is a number without a sign that a spreadsheet shows with all its digits.
@@ -216,11 +238,22 @@ fn is_plain_number(text: &str, decimal: char) -> bool {
 }
 
 /// Returns whether a spreadsheet would read `text` as a truth value or an error, such as `#N/A`.
-fn is_changed_as_word(text: &str) -> bool {
+fn is_changed_as_word(text: &str, locale: Locale) -> bool {
     let text = text.trim();
     let is_error = text.starts_with('#') && text.ends_with(['!', '?']);
     let is_word = |word: &str| text.eq_ignore_ascii_case(word);
-    is_error || ["true", "false", "#N/A"].into_iter().any(is_word)
+    if is_error || ["true", "false", "#N/A"].into_iter().any(is_word) {
+        return true;
+    }
+
+    let is_english = locale.language == "en" || locale == Locale::COMMAS;
+    if is_english || text.len() > WORD_BYTES_MAX {
+        return false;
+    }
+
+    // Other languages have errors such as `#NV` and `#N/D`.
+    let is_error_name = |name: &str| name.chars().all(|c| c.is_uppercase() || c == '/');
+    text.strip_prefix('#').is_some_and(is_error_name) || words::local_boolean(text).is_some()
 }
 
 #[cfg(test)]
@@ -292,6 +325,34 @@ mod tests {
         for (given, want) in [("12,5", "12,5"), ("12.5", "'12.5"), ("a,=1;=2", "a,'=1;=2")] {
             assert_eq!(cell(given.as_bytes(), Locale::SEMICOLONS), want);
         }
+    }
+
+    #[test]
+    fn text_is_marked_if_a_spreadsheet_in_the_stated_locale_would_change_it() {
+        for (tag, marked, bare) in [
+            (
+                "de-DE",
+                "Mai 2026|1. Mai|Okt 26|Mrz 5|Fr, 1. Mai 2026",
+                "Mai|Mais 2",
+            ),
+            ("de-AT", "Jänner 2026|WAHR|falsch|#NV|12 EUR", "Halle 3|#1"),
+            ("de-CH", "1'234.50|CHF 5", "12.50"),
+            ("fr-FR", "1 févr. 2026|AOÛT 26|Vrai", "Okt 26"),
+            ("es-ES", "1 de mayo de 2026|ene-26", "de mayo"),
+            ("pl-PL", "1 maja 2026|1 V 2026|5 zł", "sala 5"),
+            ("ru-RU", "1 мая 2026 г.|ИСТИНА", "дом 5"),
+            ("ja-JP", "2026年5月1日|5月1日", "東京1"),
+            ("en-US", "May 2026", "Okt 26|wahr"),
+        ] {
+            let locale = tag.parse().expect(tag);
+            for text in marked.split('|') {
+                assert_eq!(cell(text.as_bytes(), locale), format!("'{text}"), "{tag}");
+            }
+            for text in bare.split('|') {
+                assert_eq!(cell(text.as_bytes(), locale), text, "{tag}");
+            }
+        }
+        assert_eq!(cell(b"Okt 26", Locale::SEMICOLONS), "'Okt 26");
     }
 
     #[test]

@@ -1,390 +1,288 @@
-//! Chooses a type for each column of an ordinary CSV file, and converts rows to JSON objects.
-//!
-//! A type belongs to a whole column, so that a field has the same type in every entry. It is chosen
-//! from all the cells. If most of them are numbers or dates, the others are reported as mistakes,
-//! because one stray word must not silently turn a column of amounts into text.
+//! Applies the user's options to the columns of an ordinary table, and converts its rows to keys
+//! and JSON objects.
 
-use std::fmt;
-use std::io::Read;
-use std::str::FromStr;
+use std::collections::BTreeSet;
 
-use crate::date::{self, Order};
+use crate::column::{Column, Kind};
 use crate::error::{Error, Problem};
-use crate::reader::Options;
-use crate::rows::{Header, Rows, field_name, tidy};
-use crate::{json, number};
+use crate::header::{COLUMNS_MAX, Header};
+use crate::json;
+use crate::options::{Options, Totals};
+use crate::row::{Row, Rows, field_name, tidy};
+use crate::splitter::check_swallowed;
+use crate::survey::Survey;
+use crate::totals::Detector;
 
-/// The keys that suggest a row of totals.
-const TOTALS: [&str; 7] = [
-    "total",
-    "totals",
-    "grand total",
-    "sum",
-    "summe",
-    "gesamt",
-    "totaal",
-];
+/// Bounds the memory for the lines of skipped totals.
+const TOTALS_MAX: usize = 1 << 20;
+/// How many of those lines a note lists.
+const LISTED_TOTALS_MAX: usize = 20;
 
-/// The type of a column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A JSON string.
-    Text,
-    /// A JSON number with the digits of the cell.
-    Number,
-    /// A JSON string such as `2026-12-31`.
-    Date,
-    /// `true` or `false`.
-    Boolean,
-    /// Any JSON value.
-    Json,
-}
-
-const KINDS: [(Kind, &str); 5] = [
-    (Kind::Text, "text"),
-    (Kind::Number, "number"),
-    (Kind::Date, "date"),
-    (Kind::Boolean, "boolean"),
-    (Kind::Json, "json"),
-];
-
-impl FromStr for Kind {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = KINDS
-            .iter()
-            .find(|(_, name)| name.eq_ignore_ascii_case(text));
-        let kind = found.map(|(kind, _)| *kind);
-        kind.ok_or("a type is text, number, date, boolean or json")
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = KINDS.iter().find(|(kind, _)| kind == self);
-        f.write_str(found.expect("every type has a name").1)
-    }
-}
-
-pub(crate) fn boolean(cell: &str) -> Option<&'static str> {
-    let mut words = ["true", "false"].into_iter();
-    words.find(|word| word.eq_ignore_ascii_case(cell))
-}
-
-/// A cell and its line, for a message.
-type Example = Option<(u64, String)>;
-
-/// What the cells of one column look like.
-#[derive(Default)]
-struct Survey {
-    filled: u64,
-    numbers: u64,
-    dates: u64,
-    booleans: u64,
-    has_code: bool,
-    /// The numbers whose decimal sign is certainly a point, and certainly a comma.
-    points: u64,
-    commas: u64,
-    /// The first number like `1.234`, and the first like `1,234` or `1 234`.
-    unclear_point: Example,
-    unclear_groups: Example,
-    /// The dates that certainly start with the day, and certainly with the month.
-    days_first: u64,
-    months_first: u64,
-    unclear_date: Example,
-}
-
-impl Survey {
-    fn add(&mut self, line: u64, cell: &str) {
-        self.filled += 1;
-        if number::is_numeric(cell) {
-            self.add_number(line, cell);
-        } else if boolean(cell).is_some() {
-            self.booleans += 1;
-        } else {
-            self.add_date(line, cell);
-        }
-    }
-
-    fn add_number(&mut self, line: u64, cell: &str) {
-        self.numbers += 1;
-        self.has_code |= number::is_code(cell);
-        if number::is_digits(cell) {
-            return;
-        }
-
-        let example = || (line, cell.to_owned());
-        match (number::parse(cell, '.'), number::parse(cell, ',')) {
-            (Some(point), None) if point.has_fraction => self.points += 1,
-            (None, Some(comma)) if comma.has_fraction => self.commas += 1,
-            (Some(point), _) if point.has_fraction => {
-                self.unclear_point.get_or_insert_with(example);
-            }
-            (Some(number), _) | (None, Some(number)) if number.is_grouped => {
-                self.unclear_groups.get_or_insert_with(example);
-            }
-            _ => {}
-        }
-    }
-
-    fn add_date(&mut self, line: u64, cell: &str) {
-        match [Order::DayFirst, Order::MonthFirst].map(|order| date::parse(cell, order)) {
-            [None, None] if !date::has_short_year(cell) => return,
-            [Some(_), None] => self.days_first += 1,
-            [None, Some(_)] => self.months_first += 1,
-            [one, other] if one != other => {
-                self.unclear_date.get_or_insert_with(|| (line, cell.into()));
-            }
-            _ => {}
-        }
-
-        self.dates += 1;
-    }
-
-    fn kind(&self) -> Kind {
-        let is_most = |count: u64| 2 * count > self.filled;
-        if is_most(self.numbers) && !self.has_code {
-            Kind::Number
-        } else if is_most(self.dates) {
-            Kind::Date
-        } else if is_most(self.booleans) {
-            Kind::Boolean
-        } else {
-            Kind::Text
-        }
-    }
-
-    /// Returns the decimal sign, or a cell that leaves it open.
-    fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
-        if self.commas > self.points {
-            return Ok(',');
-        }
-
-        let unclear = match &self.unclear_groups {
-            Some(example) => Some(example),
-            None if may_have_commas => self.unclear_point.as_ref(),
-            None => None,
-        };
-        match unclear {
-            Some(example) if self.points == 0 => Err(example.clone()),
-            Some(_) | None => Ok('.'),
-        }
-    }
-
-    /// Returns the order of day and month, or a cell that leaves it open.
-    fn order(&self) -> Result<Order, (u64, String)> {
-        if self.months_first > self.days_first {
-            return Ok(Order::MonthFirst);
-        }
-
-        match &self.unclear_date {
-            Some(example) if self.days_first == 0 => Err(example.clone()),
-            Some(_) | None => Ok(Order::DayFirst),
-        }
-    }
-}
-
-struct Column {
-    index: usize,
-    /// The name of its field.
-    name: String,
-    kind: Kind,
-    is_stated: bool,
-    decimal: char,
-    order: Order,
-}
-
-/// The named columns of a file, sorted by name.
+/// The columns of a table.
 pub(crate) struct Columns {
+    /// All columns, in the order of the file.
     all: Vec<Column>,
-    pub(crate) key_index: usize,
+    /// The indices of those that become fields, sorted by name.
+    fields: Vec<usize>,
+    keys: Vec<usize>,
+    /// The indices of those that an option gives by their number.
+    pub(crate) numbered: Vec<usize>,
+    /// The lines of the rows of totals, in ascending order.
+    total_lines: Vec<u64>,
+    /// Whether release 0.4.0 stored other values for the same file and options.
+    has_former_values: bool,
 }
 
 impl Columns {
-    /// Reads all `rows` to choose the types that `options` do not state.
+    /// Reads all `rows` to choose what `options` do not state. Assumptions are added to `notes`.
     pub(crate) fn survey(
-        mut rows: Rows<impl Read>,
+        rows: &mut impl Rows,
         header: &Header,
         options: &Options,
+        notes: &mut Vec<String>,
     ) -> Result<Self, Error> {
         let mut columns = Self::named(header, options)?;
-
-        let mut surveys = Vec::from_iter(header.cells.iter().map(|_| Survey::default()));
-        let mut totals_line = None;
-        while rows.advance_below(header)? {
-            if rows.has_swallowed_row(header.separator) {
-                return Err(Problem::OpenQuote.at(rows.line));
-            }
-
-            for (survey, cell) in surveys.iter_mut().zip(rows.cells()) {
-                if !cell.trim().is_empty() {
-                    survey.add(rows.line, &tidy(cell));
-                }
-            }
-
-            let key = rows.cell(columns.key_index).trim().trim_end_matches(':');
-            let is_total = TOTALS.iter().any(|word| word.eq_ignore_ascii_case(key));
-            totals_line = is_total.then_some(rows.line);
-        }
-
-        // Stating the type of the key column confirms that its cells are meant as they are.
-        let key_column = columns
-            .all
-            .iter()
-            .find(|column| column.index == columns.key_index);
-        let is_confirmed = key_column.is_some_and(|column| column.is_stated);
-        if let Some(line) = totals_line
-            && !is_confirmed
-        {
-            return Err(Problem::Totals.at(line));
-        }
+        let surveys = columns.read_all(rows, header, options)?;
 
         // Some programs put commas between cells even in a locale with a decimal comma.
         let may_have_commas =
-            header.separator != b',' || surveys.iter().any(|survey| survey.commas > survey.points);
-        for column in &mut columns.all {
-            let survey = &surveys[column.index];
-            if !column.is_stated && column.index != columns.key_index {
-                column.kind = survey.kind();
+            header.separator != Some(b',') || surveys.iter().any(Survey::has_decimal_commas);
+        for (column, survey) in columns.all.iter_mut().zip(&surveys) {
+            let is_key = columns.keys.contains(&column.index);
+            if !is_key && !columns.fields.contains(&column.index) {
+                continue;
             }
-            column.choose_format(survey, may_have_commas, options)?;
+
+            if !column.is_stated && !is_key {
+                column.kind = survey.kind();
+                column.was_text = survey.was_text();
+            } else if !column.is_stated
+                && let Some((line, cell)) = survey.float_id()
+            {
+                // Dropping the fraction unasked would give other keys than earlier imports did.
+                let column = column.name.clone();
+                return Err(Problem::FloatKey { column, cell }.at(line));
+            }
+            column.choose_format(survey, may_have_commas)?;
         }
+
+        let has_date = |test: fn(&Survey) -> bool| {
+            let mut pairs = columns.all.iter().zip(&surveys);
+            pairs.any(|(column, survey)| column.kind == Kind::Date && test(survey))
+        };
+        notes.push(format!("the types are {}", columns.describe()));
+        if options.utc_offset.is_none() && has_date(|survey| survey.has_local_time) {
+            notes.push("times are read as UTC. If they are local times, add --utc-offset".into());
+        }
+        if has_date(|survey| survey.has_short_year) {
+            notes.push("years of two digits are read as 1970 to 2049".into());
+        }
+        if options.totals == Totals::Skip && !columns.total_lines.is_empty() {
+            notes.push(columns.describe_totals());
+        }
+
+        let is_former_command = header.separator.is_some()
+            && columns.keys.len() == 1
+            && options.utc_offset.is_none()
+            && options.renamed.is_empty()
+            && options.omitted.is_empty();
+        let has_new_forms =
+            has_date(|survey| survey.has_time) || columns.all.iter().any(|column| column.was_text);
+        columns.has_former_values = is_former_command && has_new_forms;
         Ok(columns)
     }
 
     fn named(header: &Header, options: &Options) -> Result<Self, Error> {
-        let column = |(index, heading): (usize, &String)| Column {
-            index,
-            name: field_name(heading),
-            kind: Kind::Text,
-            is_stated: false,
-            decimal: '.',
-            order: Order::DayFirst,
-        };
-        let mut all = Vec::from_iter(header.cells.iter().enumerate().map(column));
+        let headings = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
         let index_of = |name: &str| {
             let wanted = field_name(name);
-            let index = header
-                .cells
-                .iter()
-                .position(|heading| field_name(heading) == wanted);
-            index.ok_or_else(|| header.lacks(name))
+            headings.iter().position(|heading| *heading == wanted)
         };
 
-        let mut names = std::collections::BTreeSet::new();
-        for column in &all {
-            if !column.name.is_empty() && !names.insert(&column.name) {
-                let name = column.name.clone();
+        // A column without a name of its own can be given by its number.
+        let mut numbered = Vec::new();
+        let mut find = |name: &str| {
+            if let Some(index) = index_of(name) {
+                return Ok(index);
+            }
+            let Ok(number @ 1..=COLUMNS_MAX) = name.parse() else {
+                return Err(header.lacks(name));
+            };
+            numbered.push(number - 1);
+            Ok(number - 1)
+        };
+        let mut renamed = Vec::new();
+        for (name, new_name) in &options.renamed {
+            renamed.push((find(name)?, new_name));
+        }
+        let mut omitted = Vec::new();
+        for name in &options.omitted {
+            omitted.push(find(name)?);
+        }
+
+        let numbers = numbered.iter().map(|index| index + 1);
+        let width = numbers.fold(headings.len(), usize::max);
+        let mut all = Vec::from_iter((0..width).map(|index| {
+            let name = headings.get(index).cloned().unwrap_or_default();
+            Column::new(index, name, options)
+        }));
+
+        // The note about the types shows the new names, so `--types` accepts those first.
+        for (name, kind) in &options.types {
+            let by_new_name = renamed.iter().find(|(_, new_name)| *new_name == name);
+            let index = by_new_name.map(|(index, _)| *index).or(index_of(name));
+            let column = &mut all[index.ok_or_else(|| header.lacks(name))?];
+            column.name = name.clone();
+            column.state(*kind);
+        }
+        for (index, new_name) in renamed {
+            all[index].name = new_name.clone();
+        }
+
+        let is_field = |index: &usize| !omitted.contains(index) && !all[*index].name.is_empty();
+        let mut fields = Vec::from_iter((0..width).filter(is_field));
+        fields.sort_by_key(|index| &all[*index].name);
+        let mut names = BTreeSet::new();
+        for index in &fields {
+            let name = all[*index].name.clone();
+            if !names.insert(name.to_lowercase()) {
                 return Err(Problem::RepeatedColumn { name }.at(header.line));
             }
         }
 
-        for (name, kind) in &options.types {
-            let column = &mut all[index_of(name)?];
-            column.name = name.clone();
-            column.kind = *kind;
-            column.is_stated = true;
+        let mut keys = Vec::new();
+        for name in options.key_names(|name| index_of(name).is_some()) {
+            keys.push(index_of(name).ok_or_else(|| header.lacks(name))?);
         }
 
-        all.retain(|column| !column.name.is_empty());
-        all.sort_by(|one, other| one.name.cmp(&other.name));
-        let key_index = index_of(&options.key_column)?;
-        Ok(Self { all, key_index })
+        Ok(Self {
+            all,
+            fields,
+            keys,
+            numbered,
+            total_lines: Vec::new(),
+            has_former_values: false,
+        })
+    }
+
+    /// Finds the rows of totals, and returns a survey of the other rows for each column.
+    fn read_all(
+        &mut self,
+        rows: &mut impl Rows,
+        header: &Header,
+        options: &Options,
+    ) -> Result<Vec<Survey>, Error> {
+        let mut surveys = Vec::from_iter(self.all.iter().map(Column::start_survey));
+        let is_key_stated = self.keys.iter().all(|index| self.all[*index].is_stated);
+        let mut detector = Detector::new(self.all.len(), self.keys.clone(), is_key_stated);
+
+        // The detector must know which row is the last, so this reads one row ahead.
+        let mut row = Row::default();
+        let mut next = Row::default();
+        let mut has_next = header.advance_below(rows, &mut next)?;
+        while has_next {
+            std::mem::swap(&mut row, &mut next);
+            if let Some(separator) = header.separator {
+                check_swallowed(&row, separator, self.keys[0])?;
+            }
+            has_next = header.advance_below(rows, &mut next)?;
+
+            if options.totals != Totals::Keep && detector.is_total(&row, !has_next) {
+                if self.total_lines.len() == TOTALS_MAX {
+                    return Err(Problem::Totals.at(row.line));
+                }
+                self.total_lines.push(row.line);
+                continue;
+            }
+
+            for (index, survey) in surveys.iter_mut().enumerate() {
+                let cell = tidy(row.cell(index));
+                if !cell.is_empty() {
+                    survey.add(row.line, &cell, row.origin(index));
+                }
+            }
+        }
+        Ok(surveys)
     }
 
     /// Lists the fields with their types, in the form that `--types` accepts.
-    pub(crate) fn describe(&self) -> String {
-        let mut columns = Vec::from_iter(&self.all);
-        columns.sort_by_key(|column| column.index);
-        let pairs = columns
-            .iter()
-            .map(|column| format!("{}={}", column.name, column.kind));
+    fn describe(&self) -> String {
+        let columns = self.all.iter();
+        let fields = columns.filter(|column| self.fields.contains(&column.index));
+        let pairs = fields.map(|column| format!("{}={}", column.name, column.kind));
         Vec::from_iter(pairs).join(",")
     }
 
-    /// Returns the current row as an object. An empty cell has no field.
-    pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {
+    fn describe_totals(&self) -> String {
+        let listed = self.total_lines.iter().take(LISTED_TOTALS_MAX);
+        let mut lines = Vec::from_iter(listed.map(u64::to_string)).join(", ");
+        if let Some(others @ 1..) = self.total_lines.len().checked_sub(LISTED_TOTALS_MAX) {
+            lines += &format!(" and {others} more");
+        }
+        format!("these lines are skipped as totals: {lines}")
+    }
+
+    pub(crate) fn is_total(&self, row: &Row) -> bool {
+        self.total_lines.binary_search(&row.line).is_ok()
+    }
+
+    /// Returns the parts of the row's key, each after the name of its column.
+    pub(crate) fn key_parts(&self, row: &Row) -> Result<Vec<(&str, String)>, Problem> {
+        let mut parts = Vec::new();
+        for index in &self.keys {
+            let column = &self.all[*index];
+            let cell = column.cell(row)?;
+            let origin = row.origin(*index);
+
+            // A date that is the whole key stays as it is written, as in earlier imports.
+            let part = if cell.is_empty() {
+                String::new()
+            } else if column.kind == Kind::Integer {
+                column.number(&cell, origin)?
+            } else if column.kind == Kind::Date && self.keys.len() > 1 {
+                column.date_text(&cell, origin)?
+            } else {
+                cell.into_owned()
+            };
+            parts.push((column.name.as_str(), part));
+        }
+        Ok(parts)
+    }
+
+    /// Returns `row` as an object. An empty cell has no field.
+    pub(crate) fn value(&self, row: &Row) -> Result<Vec<u8>, Problem> {
+        self.object(row, |column, cell, out| {
+            column.push(cell, row.origin(column.index), out)
+        })
+    }
+
+    /// Returns the object that release 0.4.0 stored for `row`, if that can be another one.
+    pub(crate) fn former_value(&self, row: &Row) -> Option<Vec<u8>> {
+        if !self.has_former_values {
+            return None;
+        }
+        self.object(row, Column::push_former).ok()
+    }
+
+    fn object(
+        &self,
+        row: &Row,
+        push: impl Fn(&Column, &str, &mut Vec<u8>) -> Result<(), Problem>,
+    ) -> Result<Vec<u8>, Problem> {
         let mut out = Vec::with_capacity(128);
-        for column in &self.all {
-            let cell = tidy(rows.cell(column.index));
+        for index in &self.fields {
+            let column = &self.all[*index];
+            let cell = column.cell(row)?;
             if !cell.is_empty() {
                 json::push_name(&column.name, &mut out);
-                column.push(&cell, &mut out)?;
+                push(column, &cell, &mut out)?;
             }
         }
 
+        if out.is_empty() {
+            out.push(b'{');
+        }
         out.push(b'}');
         Ok(out)
-    }
-}
-
-impl Column {
-    fn choose_format(
-        &mut self,
-        survey: &Survey,
-        may_have_commas: bool,
-        options: &Options,
-    ) -> Result<(), Error> {
-        let column = self.name.clone();
-        if self.kind == Kind::Number {
-            self.decimal = match options.locale {
-                Some(locale) => locale.decimal,
-                None => survey
-                    .decimal(may_have_commas)
-                    .map_err(|(line, cell)| Problem::AmbiguousNumber { column, cell }.at(line))?,
-            };
-        } else if self.kind == Kind::Date {
-            self.order = match options.locale.and_then(|locale| locale.order) {
-                Some(order) => order,
-                None => survey
-                    .order()
-                    .map_err(|(line, cell)| Problem::AmbiguousDate { column, cell }.at(line))?,
-            };
-        }
-        Ok(())
-    }
-
-    fn push(&self, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
-        let wrong = |expected| Problem::WrongType {
-            column: self.name.clone(),
-            cell: cell.to_owned(),
-            expected,
-        };
-
-        if cell.contains('\0') {
-            let column = self.name.clone();
-            return Err(Problem::Control { column });
-        }
-
-        let is_stated_number = self.is_stated && self.kind == Kind::Number;
-        if !is_stated_number && number::is_rounded(cell) {
-            let column = self.name.clone();
-            let cell = cell.to_owned();
-            return Err(Problem::Rounded { column, cell });
-        }
-
-        match self.kind {
-            Kind::Text => json::push_string(cell, out),
-            Kind::Number => {
-                let number = number::parse(cell, self.decimal);
-                let number = number.ok_or_else(|| wrong(number::example(self.decimal)))?;
-                out.extend_from_slice(number.json.as_bytes());
-            }
-            Kind::Date => {
-                let expected = match self.order {
-                    Order::DayFirst => "a date such as 2026-12-31 or 31/12/2026",
-                    Order::MonthFirst => "a date such as 2026-12-31 or 12/31/2026",
-                };
-                let date = date::parse(cell, self.order).ok_or_else(|| wrong(expected))?;
-                json::push_string(&date, out);
-            }
-            Kind::Boolean => {
-                let word = boolean(cell).ok_or_else(|| wrong("true or false"))?;
-                out.extend_from_slice(word.as_bytes());
-            }
-            Kind::Json => json::push_value(cell, out).map_err(|_| wrong("valid JSON"))?,
-        }
-        Ok(())
     }
 }

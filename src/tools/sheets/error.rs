@@ -2,6 +2,8 @@
 
 use std::{fmt, io};
 
+use crate::Kind;
+
 /// A message abbreviates longer cells.
 const SHOWN_CHARS_MAX: usize = 60;
 
@@ -22,8 +24,27 @@ pub struct Error {
 pub enum Problem {
     #[error("{source}")]
     Io { source: io::Error },
-    #[error("this is a workbook, not a text file")]
-    Workbook,
+    #[error("this is an .xls workbook, or a workbook with a password")]
+    OldWorkbook,
+    #[error("this is not a readable .xlsx or .ods workbook: {}", shown(reason))]
+    DamagedWorkbook { reason: String },
+    #[error("the workbook needs more than {mebibytes} MiB when it is unpacked")]
+    LargeWorkbook { mebibytes: u64 },
+    #[error("the workbook has several sheets: {found}")]
+    SeveralSheets { found: String },
+    #[error("no sheet is named {}. The sheets are: {found}", shown(name))]
+    NoSheet { name: String, found: String },
+    #[error("this is a text file, which has no sheets")]
+    NoWorkbook,
+    #[error("the column {} has the error {}", shown(column), shown(cell))]
+    FailedFormula { column: String, cell: String },
+    #[error("the formula in the column {} has not been calculated", shown(column))]
+    Uncalculated { column: String },
+    #[error(
+        "the number in the column {} is merged with the row above",
+        shown(column)
+    )]
+    MergedNumber { column: String },
     #[error("this is a JSON array, not JSON Lines")]
     JsonArray,
     #[error("the file is empty")]
@@ -37,6 +58,14 @@ pub enum Problem {
     LongRow,
     #[error("a quote in the row is never closed")]
     OpenQuote,
+    #[error("a quote opens a cell, but text follows the quote that closes it on line {last_line}")]
+    MisplacedQuote { last_line: u64 },
+    #[error("a quote is closed only on line {last_line}, although each line looks like a row")]
+    SwallowedRows { last_line: u64 },
+    #[error("no row has a field named {}", shown(name))]
+    NoField { name: String },
+    #[error("an export cannot get other columns, or a key from several columns")]
+    ReshapedExport,
     #[error("no column is named {}. The columns seem to be: {found}", shown(name))]
     NoColumn { name: String, found: String },
     #[error("two columns are named {}", shown(name))]
@@ -55,8 +84,30 @@ pub enum Problem {
     NoKey { column: String },
     #[error("the column {} contains a control character", shown(column))]
     Control { column: String },
-    #[error("the last row looks like a row of totals")]
+    #[error("this looks like a row of totals")]
     Totals,
+    #[error(
+        "the key {} in the column {} is a whole number with a fraction",
+        shown(cell),
+        shown(column)
+    )]
+    FloatKey { column: String, cell: String },
+    #[error(
+        "{} in the column {} has another currency than the rows above",
+        shown(cell),
+        shown(column)
+    )]
+    TwoCurrencies { column: String, cell: String },
+    #[error(
+        "{} in the column {} is not a {kind} in plain form",
+        shown(cell),
+        shown(column)
+    )]
+    UnstatedType {
+        column: String,
+        cell: String,
+        kind: Kind,
+    },
     #[error(
         "{} in the column {} can be read as different numbers",
         shown(cell),
@@ -98,26 +149,76 @@ pub enum Problem {
 impl Problem {
     /// Returns the next step for the user of `consortium import`.
     pub fn advice(&self) -> String {
-        let as_text = |column: &str| format!("--types {}", shown(&format!("{column}=text")));
+        let as_type =
+            |column: &str, kind| format!("--types {}", shown(&format!("{column}={kind}")));
+        let as_text = |column: &str| as_type(column, Kind::Text);
         match self {
             Self::Io { .. } | Self::Empty => "check the file".into(),
-            Self::Workbook => "save the sheet as \"CSV UTF-8\"".into(),
+            Self::OldWorkbook | Self::DamagedWorkbook { .. } => {
+                "save it as .xlsx or .ods, without a password".into()
+            }
+            Self::LargeWorkbook { .. } => {
+                "save the sheet as \"CSV UTF-8\", which can have any size".into()
+            }
+            Self::SeveralSheets { .. } | Self::NoSheet { .. } => "choose one with --sheet".into(),
+            Self::NoWorkbook => "remove --sheet".into(),
+            Self::FailedFormula { column, .. } => {
+                format!("correct the cell, or add --omit {}", shown(column))
+            }
+            Self::Uncalculated { .. } => {
+                "open the workbook in a spreadsheet program, and save it again".into()
+            }
+            Self::MergedNumber { column } => format!(
+                "unmerge the cells, or repeat the number in each row with {}",
+                as_text(column)
+            ),
+            Self::MisplacedQuote { .. } => {
+                "remove the stray quote, or put quotes around the cell and double those inside"
+                    .into()
+            }
+            Self::SwallowedRows { .. } => {
+                "remove the stray quote. If the cell really has several lines, put quotes around \
+                 the row's key too"
+                    .into()
+            }
+            Self::NoField { .. } => "check the names in --rename and --omit".into(),
+            Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
+            Self::FloatKey { column, .. } => format!(
+                "drop the fraction with {}, or keep it in the key with {}",
+                as_type(column, Kind::Integer),
+                as_text(column)
+            ),
+            Self::TwoCurrencies { column, .. } => format!(
+                "give the currency a column of its own, or keep the cells as they are with {}",
+                as_text(column)
+            ),
+            Self::UnstatedType { column, kind, .. } => format!(
+                "confirm the type with {}, or keep the cells as they are with {}",
+                as_type(column, *kind),
+                as_text(column)
+            ),
             Self::JsonArray => "convert it with `jq -c '.[]'`".into(),
             Self::Undecodable { likely, .. } => format!(
                 "save the file as UTF-8, or name its encoding, such as --encoding {}",
                 likely.unwrap_or("windows-1252")
             ),
-            Self::NoColumn { .. } => "check the names in --key-column and --types".into(),
-            Self::RepeatedColumn { .. } | Self::LargeHeader => "correct the header".into(),
+            Self::NoColumn { .. } => {
+                "check the names in --key-column, --types, --rename and --omit".into()
+            }
+            Self::RepeatedColumn { .. } => {
+                "correct the header, or give the number of one column to --rename or --omit".into()
+            }
+            Self::LargeHeader => "correct the header".into(),
             Self::TwoHeaders { .. } => {
                 "remove the title above the header, or else the empty line below the header".into()
             }
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
             }
-            Self::UnnamedColumn { .. } => {
-                "name the column, or put quotes around a cell that contains the separator".into()
-            }
+            Self::UnnamedColumn { number, .. } => format!(
+                "put quotes around a cell that contains the separator, or else name the column, or \
+                 add --omit {number}"
+            ),
             Self::AmbiguousNumber { column, .. } | Self::AmbiguousDate { column, .. } => format!(
                 "say how the file is written, such as --locale en-US or --locale de-DE, or keep \
                  the cells as they are with {}",
@@ -135,7 +236,9 @@ impl Problem {
             Self::Rounded { .. } => {
                 "format the column as text in the spreadsheet, and enter its digits again".into()
             }
-            Self::Totals => "remove the row, or give the key column a type with --types".into(),
+            Self::Totals => {
+                "add --totals skip to leave it out, or --totals keep to import it".into()
+            }
             Self::Incomplete => {
                 "remove the row, or export it again with --fields as a reader of its space".into()
             }

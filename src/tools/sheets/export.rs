@@ -5,15 +5,15 @@
 //! else is `json:` followed by its JSON. A value that does not fit the columns stays in one cell.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 
 use crate::cells::{TRUNCATED, Writer, recover, unmarked};
-use crate::columns::boolean;
 use crate::error::{Error, Problem};
+use crate::header::{HEADING_BYTES_MAX, Header};
 use crate::json::{self, Object};
 use crate::number::{self, DIGITS_MAX};
-use crate::reader::Options;
-use crate::rows::{HEADING_BYTES_MAX, Header, Rows, field_name};
+use crate::options::Options;
+use crate::row::{Origin, Row, field_name};
+use crate::words::boolean;
 
 /// The columns of an export before those of the fields.
 pub const HEADINGS: [&str; 8] = [
@@ -128,9 +128,22 @@ impl Export {
             return Ok(None);
         }
 
+        let exists = |name: &str| {
+            let name = field_name(name);
+            index_of(&name)
+                .or(index_of(&format!("{FIELD}{name}")))
+                .is_some()
+        };
+        let has_parts = options.key_names(exists).len() > 1;
+        if has_parts || !options.renamed.is_empty() || !options.omitted.is_empty() {
+            return Err(Problem::ReshapedExport.into());
+        }
+
+        let stated = options.locale.map(|locale| locale.separator);
+        let separator = header.separator.or(stated).unwrap_or(b',');
         let mut fields = BTreeMap::new();
         for (index, heading) in header.cells.iter().enumerate() {
-            let name = unmarked(heading, header.separator).into_owned();
+            let name = unmarked(heading, separator).into_owned();
             if let Some(field) = name.strip_prefix(FIELD) {
                 if fields.insert(field.to_owned(), index).is_some() {
                     return Err(Problem::RepeatedColumn { name }.at(header.line));
@@ -148,9 +161,9 @@ impl Export {
         };
         let key_index = in_value.or(index_of(&key_column));
 
-        let usual = if header.separator == b';' { ',' } else { '.' };
+        let usual = if separator == b';' { ',' } else { '.' };
         Ok(Some(Self {
-            separator: header.separator,
+            separator,
             decimal: options.locale.map_or(usual, |locale| locale.decimal),
             key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
             origin: index_of("key").zip(index_of("version")),
@@ -161,14 +174,14 @@ impl Export {
     }
 
     /// Returns whether the current row shows a value that no longer exists.
-    pub(crate) fn is_gone(&self, rows: &Rows<impl Read>) -> bool {
-        let state = self.state_index.map(|index| rows.cell(index));
+    pub(crate) fn is_gone(&self, row: &Row) -> bool {
+        let state = self.state_index.map(|index| row.cell(index));
         matches!(state, Some("deleted" | "forgotten"))
     }
 
     /// Returns the key of the current row, without the prefix.
-    pub(crate) fn name(&self, rows: &Rows<impl Read>) -> Vec<u8> {
-        let cell = rows.cell(self.key_index);
+    pub(crate) fn name(&self, row: &Row) -> Vec<u8> {
+        let cell = row.cell(self.key_index);
         let is_field = self.fields.values().any(|index| *index == self.key_index);
         if is_field && let Some(long) = cell.strip_prefix(JSON) {
             return if number::is_digits(long) {
@@ -182,29 +195,49 @@ impl Export {
 
     /// Returns the version of `key` that the current row was exported from, or `None` if the row is
     /// being copied to another key. A row without a number, such as an added one, has version 0.
-    pub(crate) fn version(&self, rows: &Rows<impl Read>, key: &[u8]) -> Option<u64> {
+    pub(crate) fn version(&self, row: &Row, key: &[u8]) -> Option<u64> {
         let (key_index, version_index) = self.origin?;
-        if recover(rows.cell(key_index), self.separator) != key {
+        if recover(row.cell(key_index), self.separator) != key {
             return None;
         }
-        Some(rows.cell(version_index).trim().parse().unwrap_or(0))
+        Some(row.cell(version_index).trim().parse().unwrap_or(0))
     }
 
-    pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {
-        let cell = |index: Option<usize>| index.map_or("", |index| rows.cell(index));
+    pub(crate) fn value(&self, row: &Row) -> Result<Vec<u8>, Problem> {
+        let cell = |index: Option<usize>| index.map_or("", |index| row.cell(index));
         let whole = cell(self.value_index);
         if !matches!(cell(self.state_index), "" | "present")
             || whole.starts_with("forgettable:")
-            || rows.cells().any(|cell| cell.ends_with(TRUNCATED))
+            || row.cells().any(|cell| cell.ends_with(TRUNCATED))
         {
             return Err(Problem::Incomplete);
         }
 
+        for index in [self.key_index].into_iter().chain(self.value_index) {
+            check_cell(
+                row,
+                index,
+                if index == self.key_index {
+                    "key"
+                } else {
+                    "value"
+                },
+            )?;
+        }
+
         let mut out = Vec::new();
         for (name, index) in &self.fields {
-            if !rows.cell(*index).is_empty() {
-                json::push_name(name, &mut out);
-                self.push_field(name, rows.cell(*index), &mut out)?;
+            let cell = row.cell(*index);
+            if cell.is_empty() {
+                continue;
+            }
+
+            json::push_name(name, &mut out);
+            check_cell(row, *index, name)?;
+            if row.origin(*index).is_number() {
+                out.extend_from_slice(cell.as_bytes());
+            } else {
+                self.push_field(name, cell, &mut out)?;
             }
         }
 
@@ -247,4 +280,14 @@ impl Export {
         }
         Ok(())
     }
+}
+
+/// Fails if an export that was saved as a workbook has lost the value of a cell.
+fn check_cell(row: &Row, index: usize, column: &str) -> Result<(), Problem> {
+    if row.origin(index) == Origin::LongNumber {
+        let column = column.to_owned();
+        let cell = row.cell(index).to_owned();
+        return Err(Problem::Rounded { column, cell });
+    }
+    row.check_formula(index, column)
 }

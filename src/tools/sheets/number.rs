@@ -115,6 +115,23 @@ pub(crate) fn is_rounded(cell: &str) -> bool {
     exponent >= WHOLE_DIGITS_MAX && exponent > fraction_digits && is_numeric(cell)
 }
 
+/// Returns the whole number that `text` is, if it has no fraction or only zeros after its point.
+pub(crate) fn without_zero_fraction(text: &str) -> Option<&str> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let is_whole = is_digits(whole.strip_prefix('-').unwrap_or(whole));
+    (is_whole && fraction.bytes().all(|digit| digit == b'0')).then_some(whole)
+}
+
+/// Returns whether `text` is like `101.0`, which pandas writes for an id in a column with gaps.
+pub(crate) fn is_float_id(text: &str) -> bool {
+    text.strip_suffix(".0").is_some_and(is_digits)
+}
+
+/// Counts the digits of a whole number, without the zeros at its end.
+pub(crate) fn significant_digits(text: &str) -> usize {
+    text.trim_start_matches('-').trim_end_matches('0').len()
+}
+
 /// Says in a message what kind of number was expected.
 pub(crate) fn example(decimal: char) -> &'static str {
     if decimal == ',' {

@@ -1,38 +1,30 @@
 //! Recognises the kind of a file, and reads it as entries.
 
-use std::io::{BufRead, BufReader, Read, Seek};
+use std::io::{Read, Seek};
 
-use crate::columns::{Columns, Kind};
+use crate::columns::Columns;
 use crate::error::{Error, Problem};
 use crate::export::Export;
-use crate::rows::{Header, Rows, field_name, tidy};
-use crate::text::{Decoding, Encoding, Text};
-use crate::{Locale, json};
-
-/// The user's options for reading a file.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The start of every key.
-    pub prefix: String,
-    /// The column or field that has the rest of the key.
-    pub key_column: String,
-    /// The types of some columns. Their fields are spelled as here, and not in lower case.
-    pub types: Vec<(String, Kind)>,
-    /// How numbers and dates are written.
-    pub locale: Option<Locale>,
-    /// The encoding, unless the file has a byte order mark.
-    pub encoding: Option<Encoding>,
-}
+use crate::header::Header;
+use crate::lines::{self, Lines};
+use crate::options::{KEY_JOINT, Options, Totals};
+use crate::row::{Row, Rows};
+use crate::splitter::Splitter;
+use crate::text::{Decoding, Text};
+use crate::workbook::{self, Sheet};
 
 /// One row as a key and a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The line on which the row starts, counted from 1.
+    /// The line on which the row starts, or its number in a sheet, counted from 1.
     pub line: u64,
     /// The key, with its prefix.
     pub key: Vec<u8>,
     /// A JSON object, or whatever value an export contains.
     pub value: Vec<u8>,
+    /// What release 0.4.0 wrote for this row, if that differs. It kept times and amounts with a
+    /// plus sign as they were written. A key that has this value has already been imported.
+    pub former_value: Option<Vec<u8>>,
     /// The version of this key that the row was exported from, if the file says so.
     pub exported_version: Option<u64>,
 }
@@ -47,9 +39,17 @@ pub struct Reader<R> {
 }
 
 enum Format<R> {
-    Csv(Box<Rows<R>>, Header, Layout),
-    /// JSON Lines, with the number of lines read.
-    Lines(Box<BufReader<Text<R>>>, u64),
+    Csv(Box<Splitter<R>>, Table),
+    Workbook(Sheet, Table),
+    Lines(Box<Lines<R>>),
+}
+
+/// The meaning of the rows of a CSV file or a sheet.
+struct Table {
+    header: Header,
+    layout: Layout,
+    /// The current row, which is kept for its buffers.
+    row: Row,
 }
 
 enum Layout {
@@ -58,61 +58,64 @@ enum Layout {
 }
 
 /// The outcome for one row, which does not affect the following rows.
-type Row = Result<Entry, Error>;
+pub(crate) type Outcome = Result<Entry, Error>;
 
 impl<R: Read + Seek> Reader<R> {
-    /// Reads through `input` to find its encoding, its header and the types of its columns.
+    /// Reads through `input` to find its format, its header and the types of its columns.
     ///
     /// # Errors
     ///
     /// Fails if the file cannot be read, lacks a column that `options` name, or is ambiguous.
     pub fn open(mut input: R, options: Options) -> Result<Self, Error> {
         let mut notes = Vec::new();
-        let (decoding, sample) = Decoding::find(&mut input, options.encoding, &mut notes)?;
-        input.rewind()?;
-
-        let start = sample.trim_start();
-        if let Some(items) = start.strip_prefix('[')
-            && items.trim_start().starts_with('{')
-        {
-            return Err(Problem::JsonArray.into());
-        }
-
-        let format = if start.starts_with('{') {
-            Format::Lines(Box::new(BufReader::new(Text::new(input, decoding))), 0)
+        let format = if workbook::recognise(&mut input)? {
+            let mut sheet = workbook::read(input, options.sheet.as_deref(), &mut notes)?;
+            let header = Header::of_sheet(&mut sheet, &options)?;
+            sheet.rewind()?;
+            let table = Table::survey(&mut sheet, header, &options, &mut notes)?;
+            sheet.rewind()?;
+            Format::Workbook(sheet, table)
         } else {
-            let header = Header::find(&sample, &options.key_column)?;
-            if header.skipped > 0 {
-                let line = header.line;
-                notes.push(format!(
-                    "the header is on line {line}, so the text above it is skipped"
-                ));
-            }
-
-            let layout = match Export::recognise(&header, &options)? {
-                Some(export) => Layout::Export(export),
-                None => {
-                    let rows = Rows::new(Text::new(&mut input, decoding), header.separator);
-                    Layout::Ordinary(Columns::survey(rows, &header, &options)?)
-                }
-            };
-
-            input.rewind()?;
-            let rows = Rows::new(Text::new(input, decoding), header.separator);
-            Format::Csv(Box::new(rows), header, layout)
+            Self::open_text(input, &options, &mut notes)?
         };
-
-        if let Format::Csv(_, _, Layout::Ordinary(columns)) = &format {
-            notes.push(format!("the types are {}", columns.describe()));
-        } else if !options.types.is_empty() {
-            notes.push("--types has no effect, because this file has its own types".into());
-        }
 
         Ok(Self {
             format: Some(format),
             options,
             notes,
         })
+    }
+
+    fn open_text(
+        mut input: R,
+        options: &Options,
+        notes: &mut Vec<String>,
+    ) -> Result<Format<R>, Error> {
+        if options.sheet.is_some() {
+            return Err(Problem::NoWorkbook.into());
+        }
+
+        let (decoding, sample) = Decoding::find(&mut input, options.encoding, notes)?;
+        input.rewind()?;
+
+        if lines::recognise(&sample)? {
+            if !options.types.is_empty() {
+                notes.push("--types changes no value, because this file has its own types".into());
+            }
+            Lines::new(Text::new(&mut input, decoding)).check_names(options)?;
+            input.rewind()?;
+            let lines = Lines::new(Text::new(input, decoding));
+            return Ok(Format::Lines(Box::new(lines)));
+        }
+
+        let header = Header::of_text(&sample, options)?;
+        let separator = header.separator.expect("text has a separator");
+        let mut rows = Splitter::new(Text::new(&mut input, decoding), separator);
+        let table = Table::survey(&mut rows, header, options, notes)?;
+
+        input.rewind()?;
+        let rows = Splitter::new(Text::new(input, decoding), separator);
+        Ok(Format::Csv(Box::new(rows), table))
     }
 
     /// Returns what was assumed about the file, for the user to check.
@@ -122,12 +125,13 @@ impl<R: Read + Seek> Reader<R> {
 }
 
 impl<R: Read> Iterator for Reader<R> {
-    type Item = Row;
+    type Item = Outcome;
 
-    fn next(&mut self) -> Option<Row> {
+    fn next(&mut self) -> Option<Outcome> {
         let next = match self.format.as_mut()? {
-            Format::Csv(rows, header, layout) => next_row(rows, header, layout, &self.options),
-            Format::Lines(text, line) => next_line(text, line, &self.options),
+            Format::Csv(rows, table) => table.next_entry(rows.as_mut(), &self.options),
+            Format::Workbook(sheet, table) => table.next_entry(sheet, &self.options),
+            Format::Lines(lines) => lines.next_entry(&self.options),
         };
 
         if !matches!(next, Ok(Some(_))) {
@@ -137,107 +141,126 @@ impl<R: Read> Iterator for Reader<R> {
     }
 }
 
-fn next_row(
-    rows: &mut Rows<impl Read>,
-    header: &Header,
-    layout: &Layout,
-    options: &Options,
-) -> Result<Option<Row>, Error> {
-    while rows.advance_below(header)? {
-        if let Err(problem) = header.check_width(rows) {
-            return Ok(Some(Err(problem.at(rows.line))));
+impl Table {
+    fn survey(
+        rows: &mut impl Rows,
+        header: Header,
+        options: &Options,
+        notes: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        if header.skipped > 0 {
+            let line = header.line;
+            notes.push(format!(
+                "the header is on line {line}, so the text above it is skipped"
+            ));
         }
 
-        let (name, value) = match layout {
-            Layout::Export(export) if export.is_gone(rows) => continue,
-            Layout::Export(export) => (Ok(export.name(rows)), export.value(rows)),
-            Layout::Ordinary(columns) => {
-                let name = tidy(rows.cell(columns.key_index)).into_owned();
-                (typed_name(name, options), columns.value(rows))
+        let layout = match Export::recognise(&header, options)? {
+            Some(export) => Layout::Export(export),
+            None => Layout::Ordinary(Columns::survey(rows, &header, options, notes)?),
+        };
+        if matches!(layout, Layout::Export(_)) && !options.types.is_empty() {
+            notes.push("--types has no effect, because this file has its own types".into());
+        }
+
+        Ok(Self {
+            header,
+            layout,
+            row: Row::default(),
+        })
+    }
+
+    fn next_entry(
+        &mut self,
+        rows: &mut impl Rows,
+        options: &Options,
+    ) -> Result<Option<Outcome>, Error> {
+        while self.header.advance_below(rows, &mut self.row)? {
+            if let Some(outcome) = self.entry(options).transpose() {
+                return Ok(Some(outcome));
             }
+        }
+        Ok(None)
+    }
+
+    /// Converts the current row, unless it is to be skipped.
+    fn entry(&self, options: &Options) -> Result<Option<Entry>, Error> {
+        let row = &self.row;
+        let check_width = |numbered| {
+            let fit = self.header.check_width(row, numbered);
+            fit.map_err(|problem| problem.at(row.line))
         };
 
-        let mut row = entry(rows.line, name, value, options);
-        if let Ok(entry) = &mut row
-            && let Layout::Export(export) = layout
-        {
-            entry.exported_version = export.version(rows, &entry.key);
+        match &self.layout {
+            Layout::Export(export) => {
+                check_width(&[])?;
+                if export.is_gone(row) {
+                    return Ok(None);
+                }
+
+                let name = Ok(export.name(row));
+                let mut entry = Entry::of(row.line, name, export.value(row), options)?;
+                entry.exported_version = export.version(row, &entry.key);
+                Ok(Some(entry))
+            }
+            Layout::Ordinary(columns) if columns.is_total(row) => match options.totals {
+                Totals::Skip => Ok(None),
+                Totals::Stop | Totals::Keep => Err(Problem::Totals.at(row.line)),
+            },
+            Layout::Ordinary(columns) => {
+                check_width(&columns.numbered)?;
+                let name = columns.key_parts(row).and_then(joined_name);
+                let mut entry = Entry::of(row.line, name, columns.value(row), options)?;
+                let former_value = columns.former_value(row);
+                entry.former_value = former_value.filter(|former| *former != entry.value);
+                Ok(Some(entry))
+            }
         }
-        return Ok(Some(row));
     }
-    Ok(None)
 }
 
-fn next_line(
-    text: &mut BufReader<Text<impl Read>>,
-    line: &mut u64,
-    options: &Options,
-) -> Result<Option<Row>, Error> {
-    let mut row = String::new();
-    while row.trim().is_empty() {
-        row.clear();
-        *line += 1;
-        text.get_mut().begin_row();
-        let length = text.read_line(&mut row).map_err(|error| Error {
-            line: Some(*line),
-            ..error.into()
+/// Joins the `parts` of a key, each of which follows the name of its column.
+pub(crate) fn joined_name(parts: Vec<(&str, String)>) -> Result<Vec<u8>, Problem> {
+    let mut texts = Vec::new();
+    for (column, part) in parts {
+        let column = || column.to_owned();
+        if part.is_empty() {
+            return Err(Problem::NoKey { column: column() });
+        }
+        // Nobody could type such a key to read its entry again.
+        if part.contains(char::is_control) {
+            return Err(Problem::Control { column: column() });
+        }
+        texts.push(part);
+    }
+    Ok(texts.join(KEY_JOINT).into_bytes())
+}
+
+impl Entry {
+    /// Puts the prefix before `name`, or adds the row's place to a problem.
+    pub(crate) fn of(
+        line: u64,
+        name: Result<Vec<u8>, Problem>,
+        value: Result<Vec<u8>, Problem>,
+        options: &Options,
+    ) -> Outcome {
+        let name = name.map_err(|problem| problem.at(line))?;
+        if name.is_empty() {
+            let column = options.key_column.clone();
+            return Err(Problem::NoKey { column }.at(line));
+        }
+
+        let key = [options.prefix.as_bytes(), &name].concat();
+        let value = value.map_err(|problem| Error {
+            key: Some(String::from_utf8_lossy(&key).into_owned()),
+            ..problem.at(line)
         })?;
-        if length == 0 {
-            return Ok(None);
-        }
+        Ok(Self {
+            line,
+            key,
+            value,
+            former_value: None,
+            exported_version: None,
+        })
     }
-
-    let object = match json::object(row.trim()) {
-        Ok(object) => object,
-        Err(problem) => return Ok(Some(Err(problem.at(*line)))),
-    };
-
-    let similar = || {
-        let wanted = field_name(&options.key_column);
-        let found = object.iter().find(|(name, _)| field_name(name) == wanted);
-        found.map(|(_, value)| value)
-    };
-    let field = object.get(&options.key_column).or_else(similar);
-    let name = match field.map_or("", |field| field.get()) {
-        number if number.starts_with(|c: char| c.is_ascii_digit() || c == '-') => number.into(),
-        other => serde_json::from_str(other).unwrap_or_default(),
-    };
-
-    let name = typed_name(name, options);
-    let value = json::of_object(&object);
-    Ok(Some(entry(*line, name, value, options)))
-}
-
-/// Rejects a name that nobody could type to read its entry again.
-fn typed_name(name: String, options: &Options) -> Result<Vec<u8>, Problem> {
-    if name.contains(char::is_control) {
-        let column = options.key_column.clone();
-        return Err(Problem::Control { column });
-    }
-    Ok(name.into_bytes())
-}
-
-fn entry(
-    line: u64,
-    name: Result<Vec<u8>, Problem>,
-    value: Result<Vec<u8>, Problem>,
-    options: &Options,
-) -> Row {
-    let name = name.map_err(|problem| problem.at(line))?;
-    if name.is_empty() {
-        let column = options.key_column.clone();
-        return Err(Problem::NoKey { column }.at(line));
-    }
-
-    let key = [options.prefix.as_bytes(), &name].concat();
-    let value = value.map_err(|problem| Error {
-        key: Some(String::from_utf8_lossy(&key).into_owned()),
-        ..problem.at(line)
-    })?;
-    Ok(Entry {
-        line,
-        key,
-        value,
-        exported_version: None,
-    })
 }

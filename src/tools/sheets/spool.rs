@@ -73,6 +73,8 @@ impl Spool {
         self.file.write_all(&version.to_le_bytes())?;
         write_part(&entry.key, &mut self.file)?;
         write_part(&entry.value, &mut self.file)?;
+        let former_value = entry.former_value.as_deref().unwrap_or_default();
+        write_part(former_value, &mut self.file)?;
 
         let offset = self.bytes;
         self.bytes += size_of_record(entry);
@@ -119,7 +121,8 @@ impl Spool {
 }
 
 fn size_of_record(entry: &Entry) -> u64 {
-    (5 * size_of::<u64>() + entry.key.len() + entry.value.len()) as u64
+    let former_bytes = entry.former_value.as_ref().map_or(0, Vec::len);
+    (6 * size_of::<u64>() + entry.key.len() + entry.value.len() + former_bytes) as u64
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
@@ -128,6 +131,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
     let exported_version = Some(read_number(input)?).filter(|version| *version != NO_VERSION);
     let key = read_part(input)?;
     let value = read_part(input)?;
+    let former_value = Some(read_part(input)?).filter(|value| !value.is_empty());
 
     Ok(Spooled {
         offset,
@@ -136,6 +140,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
             line,
             key,
             value,
+            former_value,
             exported_version,
         },
     })

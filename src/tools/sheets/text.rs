@@ -14,7 +14,7 @@ use crate::error::{Error, Problem, shown};
 
 const CHUNK_BYTES: usize = 8 << 10;
 /// Bounds the memory for one row. The longest value that a ledger accepts is much shorter.
-const ROW_BYTES_MAX: usize = 1 << 20;
+pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
 /// How much of the start of a file is searched for its header.
 const SAMPLE_BYTES: u64 = 256 << 10;
 /// How many chunks with letters outside ASCII a guess is based on.
@@ -62,7 +62,6 @@ impl Decoding {
         let mut start = Vec::new();
         input.by_ref().take(4).read_to_end(&mut start)?;
         let encoding = match (&start[..], encoding_rs::Encoding::for_bom(&start), stated) {
-            (b"PK\x03\x04" | b"\xd0\xcf\x11\xe0", ..) => return Err(Problem::Workbook.into()),
             (_, Some((encoding, _)), _) | (_, _, Some(Encoding(encoding))) => encoding,
             ([1..=0x7f, 0, ..], ..) => UTF_16LE,
             ([0, 1..=0x7f, ..], ..) => UTF_16BE,
@@ -174,7 +173,6 @@ enum State {
     Broken,
     /// The decoded text is the last.
     Ending,
-    Ended,
 }
 
 impl<R: Read> Text<R> {
@@ -194,11 +192,6 @@ impl<R: Read> Text<R> {
     /// Allows the caller to read another [`ROW_BYTES_MAX`] bytes.
     pub(crate) fn begin_row(&mut self) {
         self.row_bytes = 0;
-    }
-
-    /// Returns whether the caller has tried to read beyond the last line feed.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.state == State::Ended
     }
 
     fn decode_chunk(&mut self) -> io::Result<()> {
@@ -245,10 +238,7 @@ impl<R: Read> Read for Text<R> {
                     };
                     return Err(io::Error::other(problem.at(self.line)));
                 }
-                State::Ending | State::Ended => {
-                    self.state = State::Ended;
-                    return Ok(0);
-                }
+                State::Ending => return Ok(0),
             }
         }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
-use consortium_sheets::{Encoding, Kind, Locale, Options, Reader};
+use consortium_sheets::{Encoding, Kind, Locale, Options, Reader, UtcOffset};
 
 use self::report::{Report, temporary, unreadable};
 use crate::application::{Service, offers};
@@ -28,21 +28,36 @@ Example:  consortium import claims.csv --prefix claims/ --key-column id --as ali
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// A CSV or JSON Lines file, or - for standard input.
+    /// An .xlsx, .ods, CSV or JSON Lines file, or - for standard input.
     #[arg(value_name = "FILE")]
     path: PathBuf,
     /// Start every key with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// The column or field that has the rest of the key.
+    /// The column or field that has the rest of the key. Several, as in year,id, are joined by /.
     #[arg(long, value_name = "NAME", default_value = "key")]
-    key_column: String,
-    /// The types of columns: text, number, date, boolean or json [default: from their cells].
+    key_column: Vec<String>,
+    /// The name or number of the workbook's sheet [default: the only one with data].
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+    /// Give the fields of these columns other names.
+    #[arg(long, value_name = "COLUMN=FIELD", value_delimiter = ',', value_parser = new_name)]
+    rename: Vec<(String, String)>,
+    /// Leave these columns out of the values.
+    #[arg(long, value_name = "COLUMN", value_delimiter = ',')]
+    omit: Vec<String>,
+    /// The types of columns: text, number, integer, date, boolean or json [default: detected].
     #[arg(long, value_name = "COLUMN=TYPE", value_delimiter = ',', value_parser = column_type)]
     types: Vec<(String, Kind)>,
     /// How the file writes numbers and dates, such as en-US or de-DE.
     #[arg(long)]
     locale: Option<Locale>,
+    /// The offset of the file's times, such as +01:00 [default: UTC].
+    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
+    utc_offset: Option<UtcOffset>,
+    /// What to do with a row that looks like a total of other rows.
+    #[arg(long, value_enum, default_value_t)]
+    totals: Totals,
     /// The encoding of the file, such as windows-1250 [default: detected].
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
@@ -69,6 +84,26 @@ enum Existing {
     Replace,
 }
 
+/// The variants have no doc comments, to keep `--help` short.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum Totals {
+    #[default]
+    Stop,
+
+    Skip,
+
+    Keep,
+}
+
+fn new_name(text: &str) -> Result<(String, String), &'static str> {
+    match text.rsplit_once('=') {
+        Some((column, field)) if !field.trim().is_empty() => {
+            Ok((column.trim().to_owned(), field.trim().to_owned()))
+        }
+        Some(_) | None => Err("expected COLUMN=FIELD"),
+    }
+}
+
 fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
     let (name, kind) = text.rsplit_once('=').ok_or("expected COLUMN=TYPE")?;
     Ok((name.trim().to_owned(), kind.trim().parse()?))
@@ -77,10 +112,19 @@ fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
 pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failure> {
     let layout = Options {
         prefix: args.prefix.clone(),
-        key_column: args.key_column.clone(),
+        key_column: args.key_column.join(","),
         types: args.types.clone(),
         locale: args.locale,
         encoding: args.encoding,
+        renamed: args.rename.clone(),
+        omitted: args.omit.clone(),
+        utc_offset: args.utc_offset,
+        sheet: args.sheet.clone(),
+        totals: match args.totals {
+            Totals::Stop => consortium_sheets::Totals::Stop,
+            Totals::Skip => consortium_sheets::Totals::Skip,
+            Totals::Keep => consortium_sheets::Totals::Keep,
+        },
     };
     let reader = Reader::open(open(&args.path)?, layout);
     let reader = reader.map_err(|error| unreadable(&args.path, &error))?;

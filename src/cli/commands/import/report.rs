@@ -148,8 +148,8 @@ impl<'a> Report<'a> {
             }
             Problem::Repeated { entry, first_line } => {
                 let what = format!("the key is repeated from line {first_line}");
-                let next = "remove one of the rows, or choose a --key-column whose cells are all \
-                            different";
+                let next = "remove one of the rows, or give --key-column one or more columns that \
+                            tell the rows apart";
                 self.at_row(&entry, Failure::usage(what, next))
             }
         }

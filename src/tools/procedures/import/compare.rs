@@ -135,12 +135,24 @@ impl Importer<'_> {
     )]
     async fn find(&self, entry: &Entry, stored_key: &Bytes, now: &Version) -> Result<Found, Error> {
         let is_dry_run = self.options.is_dry_run;
-        let opened = self
-            .entries
-            .open_resuming(stored_key, now, &entry.value, is_dry_run);
+        let open = |value| {
+            self.entries
+                .open_resuming(stored_key, now, value, is_dry_run)
+        };
+        let mut content = open(&entry.value).await?;
 
-        Ok(match opened.await? {
-            Content::Value(value) if is_same_value(&entry.value, &value) => Found::Same,
+        // The earlier run can have been one of release 0.4.0.
+        if let Some(former) = &entry.former_value
+            && matches!(content, Content::Unreadable(Unreadable::Undelivered))
+        {
+            content = open(former).await?;
+        }
+
+        let mut values = [&entry.value].into_iter().chain(&entry.former_value);
+        Ok(match content {
+            Content::Value(found) if values.any(|value| is_same_value(value, &found)) => {
+                Found::Same
+            }
             Content::Forgotten => Found::Forgotten,
             Content::Unreadable(Unreadable::Undelivered)
                 if now.client == self.client.public()

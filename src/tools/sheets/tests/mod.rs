@@ -1,8 +1,12 @@
 //! Reads files as people save them, and reads exports back.
 
+mod forms;
+
 use std::io::Cursor;
 
-use crate::{Entry, Fields, HEADINGS, Locale, Options, Reader, Spool, Writer, is_same_value};
+use crate::{
+    Entry, Fields, HEADINGS, Locale, Options, Reader, Spool, Totals, Writer, is_same_value,
+};
 
 const CLEAN: &str = "id,name,amount,due,zip\n\
                      007,J. Müller,1250.50,2026-03-14,01234\n\
@@ -22,6 +26,16 @@ fn options(words: &str) -> Options {
     for word in words.split_whitespace() {
         match (word.split_once('='), word.split_once(':')) {
             (Some(("locale", tag)), _) => options.locale = Some(tag.parse().expect(tag)),
+            (Some(("key", names)), _) => options.key_column = names.into(),
+            (Some(("omit", name)), _) => options.omitted.push(name.into()),
+            (Some(("rename", pair)), _) => {
+                let (name, new_name) = pair.split_once('>').expect(pair);
+                options.renamed.push((name.into(), new_name.into()));
+            }
+            (Some(("offset", text)), _) => options.utc_offset = Some(text.parse().expect(text)),
+            (Some(("sheet", name)), _) => options.sheet = Some(name.into()),
+            (Some(("totals", "skip")), _) => options.totals = Totals::Skip,
+            (Some(("totals", "keep")), _) => options.totals = Totals::Keep,
             (Some((_, name)), _) => options.encoding = Some(name.parse().expect(name)),
             (None, pair) => {
                 let (name, kind) = pair.expect(word);
@@ -33,13 +47,27 @@ fn options(words: &str) -> Options {
 }
 
 /// Returns a line for each entry or error.
-fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
+pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
     let error = |error: crate::Error| format!("{error} -> {}", error.problem.advice());
     let text = |it: Entry| String::from_utf8([it.key, it.value].join(&b' ')).expect("text");
     match Reader::open(Cursor::new(file.as_ref()), options(words)) {
         Ok(reader) => reader.map(|it| it.map_or_else(error, text)).collect(),
         Err(failed) => vec![error(failed)],
     }
+}
+
+/// Returns the notes about a file, one on each line.
+pub(crate) fn notes(file: impl AsRef<[u8]>, words: &str) -> String {
+    let reader = Reader::open(Cursor::new(file.as_ref()), options(words));
+    reader.expect("a readable file").notes().join("\n")
+}
+
+/// Checks that the last of `lines` is an error with every part of `pattern` between asterisks.
+#[track_caller]
+pub(crate) fn assert_fails(lines: &[String], pattern: &str) {
+    let last = lines.last().expect(pattern);
+    let mut parts = pattern.split('*').chain([" -> "]);
+    assert!(parts.all(|it| last.contains(it)), "{pattern}: {last}");
 }
 
 #[test]
@@ -198,11 +226,7 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
         (b" \n", "empty"),
     ];
     for (file, pattern) in cases {
-        let last = read(file, "").pop().expect(pattern);
-        assert!(
-            pattern.split('*').all(|it| last.contains(it)),
-            "{pattern}: {last}"
-        );
+        assert_fails(&read(file, ""), pattern);
     }
 }
 
@@ -216,7 +240,7 @@ fn a_table_that_is_hidden_in_a_cell_stays_a_cell() {
 fn a_file_that_would_silently_lose_digits_or_rows_is_rejected() {
     for (file, words, why) in [
         ("id,a,b\n1,\"12,50\",1.250", "", "different numbers"),
-        ("id,a,b\n1,\"Weber,10\n2,\"Stone\",20", "", "never closed"),
+        ("id,a,b\n1,\"Weber,10\n2,\"Stone\",20", "", "text follows"),
         ("id,a\n1,4.00638E+12", "a:text", "rounded"),
     ] {
         assert!(read(file, words)[0].contains(why), "{file}");
@@ -344,6 +368,7 @@ fn a_spool_returns_its_entries_with_their_marks() {
         line,
         key: line.to_string().into(),
         value: vec![7; 400 * line as usize],
+        former_value: (line == 1).then(|| vec![8; 3]),
         exported_version: line.checked_sub(1),
     };
     let mut spool = Spool::new().expect("a temporary file");

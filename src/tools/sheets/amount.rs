@@ -1,0 +1,118 @@
+//! Separates the digits of an amount from the signs that banks and ERP systems put around them.
+//!
+//! Marks for debit and credit, such as `CR`, are not read, because a bank and its customer give
+//! them opposite signs. Neither is `%`, because `19%` can stand for 19 or 0.19.
+
+use crate::number::{self, is_digits};
+
+const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
+/// Only known currencies are removed, so that `5 MIO` or `12 PCS` is an error.
+const CURRENCIES: &str = "$ € £ ¥ ￥ ₹ ₽ ₺ ₴ ₩ ₪ ₫ ฿ ₱ ₦ ₸ 円 元 원 R R$ US$ A$ C$ CA$ AU$ NZ$ HK$ \
+    S$ kr kr. Fr. SFr. zł Kč Ft lei лв лв. руб руб. грн Rp RM Rs Rs. TL KM AED ARS AUD BAM BDT BGN \
+    BHD BRL CAD CHF CLP CNY COP CZK DKK EGP EUR GBP HKD HUF IDR ILS INR ISK JPY KES KRW KWD KZT \
+    MAD MKD MXN MYR NGN NOK NZD PEN PHP PKR PLN QAR RMB RON RSD RUB SAR SEK SGD THB TRY TWD TZS \
+    UAH USD VND ZAR";
+
+/// A cell that may be a number with a sign and a currency.
+pub(crate) struct Amount<'a> {
+    /// The text from the first digit to the last, with a decimal sign that precedes it.
+    pub(crate) digits: &'a str,
+    pub(crate) currency: Option<&'a str>,
+    is_negative: bool,
+}
+
+impl<'a> Amount<'a> {
+    /// Splits forms such as `+50,00`, `50,00-`, `($1,250.00)`, `EUR -5` and `12,- €`.
+    pub(crate) fn split(cell: &'a str) -> Option<Self> {
+        let first = cell.find(|c: char| c.is_ascii_digit())?;
+        let last = cell.rfind(|c: char| c.is_ascii_digit())?;
+
+        // The point in `Fr.5` ends the currency, but the one in `$.5` starts the number.
+        let starts_with_fraction = cell[..first]
+            .strip_suffix(['.', ','])
+            .is_some_and(|before| !before.ends_with(char::is_alphabetic));
+        let start = first - usize::from(starts_with_fraction);
+
+        // The dash in `12,-` stands for no cents.
+        let mut after = &cell[last + 1..];
+        if let Some(dashes) = after.strip_prefix(['.', ','])
+            && dashes.starts_with(MINUS_SIGNS)
+        {
+            after = dashes.trim_start_matches(MINUS_SIGNS);
+        }
+
+        let mut signs = [String::new(), String::new()];
+        let mut currency = None;
+        let is_sign = |c: char| "+()".contains(c) || MINUS_SIGNS.contains(&c);
+        for (side, signs) in [&cell[..start], after].into_iter().zip(&mut signs) {
+            signs.extend(side.chars().filter(|c| is_sign(*c)));
+            let word = side.trim_matches(|c: char| is_sign(c) || c.is_whitespace());
+            if word.is_empty() {
+                continue;
+            }
+            if currency.is_some() || !crate::words::is_listed(CURRENCIES, word) {
+                return None;
+            }
+            currency = Some(word);
+        }
+
+        let [before, after] = signs.map(|signs| signs.replace(MINUS_SIGNS, "-"));
+        let is_negative = match (before.as_str(), after.as_str()) {
+            ("" | "+", "") | ("", "+") => false,
+            ("-", "") | ("", "-") | ("(", ")") => true,
+            _ => return None,
+        };
+        Some(Self {
+            digits: &cell[start..=last],
+            currency,
+            is_negative,
+        })
+    }
+
+    /// Returns the amount as a JSON number, if its decimal sign is `decimal`.
+    pub(crate) fn to_json(&self, decimal: char) -> Option<String> {
+        let number = if decimal == '.' && has_indian_groups(self.digits) {
+            number::parse(&self.digits.replace(',', ""), decimal)
+        } else {
+            number::parse(self.digits, decimal)
+        };
+
+        let sign = if self.is_negative { "-" } else { "" };
+        Some([sign, &number?.json].concat())
+    }
+}
+
+/// Returns whether `cell` is an amount in some locale.
+pub(crate) fn is_amount(cell: &str) -> bool {
+    Amount::split(cell)
+        .is_some_and(|amount| amount.to_json('.').is_some() || amount.to_json(',').is_some())
+}
+
+/// Returns whether `cell` is a credit such as `+50,00`. A telephone number has no short fraction.
+pub(crate) fn is_credit(cell: &str) -> bool {
+    let Some(digits) = cell.strip_prefix('+') else {
+        return false;
+    };
+
+    ['.', ','].into_iter().any(|decimal| {
+        let fraction = digits.rsplit_once(decimal).map(|(_, fraction)| fraction);
+        fraction.is_some_and(|fraction| fraction.len() <= 2)
+            && digits.starts_with(|c: char| c.is_ascii_digit())
+            && number::parse(digits, decimal).is_some()
+    })
+}
+
+/// Returns whether `digits` are grouped like `12,34,567.00`.
+fn has_indian_groups(digits: &str) -> bool {
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
+    let groups = Vec::from_iter(whole.split(','));
+    let [first, middle @ .., last] = &groups[..] else {
+        return false;
+    };
+
+    is_digits(fraction)
+        && (1..=2).contains(&first.len())
+        && !middle.is_empty()
+        && middle.iter().all(|group| group.len() == 2)
+        && last.len() == 3
+}

@@ -1,0 +1,213 @@
+//! Finds the separator and the header of a table, and checks that rows fit the header.
+
+use std::cmp::Reverse;
+
+use crate::error::{Error, Problem, shown};
+use crate::export::FIELD;
+use crate::options::Options;
+use crate::row::{Row, Rows, field_name};
+use crate::splitter::Splitter;
+use crate::text::{Decoding, Text};
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// How many rows are searched for the header.
+const HEADER_ROWS_MAX: usize = 50;
+/// A line above the header has at most a label and a value.
+const TITLE_CELLS_MAX: usize = 2;
+pub(crate) const COLUMNS_MAX: usize = 1000;
+/// Every value repeats the names of its fields, so a long name would multiply the size of a file.
+pub(crate) const HEADING_BYTES_MAX: usize = 512;
+
+/// The row that names the columns.
+pub(crate) struct Header {
+    /// `None` in a workbook.
+    pub(crate) separator: Option<u8>,
+    pub(crate) line: u64,
+    pub(crate) cells: Vec<String>,
+    /// The number of rows above it that are not empty.
+    pub(crate) skipped: usize,
+}
+
+/// The most likely header under one separator.
+struct Candidate {
+    header: Header,
+    /// The number of its cells that are not empty.
+    width: usize,
+    /// The first line that names the key's columns, which can be a title above the header.
+    key_line: Option<u64>,
+    /// The line of a row that is the header if this one is a wide title.
+    rival_line: Option<u64>,
+}
+
+/// Returns the first column of the key that `cells` do not name.
+fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'a str> {
+    let names = Vec::from_iter(cells.iter().map(|cell| field_name(cell.as_ref())));
+    let exists = |name: &str| {
+        names.contains(&field_name(name)) || names.contains(&field_name(&format!("{FIELD}{name}")))
+    };
+    let mut wanted = options.key_names(exists).into_iter();
+    wanted.find(|name| !exists(name))
+}
+
+impl Candidate {
+    /// Returns the first of the widest rows that name the key's columns, or of all if none does.
+    fn find(rows: &mut impl Rows, separator: Option<u8>, options: &Options) -> Option<Self> {
+        let mut row = Row::default();
+        let mut best: Option<Header> = None;
+        let mut best_rank = (false, 0);
+        let mut key_line = None;
+        let mut rival_line = None;
+
+        // A sample can end within a row, so errors are left to the pass over the whole file.
+        for skipped in 0..HEADER_ROWS_MAX {
+            if !rows.advance(&mut row).unwrap_or(false) {
+                break;
+            }
+
+            let has_key = missing_key(&Vec::from_iter(row.cells()), options).is_none();
+            if has_key && key_line.is_none() {
+                key_line = Some(row.line);
+            }
+            let width = row.cells().filter(|cell| !cell.trim().is_empty()).count();
+
+            // A row of data can be wider than the header, and have the key column's name in a cell.
+            let is_settled = best_rank > (true, TITLE_CELLS_MAX);
+            if (has_key, width) > best_rank && !is_settled {
+                best_rank = (has_key, width);
+                best = Some(Header {
+                    separator,
+                    line: row.line,
+                    cells: row.cells().map(str::to_owned).collect(),
+                    skipped,
+                });
+            } else if has_key
+                && is_settled
+                && let Some(header) = &best
+                && skipped == header.skipped + 1
+                && row.line > header.line + 1
+                && !row.cells().eq(&header.cells)
+            {
+                rival_line = Some(row.line);
+            }
+        }
+
+        Some(Self {
+            header: best?,
+            width: best_rank.1,
+            key_line,
+            rival_line,
+        })
+    }
+
+    fn into_header(self, options: &Options) -> Result<Header, Error> {
+        let mut header = self.header;
+
+        // Excel can add thousands of empty columns.
+        let named = header
+            .cells
+            .iter()
+            .rposition(|cell| !cell.trim().is_empty());
+        header.cells.truncate(named.map_or(0, |last| last + 1));
+
+        if let Some(name) = missing_key(&header.cells, options) {
+            return Err(header.lacks(name).into());
+        }
+        if let Some(other_line) = self.rival_line {
+            return Err(Problem::TwoHeaders { other_line }.at(header.line));
+        }
+        let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
+        if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
+            return Err(Problem::LargeHeader.at(header.line));
+        }
+        Ok(header)
+    }
+}
+
+impl Header {
+    /// Tries every separator on the start of a file, and returns the row that names the key.
+    ///
+    /// The separator that finds that name first is the right one. A wrong one ignores quotes, so it
+    /// could find a wider table that somebody has hidden in a cell.
+    pub(crate) fn of_text(sample: &str, options: &Options) -> Result<Self, Error> {
+        let candidates = SEPARATORS.into_iter().filter_map(|separator| {
+            let text = Text::new(sample.as_bytes(), Decoding::PLAIN);
+            Candidate::find(
+                &mut Splitter::new(text, separator),
+                Some(separator),
+                options,
+            )
+        });
+        let best = candidates.min_by_key(|candidate| {
+            (
+                candidate.key_line.unwrap_or(u64::MAX),
+                Reverse(candidate.width),
+            )
+        });
+
+        // An open quote in the first row hides all rows.
+        match best {
+            Some(candidate) => candidate.into_header(options),
+            None if sample.contains('"') => Err(Problem::OpenQuote.at(1)),
+            None => Err(Problem::Empty.into()),
+        }
+    }
+
+    /// Returns the row of a workbook's sheet that names the key.
+    pub(crate) fn of_sheet(rows: &mut impl Rows, options: &Options) -> Result<Self, Error> {
+        let candidate = Candidate::find(rows, None, options);
+        candidate.ok_or(Problem::Empty)?.into_header(options)
+    }
+
+    /// Reads the next row, and skips the header, the rows above it and its repetitions.
+    pub(crate) fn advance_below(&self, rows: &mut impl Rows, row: &mut Row) -> Result<bool, Error> {
+        while rows.advance(row)? {
+            if let Some((first_line, last_line)) = row.misplaced_quotes
+                && row.line >= self.line
+            {
+                return Err(Problem::MisplacedQuote { last_line }.at(first_line));
+            }
+
+            let width = self.cells.len();
+            let is_header = width > 1 && row.cells().take(width).eq(&self.cells);
+            if row.line > self.line && !is_header {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the problem that no column is called `name`.
+    pub(crate) fn lacks(&self, name: &str) -> Problem {
+        let found = self.cells.iter().take(20).map(|cell| shown(cell.trim()));
+        Problem::NoColumn {
+            name: name.to_owned(),
+            found: Vec::from_iter(found).join(", "),
+        }
+    }
+
+    /// Fails if `row` lacks a column, or has text outside the named columns and those that the
+    /// user's options give by their number, which are `numbered`.
+    pub(crate) fn check_width(&self, row: &Row, numbered: &[usize]) -> Result<(), Problem> {
+        let is_named = |index| {
+            self.cells
+                .get(index)
+                .is_some_and(|heading: &String| !heading.trim().is_empty())
+        };
+
+        for (index, cell) in row.cells().enumerate() {
+            if !is_named(index) && !cell.trim().is_empty() && !numbered.contains(&index) {
+                let number = index + 1;
+                let cell = cell.to_owned();
+                return Err(Problem::UnnamedColumn { number, cell });
+            }
+        }
+
+        // A workbook does not store the empty cells at the end of a row.
+        let cells = row.cell_count();
+        let columns = self.cells.len();
+        if self.separator.is_some() && (cells..columns).any(is_named) {
+            return Err(Problem::ShortRow { cells, columns });
+        }
+        Ok(())
+    }
+}

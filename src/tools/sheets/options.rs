@@ -1,0 +1,53 @@
+//! The user's options for reading a file.
+
+use crate::{Encoding, Kind, Locale, UtcOffset};
+
+/// What stands between the parts of a key that is built from several columns.
+pub(crate) const KEY_JOINT: &str = "/";
+
+/// The user's options for reading a file.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The start of every key.
+    pub prefix: String,
+    /// The column or field that has the rest of the key, or several that are separated by commas.
+    pub key_column: String,
+    /// The types of some columns. Their fields are spelled as here, and not in lower case.
+    pub types: Vec<(String, Kind)>,
+    /// Some columns, each with the name that its field should have.
+    pub renamed: Vec<(String, String)>,
+    /// The columns that become no field.
+    pub omitted: Vec<String>,
+    /// How numbers and dates are written.
+    pub locale: Option<Locale>,
+    /// The offset of the times that have none. The default is UTC.
+    pub utc_offset: Option<UtcOffset>,
+    /// The encoding, unless the file has a byte order mark.
+    pub encoding: Option<Encoding>,
+    /// The name or number of a workbook's sheet.
+    pub sheet: Option<String>,
+    /// What to do with rows of totals.
+    pub totals: Totals,
+}
+
+/// What to do with a row that looks like the total of other rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Totals {
+    /// Report it as a mistake.
+    #[default]
+    Stop,
+    /// Leave it out.
+    Skip,
+    /// Import it like any other row.
+    Keep,
+}
+
+impl Options {
+    /// Returns the names of the key's columns. A name can contain commas if such a column `exists`.
+    pub(crate) fn key_names(&self, exists: impl Fn(&str) -> bool) -> Vec<&str> {
+        if exists(&self.key_column) {
+            return vec![&self.key_column];
+        }
+        self.key_column.split(',').map(str::trim).collect()
+    }
+}

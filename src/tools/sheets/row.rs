@@ -1,0 +1,186 @@
+//! One row of a table, whether it comes from CSV text or from a workbook.
+
+use std::borrow::Cow;
+use std::io::{self, Read, Write};
+
+use unicode_normalization::UnicodeNormalization;
+
+use crate::error::{Error, Problem};
+use crate::spool::{read_number, read_part, write_part};
+
+/// What the file says about a cell besides its text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Only the text can show its type.
+    #[default]
+    Bare,
+    /// Like `Bare`, but it was in quotes.
+    Quoted,
+    /// The workbook stores it as text.
+    Text,
+    /// A number of a workbook, written with a decimal point.
+    Number,
+    /// A number of a workbook that has too many digits to be exact.
+    LongNumber,
+    /// A number that a merged cell of an earlier row extends into this one.
+    MergedNumber,
+    /// A date of a workbook, in ISO form.
+    Date,
+    /// The error of a formula, such as `#DIV/0!`.
+    Failed,
+    /// A formula whose result the workbook does not contain.
+    Uncalculated,
+}
+
+impl Origin {
+    const ALL: [Self; 9] = [
+        Self::Bare,
+        Self::Quoted,
+        Self::Text,
+        Self::Number,
+        Self::LongNumber,
+        Self::MergedNumber,
+        Self::Date,
+        Self::Failed,
+        Self::Uncalculated,
+    ];
+
+    pub(crate) fn is_number(self) -> bool {
+        matches!(self, Self::Number | Self::LongNumber | Self::MergedNumber)
+    }
+}
+
+/// A source of rows.
+pub(crate) trait Rows {
+    /// Replaces `row` with the next one, and returns false at the end.
+    fn read(&mut self, row: &mut Row) -> Result<bool, Error>;
+
+    /// Like [`Rows::read`], but skips empty rows.
+    fn advance(&mut self, row: &mut Row) -> Result<bool, Error> {
+        while self.read(row)? {
+            if !row.text.trim().is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The cells of one row.
+#[derive(Debug, Default)]
+pub(crate) struct Row {
+    /// The line on which the row starts, or its number in a sheet.
+    pub(crate) line: u64,
+    /// The lines of the first pair of quotes that does not enclose a whole cell.
+    pub(crate) misplaced_quotes: Option<(u64, u64)>,
+    /// The text of all cells, without separators.
+    text: String,
+    /// Where each cell ends in `text`.
+    cells: Vec<(usize, Origin)>,
+}
+
+impl Row {
+    pub(crate) fn begin(&mut self, line: u64) {
+        self.line = line;
+        self.misplaced_quotes = None;
+        self.text.clear();
+        self.cells.clear();
+    }
+
+    /// Adds text to the cell that [`Row::end_cell`] will complete.
+    pub(crate) fn push(&mut self, text: &str) {
+        self.text.push_str(text);
+    }
+
+    pub(crate) fn end_cell(&mut self, origin: Origin) {
+        self.cells.push((self.text.len(), origin));
+    }
+
+    pub(crate) fn cell_count(&self) -> usize {
+        self.cells.len()
+    }
+
+    /// Returns a cell, which is empty if the row is too short.
+    pub(crate) fn cell(&self, index: usize) -> &str {
+        let Some((end, _)) = self.cells.get(index) else {
+            return "";
+        };
+        let start = index.checked_sub(1).map_or(0, |left| self.cells[left].0);
+        &self.text[start..*end]
+    }
+
+    pub(crate) fn origin(&self, index: usize) -> Origin {
+        self.cells.get(index).map_or(Origin::Bare, |cell| cell.1)
+    }
+
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &str> {
+        (0..self.cell_count()).map(|index| self.cell(index))
+    }
+
+    /// Fails if the cell at `index` is a formula without a value.
+    pub(crate) fn check_formula(&self, index: usize, column: &str) -> Result<(), Problem> {
+        let origin = self.origin(index);
+        if origin == Origin::Failed {
+            let column = column.to_owned();
+            let cell = self.cell(index).to_owned();
+            return Err(Problem::FailedFormula { column, cell });
+        }
+        if origin == Origin::Uncalculated {
+            let column = column.to_owned();
+            return Err(Problem::Uncalculated { column });
+        }
+        Ok(())
+    }
+
+    /// Writes the row to a temporary file, and returns the number of bytes.
+    pub(crate) fn save(&self, output: &mut impl Write) -> io::Result<usize> {
+        let mut cells = Vec::new();
+        for (end, origin) in &self.cells {
+            cells.extend((*end as u32).to_le_bytes());
+            cells.push(*origin as u8);
+        }
+
+        output.write_all(&self.line.to_le_bytes())?;
+        write_part(self.text.as_bytes(), output)?;
+        write_part(&cells, output)?;
+        Ok(3 * size_of::<u64>() + self.text.len() + cells.len())
+    }
+
+    /// Reads what [`Row::save`] has written.
+    pub(crate) fn load(&mut self, input: &mut impl Read) -> io::Result<()> {
+        self.begin(read_number(input)?);
+        self.text = String::from_utf8(read_part(input)?).map_err(io::Error::other)?;
+        for [end @ .., origin] in read_part(input)?.as_chunks::<5>().0 {
+            let end = u32::from_le_bytes(*end) as usize;
+            self.cells.push((end, Origin::ALL[usize::from(*origin)]));
+        }
+        Ok(())
+    }
+}
+
+/// Removes the differences that depend on the program that saved a cell: spaces around it, the
+/// form of its spaces and line breaks, and accents that are stored apart from their letters.
+pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
+    let mut text = Cow::Borrowed(cell.trim());
+
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n").into();
+    }
+    if text.contains('\u{a0}') {
+        text = text.replace('\u{a0}', " ").into();
+    }
+
+    // Normalising other text would only replace variants of Chinese characters, which names use.
+    let is_combining =
+        |c| matches!(c, '\u{300}'..='\u{36f}' | '\u{1160}'..='\u{11ff}' | '\u{3099}' | '\u{309a}');
+    if !text.is_ascii() && text.contains(is_combining) {
+        text = text.nfc().collect::<String>().into();
+    }
+    text
+}
+
+/// Returns the name of the field for a column.
+pub(crate) fn field_name(heading: &str) -> String {
+    let words = tidy(heading).to_lowercase();
+    Vec::from_iter(words.split_whitespace()).join(" ")
+}

@@ -1,0 +1,246 @@
+//! Looks at all cells of a column, to choose its type and the form of its numbers or dates.
+//!
+//! A type belongs to a whole column, so that a field has the same type in every entry. If most of
+//! the cells are numbers or dates, the others are reported as mistakes, because one stray word must
+//! not silently turn a column of amounts into text.
+
+use std::net::Ipv4Addr;
+
+use crate::amount::{self, Amount};
+use crate::column::Kind;
+use crate::date::{self, Form, Order};
+use crate::row::Origin;
+use crate::{number, words};
+
+/// A cell and its line, for a message.
+type Example = Option<(u64, String)>;
+
+/// What the cells of one column look like.
+#[derive(Default)]
+pub(crate) struct Survey {
+    stated: Option<Kind>,
+    form: Form,
+    filled: u64,
+    numbers: u64,
+    dates: u64,
+    booleans: u64,
+    /// The numbers and dates in a form that release 0.4.0 took for text.
+    newer_forms: u64,
+    has_code: bool,
+    /// The numbers whose decimal sign is certainly a point, and certainly a comma.
+    points: u64,
+    commas: u64,
+    /// The first number like `1.234`, and the first like `1,234` or `1 234`.
+    unclear_point: Example,
+    unclear_groups: Example,
+    /// The first currency, and the first amount in another one.
+    currency: Option<String>,
+    pub(crate) other_currency: Example,
+    /// The first number like `101.0`, and the count of the numbers that have no other fraction.
+    zero_fraction: Example,
+    whole_numbers: u64,
+    /// The dates that certainly start with the day, and certainly with the month.
+    days_first: u64,
+    months_first: u64,
+    unclear_date: Example,
+    pub(crate) has_time: bool,
+    /// Whether some time does not say how it relates to UTC.
+    pub(crate) has_local_time: bool,
+    pub(crate) has_short_year: bool,
+}
+
+impl Survey {
+    pub(crate) fn new(stated: Option<Kind>, form: Form) -> Self {
+        Self {
+            stated,
+            form,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a cell that is not empty.
+    pub(crate) fn add(&mut self, line: u64, cell: &str, origin: Origin) {
+        // Such a cell is an error under any type.
+        if matches!(origin, Origin::Failed | Origin::Uncalculated) {
+            return;
+        }
+
+        self.filled += 1;
+        if number::without_zero_fraction(cell).is_some() {
+            self.whole_numbers += 1;
+            if number::is_float_id(cell) {
+                self.zero_fraction
+                    .get_or_insert_with(|| (line, cell.into()));
+            }
+        }
+
+        match self.stated {
+            Some(Kind::Number | Kind::Integer) if !origin.is_number() => {
+                self.add_number(line, cell);
+            }
+            Some(Kind::Date) => self.add_date(line, cell),
+            // Even a column of text can show that the file has decimal commas.
+            Some(_) if !origin.is_number() && number::is_numeric(cell) => {
+                self.add_number(line, cell);
+            }
+            Some(_) => {}
+            None => self.guess(line, cell, origin),
+        }
+    }
+
+    fn guess(&mut self, line: u64, cell: &str, origin: Origin) {
+        let is_credit = amount::is_credit(cell);
+        if origin.is_number() {
+            self.numbers += 1;
+        } else if cell.parse::<Ipv4Addr>().is_ok() {
+            // With a decimal comma, `192.168.100.101` would pass for a number.
+        } else if is_credit || number::is_numeric(cell) {
+            self.has_code |= number::is_code(cell);
+            self.add_number(line, cell);
+
+            // Somebody has chosen to store these digits as text, unless a locale explains them.
+            let is_formatted = self.form.locale.is_some() && !number::is_digits(cell);
+            if origin != Origin::Text || is_formatted {
+                self.numbers += 1;
+                self.newer_forms += u64::from(is_credit);
+            }
+        } else if words::boolean(cell).is_some() {
+            self.booleans += 1;
+        } else {
+            self.add_date(line, cell);
+        }
+    }
+
+    fn add_number(&mut self, line: u64, cell: &str) {
+        if number::is_digits(cell) {
+            return;
+        }
+        let Some(amount) = Amount::split(cell) else {
+            return;
+        };
+
+        let example = || (line, cell.to_owned());
+        if let Some(currency) = amount.currency {
+            let code = match currency {
+                "€" => "EUR",
+                "£" => "GBP",
+                other => other,
+            };
+            if self.currency.get_or_insert_with(|| code.into()) != code {
+                self.other_currency.get_or_insert_with(example);
+            }
+        }
+
+        match ['.', ','].map(|decimal| number::parse(amount.digits, decimal)) {
+            [Some(point), None] if point.has_fraction => self.points += 1,
+            [None, Some(comma)] if comma.has_fraction => self.commas += 1,
+            [Some(point), _] if point.has_fraction => {
+                self.unclear_point.get_or_insert_with(example);
+            }
+            [Some(number), _] | [None, Some(number)] if number.is_grouped => {
+                self.unclear_groups.get_or_insert_with(example);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_date(&mut self, line: u64, cell: &str) {
+        let orders = [Order::DayFirst, Order::MonthFirst];
+        let readings = orders.map(|order| date::parse(cell, Form { order, ..self.form }));
+        match &readings {
+            [None, None] if !date::has_short_year(cell) => return,
+            [Some(_), None] => self.days_first += 1,
+            [None, Some(_)] => self.months_first += 1,
+            [one, other] if one != other => {
+                self.unclear_date.get_or_insert_with(|| (line, cell.into()));
+            }
+            _ => {}
+        }
+        self.dates += 1;
+
+        let Some(date) = readings.into_iter().flatten().next() else {
+            return;
+        };
+        self.has_short_year |= date.has_short_year;
+        self.has_time |= date.time.is_some();
+        self.has_local_time |= date.time.is_some_and(|time| time.offset.is_none());
+
+        let is_plain = |order| {
+            date::parse(
+                cell,
+                Form {
+                    order,
+                    ..Form::default()
+                },
+            )
+            .is_some()
+        };
+        if self.form.locale.is_some() && !orders.into_iter().any(is_plain) {
+            self.newer_forms += 1;
+        }
+    }
+
+    fn is_most(&self, count: u64) -> bool {
+        2 * count > self.filled
+    }
+
+    /// Returns the type that the cells suggest.
+    pub(crate) fn kind(&self) -> Kind {
+        if self.is_most(self.numbers) && !self.has_code {
+            Kind::Number
+        } else if self.is_most(self.dates) {
+            Kind::Date
+        } else if self.is_most(self.booleans) {
+            Kind::Boolean
+        } else {
+            Kind::Text
+        }
+    }
+
+    /// Returns whether the column has numbers or dates only thanks to the newer forms.
+    pub(crate) fn was_text(&self) -> bool {
+        matches!(self.kind(), Kind::Number | Kind::Date)
+            && !self.is_most(self.numbers + self.dates - self.newer_forms)
+    }
+
+    /// Returns a cell such as `101.0`, if all cells are whole numbers.
+    pub(crate) fn float_id(&self) -> Example {
+        if self.whole_numbers < self.filled {
+            return None;
+        }
+        self.zero_fraction.clone()
+    }
+
+    pub(crate) fn has_decimal_commas(&self) -> bool {
+        self.commas > self.points
+    }
+
+    /// Returns the decimal sign, or a cell that leaves it open.
+    pub(crate) fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
+        if self.has_decimal_commas() {
+            return Ok(',');
+        }
+
+        let unclear = match &self.unclear_groups {
+            Some(example) => Some(example),
+            None if may_have_commas => self.unclear_point.as_ref(),
+            None => None,
+        };
+        match unclear {
+            Some(example) if self.points == 0 => Err(example.clone()),
+            Some(_) | None => Ok('.'),
+        }
+    }
+
+    /// Returns the order of day and month, or a cell that leaves it open.
+    pub(crate) fn order(&self) -> Result<Order, (u64, String)> {
+        if self.months_first > self.days_first {
+            return Ok(Order::MonthFirst);
+        }
+
+        match &self.unclear_date {
+            Some(example) if self.days_first == 0 => Err(example.clone()),
+            Some(_) | None => Ok(Order::DayFirst),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Reads the amounts, dates, quotes, totals and columns of exports from banks and ERP systems.
+
+use std::io::Cursor;
+
+use super::{assert_fails, notes, options, read};
+use crate::Reader;
+
+/// Returns the JSON that each of the `cells` of one column becomes, or the errors.
+fn column(cells: &str, words: &str) -> Vec<String> {
+    let rows = cells.split('|').map(|cell| format!("k;{cell}\n"));
+    let entries = read(format!("id;x\n{}", String::from_iter(rows)), words);
+    let json = |entry: &String| match entry.strip_prefix(r#"c/k {"id":"k","x":"#) {
+        Some(json) => json.trim_end_matches('}').trim_matches('"').to_owned(),
+        None => entry.clone(),
+    };
+    entries.iter().map(json).collect()
+}
+
+#[test]
+fn a_stated_number_can_have_a_sign_or_a_currency_on_either_side() {
+    for (cells, words, want) in [
+        (
+            "+1.250,00|50,00+|-800,00",
+            "locale=de-AT",
+            "1250.00 50.00 -800.00",
+        ),
+        ("1.250,00-|5,00 -|− 7|–8", "", "-1250.00 -5.00 -7 -8"),
+        ("12,- €|-3,50 EUR|€ 4|5,00- €", "", "12 -3.50 4 -5.00"),
+        ("($1,250.00)|$(5)|-$.50|$-2", "", "-1250.00 -5 -0.50 -2"),
+        ("Fr. 1'250.–|Fr.5", "locale=de-CH", "1250 5"),
+        ("₹ 12,34,567.50", "locale=en-IN", "1234567.50"),
+        ("+000000125,50|000012-", "", "125.50 -12"),
+    ] {
+        let words = format!("{words} x:number");
+        assert_eq!(column(cells, &words).join(" "), want);
+    }
+
+    for cell in [
+        "--5", "(5", "(-5)", "5 MIO", "5 CR", "19%", "€5 €", "1-2", "-",
+    ] {
+        assert_fails(&column(cell, "x:number"), "line 2*is not a number such as");
+    }
+    assert_fails(&column("$5|€6", "x:number"), "line 3*another currency");
+    assert_fails(&column("1.234 €", "x:number"), "line 2*different numbers");
+    assert_fails(&column("5|6|(7)", ""), "line 4*--types \"x=number\"");
+}
+
+#[test]
+fn only_amounts_become_numbers_without_a_stated_type() {
+    for (cells, want) in [
+        ("+1.250,00|+50,00|-800,00", "number"),
+        ("1.200.100.100|5.000|6.000", "number"),
+        ("192.168.100.101|192.168.100.102", "text"),
+        ("+4930123456|+49.30123456", "text"),
+    ] {
+        let file = format!("id;x\nk;{}", cells.replace('|', "\nk;"));
+        let want = format!("the types are id=text,x={want}");
+        assert_eq!(notes(file, "locale=de-DE"), want);
+    }
+}
+
+#[test]
+fn the_locale_decides_a_date_and_a_stated_date_has_further_forms() {
+    for (cells, words) in [
+        ("03.04.2026|3/4/2026|03-04-2026|2026-03-04", "locale=en-US"),
+        ("04.03.2026|4. März 2026|4 Mrz 2026|4 Mar 2026", "locale=de"),
+        ("4 de marzo de 2026", "locale=es"),
+        ("4 Mar 2026|4. maaliskuuta 2026", "locale=fi"),
+        ("2026. március 4.|2026. 3. 4.", "locale=hu x:date"),
+        (
+            "2026年3月4日|20260304|04MAR2026|04-MAR-26|04.03.26",
+            "x:date",
+        ),
+        ("3/4/26", "locale=en-US x:date"),
+    ] {
+        for date in column(cells, words) {
+            assert_eq!(date, "2026-03-04", "{cells}");
+        }
+    }
+    assert_eq!(column("31.12.9999", "x:date"), ["9999-12-31"]);
+    assert!(notes("id;x\nk;1.2.99", "x:date").contains("1970 to 2049"));
+
+    for (cell, words) in [
+        ("14.03.2026", "locale=en-US"),
+        ("01.02.55", ""),
+        ("26/03/04", "locale=ja"),
+        ("26-03-04", "locale=sv"),
+        ("20261304", ""),
+        ("4 jui 2026", "locale=fr"),
+        ("2026-03-04 25:00", ""),
+        ("2026-03-04 09:30-10:30", ""),
+        ("2026-03-04 09:30 CST", ""),
+    ] {
+        let words = format!("{words} x:date");
+        assert_fails(&column(cell, &words), "line 2*is not a date such as");
+    }
+}
+
+#[test]
+fn a_time_gets_the_form_that_rules_accept() {
+    for (cell, words, want) in [
+        ("2026-03-14 09:30", "", "09:30:00Z"),
+        ("14.03.2026, 9:30 Uhr", "offset=+01:00", "09:30:00+01:00"),
+        ("3/14/2026 12:05:09 AM", "offset=-5", "00:05:09-05:00"),
+        ("3/14/2026 9:30 p.m.", "", "21:30:00Z"),
+        (
+            "2026-03-14 09:30:00,5 +0530",
+            "offset=+1",
+            "09:30:00.5+05:30",
+        ),
+        ("2026-03-14 09:30:00-03", "", "09:30:00-03:00"),
+        ("2026-03-14T09:30:00.123456", "", "09:30:00.123456Z"),
+        ("14 Mar 2026 09:30 CET", "", "09:30:00+01:00"),
+        ("14.3.2026 9.30", "x:date", "09:30:00Z"),
+        ("20260314093000", "x:date", "09:30:00Z"),
+        ("20260314T093000Z", "x:date", "09:30:00Z"),
+    ] {
+        assert_eq!(column(cell, words), [format!("2026-03-14T{want}")]);
+    }
+
+    let file = "id,x\nk,2026-03-14 09:30";
+    assert!(notes(file, "").contains("times are read as UTC"));
+    assert!(!notes(file, "offset=UTC").contains("UTC"));
+}
+
+#[test]
+fn a_stated_truth_value_can_be_in_another_language() {
+    let got = column("WAHR|Ja|1|X|faux|no|0", "x:boolean");
+    assert_eq!(got.join(" "), "true true true true false false false");
+}
+
+#[test]
+fn a_misplaced_quote_is_an_error_that_names_its_line() {
+    for (rows, pattern) in [
+        (
+            "2;\"Beta;Bari\n3;Gamma;Pisa\n4;Bar \"Sole\";Enna",
+            "line 3: *line 5",
+        ),
+        ("2;\"Sole\" Ltd;Enna", "line 3: *text follows"),
+        ("2;\"a\nb\";\"Sole\" Ltd", "line 4: *text follows"),
+        ("2;\"say \\\"no\\\"\";Enna", "line 3: *text follows"),
+        (
+            "2;\"Beta;Bari\n3;Gamma;Pisa\n4;Screen 27\";Enna",
+            "line 3: *only on line 5",
+        ),
+    ] {
+        let file = format!("id;firm;town\n1;Alpha;Rome\n{rows}\n9;Zeta;Como\n");
+        assert_fails(&read(file, ""), pattern);
+    }
+    assert_fails(&read("key,value.id\na,\"1\"2", ""), "line 2: *text follows");
+
+    for (row, want) in [
+        ("1,Bar \"Sole\" Ltd", r#"Bar \"Sole\" Ltd"#),
+        ("1, \"Stone, \"\"Bert\"\"\" ", r#"Stone, \"Bert\""#),
+        (
+            "1,\"Main Street 5\nRome, Italy\"",
+            r"Main Street 5\nRome, Italy",
+        ),
+        ("\"1\",\"a\n2,b\"", r"a\n2,b"),
+    ] {
+        let want = format!(r#"c/1 {{"id":"1","x":"{want}"}}"#);
+        assert_eq!(read(format!("\"The\" title\nid,x\n{row}"), ""), [want]);
+    }
+}
+
+#[test]
+fn a_row_of_totals_is_noticed_and_can_be_skipped_or_kept() {
+    let file = |rows: &str| format!("id;name;sum\n1;Ada;1.000,50\n2;Bert;20\n{rows}");
+    for (row, words) in [
+        ("Gesamtsumme:;;1.020,50", ""),
+        ("Total EUR;;7", ""),
+        ("Total;;1.020,50", "id:text"),
+        (";Итого;7", ""),
+        (";;1.020,50", ""),
+        ("3;Total;1.020,50", ""),
+        ("Kopā;;1.020,50", ""),
+        ("Subtotal;;1.020,50\n3;Cleo;5", "id:text"),
+    ] {
+        let entries = read(file(row), words);
+        assert_fails(&entries[2..3], "line 4: *totals*--totals skip");
+
+        let skipping = format!("{words} totals=skip");
+        assert_eq!(read(file(row), &skipping).len(), entries.len() - 1);
+        assert!(notes(file(row), &skipping).ends_with("skipped as totals: 4"));
+    }
+
+    for (row, words) in [
+        ("3;Total Energies;1.020,50", ""),
+        ("3;;1.020,50", ""),
+        ("total;Cleo;7", "id:text"),
+        ("Total;;1.020,50", "totals=keep"),
+    ] {
+        assert!(read(file(row), words)[2].starts_with("c/"), "{row}");
+    }
+}
+
+#[test]
+fn a_key_can_have_several_columns_and_fields_can_be_renamed_or_omitted() {
+    let file = ",Account,Day,Note,Note,Net amount\n0,DE1,14.03.2026,a,b,5\n1,,15.03.2026,c,d,6";
+    let mut options = options("day:date omit=1 omit=note rename=5>memo net:number");
+    options.key_column = "account, day".into();
+    options.renamed.push(("net amount".into(), "net".into()));
+    let reader = Reader::open(Cursor::new(file), options).expect("a valid header");
+    let entries = Vec::from_iter(reader);
+    let first = entries[0].as_ref().expect("a valid row");
+    assert_eq!(first.key, b"c/DE1/2026-03-14");
+    let want = br#"{"account":"DE1","day":"2026-03-14","memo":"b","net":5}"#;
+    assert_eq!(first.value, want);
+    let second = entries[1].as_ref().expect_err("a row without an account");
+    assert!(
+        second
+            .to_string()
+            .ends_with("no key in the column \"account\"")
+    );
+
+    assert_eq!(read("\"a,b\",a,b\n1,2,3", "key=a,b")[0][..4], *"c/1 ");
+    assert_eq!(read("id\n1", "omit=id"), ["c/1 {}"]);
+    let lines = r#"{"a":1,"B":"x","secret":2}"#;
+    let entries = read(lines, "key=a,b omit=Secret rename=b>c");
+    assert_eq!(entries, [r#"c/1/x {"a":1,"c":"x"}"#]);
+
+    for (file, words, pattern) in [
+        ("id,a\n1,2", "omit=b", "no column is named \"b\""),
+        ("id,a\n1,2", "key=id,b", "no column is named \"b\""),
+        ("id,a\n1,2", "rename=a>id", "two columns are named \"id\""),
+        ("id,a\n1,2", "sheet=1", "has no sheets"),
+        (r#"{"id":1}"#, "omit=b", "no row has a field named \"b\""),
+        ("key,value.id\na,1", "omit=id", "an export cannot"),
+    ] {
+        assert_fails(&read(file, words), pattern);
+    }
+}
+
+#[test]
+fn an_id_that_was_written_as_a_float_does_not_silently_become_another_key() {
+    for file in ["id\n101.0\n102.0", "{\"id\":101.0}"] {
+        assert_fails(&read(file, ""), "\"101.0\"*id=integer*id=text");
+        assert!(read(file, "id:integer")[0].starts_with("c/101 "));
+        assert!(read(file, "id:text")[0].starts_with("c/101.0 "));
+    }
+    assert!(read("id\n1.0\n1.1", "")[0].starts_with("c/1.0 "));
+    assert_fails(&read("id\n1.5", "id:integer"), "not a whole number");
+}
+
+#[test]
+fn json_lines_can_have_comments() {
+    let file = "# Exported, in March\n// by id\n{\"id\":1}\n# End\n";
+    assert_eq!(read(file, ""), [r#"c/1 {"id":1}"#]);
+    assert_eq!(read("#n,id\n{A},1", ""), [r##"c/1 {"#n":"{A}","id":"1"}"##]);
+}
+
+#[test]
+fn an_import_of_an_earlier_release_is_recognised() {
+    let file = "id;at;due;n;sum\n14.03.2026;14.03.2026 9:30;4. Mai 2026;1,50;+50,00";
+    let first = |words| {
+        let reader = Reader::open(Cursor::new(file), options(words));
+        reader.expect(words).next().expect(words).expect(words)
+    };
+
+    let entry = first("locale=de id:date");
+    assert_eq!(entry.key, b"c/14.03.2026");
+    let former =
+        r#"{"at":"2026-03-14 9:30","due":"4. Mai 2026","id":"2026-03-14","n":1.50,"sum":"+50,00"}"#;
+    assert_eq!(entry.former_value, Some(former.into()));
+    assert_eq!(first("locale=de offset=UTC").former_value, None);
+}

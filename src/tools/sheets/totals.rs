@@ -1,0 +1,167 @@
+//! Notices rows of totals and subtotals, which must not become entries.
+//!
+//! A word such as "Total" is not enough, because it can be a company's name. A number that equals
+//! the sum of those above is not enough either, because 100 often follows 50 and 50. So a row must
+//! show several signs, one of which is that it looks different from the rows above.
+
+use crate::amount::Amount;
+use crate::row::Row;
+use crate::words::is_listed;
+
+const WORDS: &str = "total totals subtotal subtotals sum summe gesamt gesamtsumme gesamtbetrag \
+                     gesamtergebnis ergebnis insgesamt zwischensumme endsumme totaal subtotaal \
+                     eindtotaal totale totali subtotale totales totaux somme somma suma soma summa \
+                     totalt yhteensä razem celkem spolu összesen toplam ukupno skupaj kokku σύνολο \
+                     итого всего разом общо 合計 合计 总计 總計 総計 小計 小计 합계";
+/// No label is longer.
+const LABEL_BYTES_MAX: usize = 64;
+/// A total can differ from the sum by this part, because the numbers above it were rounded.
+const TOLERANCE: f64 = 1e-4;
+
+/// The sum of some cells of one column. It only has to be close, so it can be a float.
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    value: f64,
+    count: u64,
+}
+
+impl Sum {
+    fn add(&mut self, value: f64) {
+        self.value += value;
+        self.count += 1;
+    }
+
+    fn is(self, value: f64) -> bool {
+        self.count > 1 && value != 0.0 && (self.value - value).abs() <= TOLERANCE * value.abs()
+    }
+}
+
+/// The rows above, as far as one column is concerned. Its decimal sign is not known yet, so there
+/// is a sum for a point and one for a comma.
+#[derive(Clone, Default)]
+struct Above {
+    all: [Sum; 2],
+    since_subtotal: [Sum; 2],
+    has_gap: bool,
+}
+
+/// Follows the rows of a table.
+pub(crate) struct Detector {
+    columns: Vec<Above>,
+    key_indices: Vec<usize>,
+    /// Whether the user has stated the key's type, which confirms that "total" can be a key.
+    is_key_stated: bool,
+    row_count: u64,
+    has_key_without_digit: bool,
+}
+
+impl Detector {
+    pub(crate) fn new(width: usize, key_indices: Vec<usize>, is_key_stated: bool) -> Self {
+        Self {
+            columns: vec![Above::default(); width],
+            key_indices,
+            is_key_stated,
+            row_count: 0,
+            has_key_without_digit: false,
+        }
+    }
+
+    /// Returns whether `row` looks like a total of the rows that were given before.
+    pub(crate) fn is_total(&mut self, row: &Row, is_last: bool) -> bool {
+        let indices = 0..self.columns.len();
+        let values = Vec::from_iter(indices.map(|index| self.values(row, index)));
+        if self.judge(row, &values, is_last) {
+            for above in &mut self.columns {
+                above.since_subtotal = Default::default();
+            }
+            return true;
+        }
+
+        self.row_count += 1;
+        self.has_key_without_digit |= !self.has_digit_in_key(row);
+        for (index, above) in self.columns.iter_mut().enumerate() {
+            above.has_gap |= row.cell(index).trim().is_empty();
+            for (reading, value) in values[index].into_iter().enumerate() {
+                if let Some(value) = value {
+                    above.all[reading].add(value);
+                    above.since_subtotal[reading].add(value);
+                }
+            }
+        }
+        false
+    }
+
+    fn judge(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> bool {
+        let keys = || self.key_indices.iter().map(|index| row.cell(*index).trim());
+        let lacks_key = keys().any(str::is_empty);
+        let is_key_odd = !self.has_key_without_digit && !self.has_digit_in_key(row);
+        let has_label = || row.cells().any(contains_label);
+
+        if lacks_key && row.cells().any(is_label) {
+            return true;
+        }
+        if !self.is_key_stated {
+            let is_odd = self.row_count > 0 && !self.has_key_without_digit;
+            if (is_last || is_odd) && keys().any(is_label) {
+                return true;
+            }
+            if is_last && is_odd && keys().any(contains_label) {
+                return true;
+            }
+        }
+
+        let has_sum = self.columns.iter().zip(values).any(|(above, values)| {
+            let sums = above.all.iter().zip(&above.since_subtotal);
+            sums.zip(values).any(|((all, recent), value)| {
+                value.is_some_and(|value| all.is(value) || recent.is(value))
+            })
+        });
+        if !has_sum {
+            return false;
+        }
+
+        let mut columns = self.columns.iter().enumerate();
+        let has_new_gap =
+            columns.any(|(index, above)| !above.has_gap && row.cell(index).trim().is_empty());
+        lacks_key
+            || keys().any(is_label)
+            || (is_key_odd && (is_last || has_label()))
+            || (has_new_gap && has_label())
+            || (is_last && (keys().any(contains_label) || row.cells().any(is_label)))
+    }
+
+    fn has_digit_in_key(&self, row: &Row) -> bool {
+        let mut indices = self.key_indices.iter();
+        indices.any(|index| row.cell(*index).contains(char::is_numeric))
+    }
+
+    /// Returns the value of a cell with a decimal point, and with a decimal comma.
+    fn values(&self, row: &Row, index: usize) -> [Option<f64>; 2] {
+        if self.key_indices.contains(&index) {
+            return [None; 2];
+        }
+
+        let cell = row.cell(index).trim();
+        if row.origin(index).is_number() || crate::number::is_digits(cell) {
+            return [cell.parse().ok(); 2];
+        }
+        let amount = Amount::split(cell);
+        ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal)?.parse().ok())
+    }
+}
+
+/// Returns whether `cell` is nothing but a word for a total, such as `Total:` or `Grand total`.
+fn is_label(cell: &str) -> bool {
+    if cell.len() > LABEL_BYTES_MAX {
+        return false;
+    }
+
+    let cell = cell.to_lowercase();
+    let word = cell.trim_matches(|c: char| !c.is_alphanumeric());
+    is_listed(WORDS, word.trim_start_matches("grand "))
+}
+
+/// Returns whether `cell` has such a word, as `Total EUR` and `North Total` do.
+fn contains_label(cell: &str) -> bool {
+    cell.len() <= LABEL_BYTES_MAX && cell.split_whitespace().any(is_label)
+}

@@ -1,0 +1,257 @@
+//! Finds what `calamine` does not report about the sheets of an `.ods` workbook.
+//!
+//! One element can stand for a million equal rows, and `calamine` expands all sheets when it opens
+//! the file, so their size must be known before. It also passes over merged cells, and over the
+//! leading zeros with which a number is shown.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+
+use calamine::Dimensions;
+use quick_xml::events::{BytesStart, Event};
+
+use super::cell::Cell;
+use super::{Budget, damaged};
+use crate::error::Problem;
+use crate::row::Origin;
+
+/// The part of the archive that has the sheets.
+pub(super) const PART: &str = "content.xml";
+/// What `calamine` keeps for the value and the formula of a cell, besides their text.
+const CELL_BYTES: u64 = 56;
+/// No id is longer.
+const SHOWN_BYTES_MAX: usize = 64;
+
+/// The shape of one sheet.
+#[derive(Default)]
+pub(super) struct Outline {
+    /// The size of the area from the first cell to the last one with content.
+    pub(super) row_count: u32,
+    pub(super) column_count: u32,
+    pub(super) merged: Vec<Dimensions>,
+    /// The cells that replace those of `calamine`, by row and column.
+    pub(super) corrections: BTreeMap<(u32, u32), Cell>,
+}
+
+/// The element of a cell.
+#[derive(Default)]
+struct CellElement {
+    repeats: u32,
+    spanned_rows: u32,
+    spanned_columns: u32,
+    has_value: bool,
+    has_formula: bool,
+    has_paragraph: bool,
+    /// The number that it stores, and the start of the text that it shows.
+    number: Option<String>,
+    shown: String,
+    text_bytes: u64,
+}
+
+/// The position in the document. It is inside at most one table, one row and one cell.
+struct Scanner {
+    budget: Budget,
+    outlines: Vec<Outline>,
+    /// The current table, and whether it has a name. One without a name is not a sheet.
+    table: Option<(Outline, bool)>,
+    row: u32,
+    column: u32,
+    /// How often the current row is repeated.
+    row_repeats: Option<u32>,
+    /// The number of cells that `calamine` stores for the current row, before it repeats the row.
+    stored_cells: u32,
+    cell: Option<CellElement>,
+}
+
+/// Returns the outline of each sheet in `content`, or fails if they are too large together.
+pub(super) fn read(content: impl Read) -> Result<Vec<Outline>, Problem> {
+    let mut xml = quick_xml::Reader::from_reader(BufReader::new(content));
+    xml.config_mut().expand_empty_elements = true;
+    let mut scanner = Scanner {
+        budget: Budget::new(),
+        outlines: Vec::new(),
+        table: None,
+        row: 0,
+        column: 0,
+        row_repeats: None,
+        stored_cells: 0,
+        cell: None,
+    };
+
+    let mut buffer = Vec::new();
+    loop {
+        buffer.clear();
+        let event = xml.read_event_into(&mut buffer).map_err(damaged)?;
+        if let Event::Start(element) = &event {
+            scanner.start(element)?;
+        } else if let Event::End(element) = &event {
+            scanner.end(element.name().as_ref())?;
+        } else if event == Event::Eof {
+            break;
+        } else if let Some(cell) = &mut scanner.cell {
+            cell.text_bytes += event.len() as u64;
+            if cell.has_paragraph && cell.shown.len() <= SHOWN_BYTES_MAX {
+                cell.shown.push_str(&event);
+            }
+        }
+    }
+
+    if scanner.table.is_some() {
+        return Err(damaged("a sheet does not end"));
+    }
+    Ok(scanner.outlines)
+}
+
+fn is_cell(name: &str) -> bool {
+    matches!(name, "table:table-cell" | "table:covered-table-cell")
+}
+
+/// Returns the number in the attribute `name`, which is 1 by default.
+fn count(element: &BytesStart<'_>, name: &str) -> Result<u32, Problem> {
+    let Some(attribute) = element.try_get_attribute(name).map_err(damaged)? else {
+        return Ok(1);
+    };
+    match attribute.value.parse() {
+        Ok(count @ 1..) => Ok(count),
+        Ok(0) | Err(_) => Err(damaged(format!("{name} is invalid"))),
+    }
+}
+
+impl Scanner {
+    fn start(&mut self, element: &BytesStart<'_>) -> Result<(), Problem> {
+        let name = element.name();
+        let name: &str = name.as_ref();
+        let is_in_row = self.row_repeats.is_some();
+
+        if name == "table:table" && self.table.is_none() {
+            let name = element.try_get_attribute("table:name").map_err(damaged)?;
+            self.table = Some((Outline::default(), name.is_some()));
+            self.row = 0;
+        } else if name == "table:table-row" && self.table.is_some() && !is_in_row {
+            self.row_repeats = Some(count(element, "table:number-rows-repeated")?);
+            self.column = 0;
+            self.stored_cells = 0;
+        } else if is_cell(name) && is_in_row && self.cell.is_none() {
+            self.cell = Some(CellElement::of(element)?);
+        } else if is_cell(name) || matches!(name, "table:table" | "table:table-row") {
+            return Err(damaged("a table is inside another one"));
+        } else if let Some(cell) = &mut self.cell {
+            // A comment comes before the cell's own paragraph.
+            if name == "text:p" {
+                cell.has_paragraph = true;
+                cell.shown.clear();
+            }
+            cell.text_bytes += match name {
+                "text:s" => u64::from(count(element, "text:c")?),
+                _ => 1,
+            };
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, name: &str) -> Result<(), Problem> {
+        if is_cell(name)
+            && let Some(cell) = self.cell.take()
+        {
+            self.add(&cell)?;
+        } else if name == "table:table-row"
+            && let Some(repeats) = self.row_repeats.take()
+        {
+            self.row = self.row.saturating_add(repeats);
+            self.budget
+                .spend(CELL_BYTES * u64::from(self.stored_cells))?;
+        } else if name == "table:table"
+            && let Some((outline, is_named)) = self.table.take()
+        {
+            let cell_count = u64::from(outline.row_count) * u64::from(outline.column_count);
+            self.budget.spend(cell_count.saturating_mul(CELL_BYTES))?;
+            if is_named {
+                self.budget.spend(size_of::<Outline>() as u64)?;
+                self.outlines.push(outline);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, cell: &CellElement) -> Result<(), Problem> {
+        let (Some((outline, _)), Some(row_repeats)) = (&mut self.table, self.row_repeats) else {
+            unreachable!("a cell starts only inside a row");
+        };
+        let rows = self.row..self.row.saturating_add(row_repeats);
+        let columns = self.column..self.column.saturating_add(cell.repeats);
+        self.column = columns.end;
+
+        // Empty cells cost nothing if they are the last of their row.
+        if !cell.has_value && !cell.has_formula {
+            self.stored_cells = columns.start;
+            return Ok(());
+        }
+
+        self.stored_cells = columns.end;
+        outline.row_count = rows.end;
+        outline.column_count = outline.column_count.max(columns.end);
+        let copies = u64::from(row_repeats) * u64::from(cell.repeats);
+        self.budget.spend(copies.saturating_mul(cell.text_bytes))?;
+
+        if cell.spanned_rows > 1 || cell.spanned_columns > 1 {
+            let last_row = rows.start.saturating_add(cell.spanned_rows - 1);
+            let last_column = columns.start.saturating_add(cell.spanned_columns - 1);
+            outline.merged.push(Dimensions {
+                start: (rows.start, columns.start),
+                end: (last_row, last_column),
+            });
+        }
+
+        if let Some(correction) = cell.correction() {
+            self.budget.spend(copies.saturating_mul(2 * CELL_BYTES))?;
+            for row in rows {
+                for column in columns.clone() {
+                    outline
+                        .corrections
+                        .insert((row, column), correction.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl CellElement {
+    fn of(element: &BytesStart<'_>) -> Result<Self, Problem> {
+        let mut cell = Self {
+            repeats: count(element, "table:number-columns-repeated")?,
+            spanned_rows: count(element, "table:number-rows-spanned")?,
+            spanned_columns: count(element, "table:number-columns-spanned")?,
+            ..Self::default()
+        };
+
+        for attribute in element.attributes() {
+            let attribute = attribute.map_err(damaged)?;
+            let name: &str = attribute.key.as_ref();
+            cell.text_bytes += attribute.value.len() as u64;
+            cell.has_value |= name.starts_with("office:") || name == "calcext:value-type";
+            cell.has_formula |= name == "table:formula";
+            if name == "office:value" {
+                cell.number = Some(attribute.value.into_owned());
+            }
+        }
+        Ok(cell)
+    }
+
+    /// Returns what the cell really is, if it is a formula without a result or a padded id.
+    fn correction(&self) -> Option<Cell> {
+        if !self.has_value && !self.has_paragraph {
+            return Some(Cell::uncalculated());
+        }
+
+        // With a decimal sign or a currency, the text is an amount.
+        let shown = self.shown.trim();
+        let is_id = |c: char| c.is_alphanumeric() || c == '-' || c == ' ';
+        let digits = String::from_iter(shown.chars().filter(char::is_ascii_digit));
+        let is_padded = digits.starts_with('0')
+            && digits.trim_start_matches('0') == self.number.as_ref()?.trim_start_matches('0')
+            && digits.len() > 1
+            && shown.chars().all(is_id);
+        is_padded.then(|| Cell::new(shown, Origin::Text))
+    }
+}

@@ -1,0 +1,276 @@
+//! Writes small workbooks as XML, and reads them.
+
+use std::io::{Cursor, Write};
+
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
+
+use crate::tests::{assert_fails, notes, read};
+
+const RELATIONSHIPS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+/// The styles 1 to 4 are a date, a time, five digits and an invoice number.
+const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="00000"/>
+    <numFmt numFmtId="165" formatCode="&quot;R&quot;\-000"/></numFmts><cellXfs><xf numFmtId="0"/>
+    <xf numFmtId="14"/><xf numFmtId="20"/><xf numFmtId="164"/><xf numFmtId="165"/></cellXfs>
+    </styleSheet>"#;
+
+fn zipped(parts: &[(String, String)]) -> Vec<u8> {
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, text) in parts {
+        zip.start_file(name, SimpleFileOptions::default()).unwrap();
+        zip.write_all(text.as_bytes()).unwrap();
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+/// Returns the XML for rows like `a|<v>1</v>`. A cell's attributes come before a `>`.
+fn rows(rows: &[&str]) -> String {
+    let cell = |cell: &str| match cell {
+        "" => "<c/>".to_owned(),
+        _ if cell.starts_with('<') => format!("<c>{cell}</c>"),
+        _ if cell.contains('>') => format!("<c {cell}</c>"),
+        _ => format!("<c t='inlineStr'><is><t>{cell}</t></is></c>"),
+    };
+    let row = |row: &&str| format!("<row>{}</row>", String::from_iter(row.split('|').map(cell)));
+    let rows = String::from_iter(rows.iter().map(row));
+    format!("<dimension ref='A1:XFD1048576'/><sheetData>{rows}</sheetData>")
+}
+
+/// Returns a workbook. Each sheet has its attributes and its content. `others` replace parts.
+fn xlsx(properties: &str, sheets: &[(&str, &str)], others: &[(&str, &str)]) -> Vec<u8> {
+    let link = |id: usize, kind: &str, target: &str| {
+        format!("<Relationship Id='r{id}' Type='{RELATIONSHIPS}/{kind}' Target='{target}'/>")
+    };
+    let mut parts = Vec::new();
+    let (mut links, mut list) = (String::new(), String::new());
+    for (id, (attributes, content)) in sheets.iter().enumerate() {
+        links += &link(id, "worksheet", &format!("{id}.xml"));
+        list += &format!("<sheet {attributes} r:id='r{id}'/>");
+        let sheet = format!("<worksheet>{content}</worksheet>");
+        parts.push((format!("xl/{id}.xml"), sheet));
+    }
+
+    let main = link(0, "officeDocument", "xl/workbook.xml");
+    for (name, links) in [("_rels/.rels", main), ("xl/_rels/workbook.xml.rels", links)] {
+        let text = format!("<Relationships>{links}</Relationships>");
+        parts.push((name.into(), text));
+    }
+    let text = format!("<workbook><workbookPr {properties}/><sheets>{list}</sheets></workbook>");
+    parts.push(("xl/workbook.xml".into(), text));
+    parts.push(("xl/styles.xml".into(), STYLES.into()));
+    for (name, text) in others {
+        parts.retain(|part| part.0 != *name);
+        parts.push(((*name).into(), (*text).into()));
+    }
+    zipped(&parts)
+}
+
+fn one_sheet(content: &str) -> Vec<u8> {
+    xlsx("", &[("name='Data'", content)], &[])
+}
+
+/// Returns a workbook with one sheet. `row` and `cell` are short for the elements of a table.
+fn ods(rows: &str) -> Vec<u8> {
+    let rows = rows
+        .replace("<row", "<table:table-row")
+        .replace("</row", "</table:table-row")
+        .replace("<cell", "<table:table-cell")
+        .replace("</cell", "</table:table-cell");
+    let content = format!("<body><table:table table:name='Data'>{rows}</table:table></body>");
+    let parts = [
+        ("mimetype", "application/vnd.oasis.opendocument.spreadsheet"),
+        ("META-INF/manifest.xml", "<manifest:manifest/>"),
+        ("content.xml", &content),
+    ];
+    zipped(&parts.map(|(name, text)| (name.into(), text.into())))
+}
+
+fn text(text: &str) -> String {
+    format!("<cell office:value-type='string'><text:p>{text}</text:p></cell>")
+}
+
+#[test]
+fn a_cell_of_a_workbook_keeps_its_type_whatever_the_locale() {
+    let entries = |properties: &str, cell: &str, words: &str| {
+        let content = rows(&["Title", "", "ID|X", &format!("k|{cell}")]);
+        read(xlsx(properties, &[("name='Data'", &content)], &[]), words)
+    };
+    let entry = |json: &str| [format!(r#"c/k {{"id":"k","x":{json}}}"#)];
+
+    for (cell, words, want) in [
+        ("<v>1.234</v>", "locale=de", "1.234"),
+        ("<v>0.30000000000000004</v>", "", "0.3"),
+        ("<v>-1.5E-3</v>", "", "-0.0015"),
+        ("<v>400638133393112</v>", "x:text", r#""400638133393112""#),
+        ("<v>1E+20</v>", "x:number", "100000000000000000000"),
+        ("<f>1+1</f><v>2</v>", "", "2"),
+        ("12345", "", r#""12345""#),
+        ("1.250,50", "locale=de", "1250.50"),
+        ("s='3'><v>1234</v>", "", r#""01234""#),
+        ("s='4'><v>7</v>", "", r#""R-007""#),
+        ("t='b'><v>1</v>", "", "true"),
+        ("s='1'><v>46095</v>", "locale=en-US", r#""2026-03-14""#),
+        (
+            "s='1'><v>46095.395833333336</v>",
+            "",
+            r#""2026-03-14T09:30:00Z""#,
+        ),
+        ("s='2'><v>0.39583333333333331</v>", "", r#""09:30:00""#),
+    ] {
+        assert_eq!(entries("", cell, words), entry(want));
+    }
+    let from_1904 = entries("date1904='1'", "s='1'><v>44633</v>", "");
+    assert_eq!(from_1904, entry(r#""2026-03-14""#));
+
+    for (cell, words, pattern) in [
+        (
+            "t='e'><f>1/0</f><v>#DIV/0!</v>",
+            "",
+            "line 4*#DIV/0!*--omit",
+        ),
+        ("<f>1+1</f><v/>", "", "line 4*not been calculated"),
+        ("<v>4111111111111110</v>", "x:text", "line 4*rounded"),
+        ("<v>12345678901234567</v>", "x:number", "line 4*rounded"),
+        ("s='1'><v>-1</v>", "", "line 4*#####"),
+    ] {
+        assert_fails(&entries("", cell, words), pattern);
+        assert_eq!(entries("", cell, "omit=x"), [r#"c/k {"id":"k"}"#]);
+    }
+}
+
+#[test]
+fn a_merged_text_belongs_to_each_row_and_a_merged_amount_is_an_error() {
+    let file = |cell: &str| {
+        let content = rows(&["id|x", &format!("1|{cell}"), "2|unseen", "", "3"]);
+        let content = content.replace("<row>", "<row hidden='1'>");
+        one_sheet(&(content + "<mergeCells><mergeCell ref='B2:B4'/></mergeCells>"))
+    };
+    let want = [
+        r#"c/1 {"id":"1","x":"Ada"}"#,
+        r#"c/2 {"id":"2","x":"Ada"}"#,
+        r#"c/3 {"id":"3"}"#,
+    ];
+    assert_eq!(read(file("Ada"), ""), want);
+    assert!(notes(file("Ada"), "").contains("hidden rows"));
+    assert_fails(&read(file("<v>5</v>"), "")[1..2], "line 3*merged");
+}
+
+#[test]
+fn a_sheet_must_be_chosen_if_several_have_data() {
+    let [empty, first, second] = [rows(&[]), rows(&["id", "1"]), rows(&["id", "2"])];
+    let file = |state: &str| {
+        let last = format!("name='April' state='{state}'");
+        let sheets = [
+            ("name='Empty'", &empty),
+            ("name='March'", &first),
+            (&last, &second),
+        ];
+        xlsx("", &sheets.map(|(one, other)| (one, other.as_str())), &[])
+    };
+
+    assert_eq!(read(file("hidden"), ""), [r#"c/1 {"id":"1"}"#]);
+    assert!(notes(file("hidden"), "").contains("only the sheet \"March\""));
+    assert_fails(&read(file("visible"), ""), "\"March\", \"April\"*--sheet");
+    assert_fails(&read(file("visible"), "sheet=May"), "no sheet*\"March\"");
+    for words in ["sheet=april", "sheet=3"] {
+        assert_eq!(read(file("visible"), words), [r#"c/2 {"id":"2"}"#]);
+    }
+}
+
+#[test]
+fn an_export_can_be_saved_as_a_workbook() {
+    let file = one_sheet(&rows(&["key|value.id|value.n", "a|'007|<v>1.234</v>"]));
+    let want = [r#"c/007 {"id":"007","n":1.234}"#];
+    assert_eq!(read(file, "locale=de"), want);
+}
+
+#[test]
+fn an_open_document_sheet_has_repeated_merged_and_padded_cells() {
+    let header = ["id", "a", "b", "due", "who"].map(text).concat();
+    let file = ods(&format!(
+        "<row table:number-rows-repeated='2'><cell/></row><row><cell/>{header}</row>
+         <row><cell/><cell office:value-type='float' office:value='7'><text:p>007</text:p></cell>
+           <cell office:value='0.5' table:number-columns-repeated='2'><text:p>0,5</text:p></cell>
+           <cell office:date-value='2026-03-14T09:30:00'/>
+           <cell office:string-value='Ada' table:number-rows-spanned='4'/>
+           <cell table:number-columns-repeated='16000'/></row>
+         <row table:number-rows-repeated='2'><cell/></row>
+         <row><cell/><cell office:value='8'/><cell/><cell/>
+           <cell office:date-value='2026-03-15'/><table:covered-table-cell/></row>
+         <row><cell/><cell office:value='9'/><cell table:formula='of:=1+1'/></row>
+         <row table:number-rows-repeated='1048000'><cell table:number-columns-repeated='16384'/>
+         </row>"
+    ));
+
+    let entries = read(file, "offset=+1");
+    let want = [
+        r#"c/007 {"a":0.5,"b":0.5,"due":"2026-03-14T09:30:00+01:00","id":"007","who":"Ada"}"#,
+        r#"c/8 {"due":"2026-03-15T00:00:00+01:00","id":"8","who":"Ada"}"#,
+    ];
+    assert_eq!(entries[..2], want);
+    assert_fails(&entries[2..], "line 8*not been calculated");
+}
+
+#[test]
+fn a_small_file_that_unpacks_to_a_huge_one_is_refused() {
+    let long = "a".repeat(30_000);
+    let strings = format!("<sst><si><t>{long}</t></si></sst>");
+    let shared = rows(&["t='s'><v>0</v>"; 200]);
+    let styles = STYLES
+        .replace("00000", &long)
+        .replace("<xf numFmtId=\"0\"/>", &"<xf numFmtId='164'/>".repeat(200));
+    let wide = "<row><cell table:number-columns-repeated='16000'/><cell/></row>";
+    let repeated = |rows: u32, columns: u32, cell: &str| {
+        let cell = cell.replace(
+            "<cell",
+            &format!("<cell table:number-columns-repeated='{columns}'"),
+        );
+        ods(&format!(
+            "<row table:number-rows-repeated='{rows}'>{cell}</row>"
+        ))
+    };
+
+    let padded = one_sheet(&" ".repeat(5 << 20));
+    for file in [
+        padded.clone(),
+        xlsx(
+            "",
+            &[("name='a'", &shared)],
+            &[("xl/sharedStrings.xml", &strings)],
+        ),
+        xlsx("", &[], &[("xl/styles.xml", &styles)]),
+        ods(&wide.repeat(10)),
+        repeated(1_000_000, 90, &text("a")),
+        repeated(100, 10, &text(&long)),
+        repeated(100, 10, &text("<text:s text:c='30000'/>")),
+        repeated(u32::MAX, u32::MAX, "<cell office:value='1'/>"),
+    ] {
+        assert!(file.len() < 20_000);
+        assert_fails(&read(file, ""), "when it is unpacked*CSV UTF-8");
+    }
+
+    // The directory of the archive claims that the first part has 100 bytes.
+    let mut lying = padded;
+    let entry = lying.windows(4).position(|it| it == b"PK\x01\x02").unwrap();
+    lying[entry + 24..entry + 28].copy_from_slice(&100_u32.to_le_bytes());
+    assert_fails(&read(lying, ""), "not a readable");
+}
+
+#[test]
+fn a_damaged_workbook_is_an_error_and_never_a_panic() {
+    let number = "<cell office:value='7'><text:p>07</text:p></cell>";
+    for file in [
+        one_sheet(&rows(&["id", "<v>7</v>"])),
+        ods(&format!("<row>{}</row><row>{number}</row>", text("id"))),
+    ] {
+        let whole = read(&file, "");
+        assert!(whole[0].starts_with("c/"), "{whole:?}");
+        for index in (4..file.len()).step_by(7) {
+            let mut damaged = file.clone();
+            damaged[index] ^= 0x55;
+            let entries = read(damaged, "");
+            assert!(entries == whole || entries[0].contains(" -> "), "{index}");
+        }
+    }
+    assert_fails(&read(b"\xd0\xcf\x11\xe0", ""), ".xls*password");
+}
