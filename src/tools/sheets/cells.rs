@@ -342,6 +342,7 @@ mod tests {
             ("pl-PL", "1 maja 2026|1 V 2026|5 zł", "sala 5"),
             ("ru-RU", "1 мая 2026 г.|ИСТИНА", "дом 5"),
             ("ja-JP", "2026年5月1日|5月1日", "東京1"),
+            ("th-TH", "1 พ.ค. 2026", "ห้อง 1"),
             ("en-US", "May 2026", "Okt 26|wahr"),
         ] {
             let locale = tag.parse().expect(tag);

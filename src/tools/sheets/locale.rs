@@ -19,6 +19,8 @@ const ALSO_YEAR_FIRST: &str = "af en-za eu fr-ca sv";
 /// The languages whose spreadsheets accept Roman numerals for months.
 const ROMAN_LANGUAGES: &str = "bg cs hu pl ro sk";
 const ROMAN_MONTHS: &str = "I II III IV V VI VII VIII IX X XI XII";
+/// Thai abbreviates a month with two of these, each followed by a point.
+const THAI_MONTH_PARTS: &str = "ม ก มี เม พ มิ ส ต ธ ค ย";
 
 /// The conventions of a locale such as `de-DE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +60,7 @@ impl Locale {
 
         words::month(word, self.language).is_some()
             || (is_listed(ROMAN_LANGUAGES, self.language) && is_listed(ROMAN_MONTHS, word))
+            || (self.language == "th" && is_listed(THAI_MONTH_PARTS, word))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{Encoding, Kind, Locale, UtcOffset};
 
-/// What stands between the parts of a key that is built from several columns.
+/// Separates the parts of a key that is built from several columns.
 pub(crate) const KEY_JOINT: &str = "/";
 
 /// The user's options for reading a file.

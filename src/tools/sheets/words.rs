@@ -19,7 +19,7 @@ const ENGLISH_MONTHS: [&str; 12] = [
 ];
 /// Shorter starts of a month's name are too often other words.
 const ABBREVIATION_CHARS_MIN: usize = 3;
-/// The words that stand between the parts of a date, as in `1 de mayo de 2026` or `2026年5月1日`.
+/// The words that appear between the parts of a date, as in `1 de mayo de 2026` or `2026年5月1日`.
 const DATE_FILLERS: &str = "de del of ta fómhair gada г р ж год года tháng thg năm ngày 年 月 日 \
                             년 월 일";
 /// What spreadsheets call the two truth values.

@@ -12,8 +12,10 @@ use quick_xml::events::{BytesStart, Event};
 
 use super::cell::Cell;
 use super::{Budget, damaged};
+use crate::amount::is_amount;
 use crate::error::Problem;
 use crate::row::Origin;
+use crate::words;
 
 /// The part of the archive that has the sheets.
 pub(super) const PART: &str = "content.xml";
@@ -238,20 +240,30 @@ impl CellElement {
         Ok(cell)
     }
 
-    /// Returns what the cell really is, if it is a formula without a result or a padded id.
+    /// Returns what the cell really is, if it is a formula without a result, or a number that is
+    /// shown as a truth value or as an id such as `007` or `R-123`.
     fn correction(&self) -> Option<Cell> {
         if !self.has_value && !self.has_paragraph {
             return Some(Cell::uncalculated());
         }
 
-        // With a decimal sign or a currency, the text is an amount.
+        let number = self.number.as_deref()?;
         let shown = self.shown.trim();
-        let is_id = |c: char| c.is_alphanumeric() || c == '-' || c == ' ';
+        if matches!(number, "0" | "1")
+            && let Some(word) = words::local_boolean(shown)
+        {
+            return Some(Cell::new(word, Origin::Bare));
+        }
+
         let digits = String::from_iter(shown.chars().filter(char::is_ascii_digit));
-        let is_padded = digits.starts_with('0')
-            && digits.trim_start_matches('0') == self.number.as_ref()?.trim_start_matches('0')
-            && digits.len() > 1
-            && shown.chars().all(is_id);
-        is_padded.then(|| Cell::new(shown, Origin::Text))
+        let is_id = |c: char| c.is_alphanumeric() || c == '-' || c == ' ';
+        let has_same_digits = digits.trim_start_matches('0') == number.trim_start_matches('0');
+        if digits.len() < 2 || !has_same_digits || !shown.chars().all(is_id) {
+            return None;
+        }
+
+        let has_label = shown.starts_with(char::is_alphabetic) && !is_amount(shown);
+        let is_code = digits.starts_with('0') || shown.contains('-') || has_label;
+        is_code.then(|| Cell::new(shown, Origin::Text))
     }
 }

@@ -212,6 +212,26 @@ fn an_open_document_sheet_has_repeated_merged_and_padded_cells() {
 }
 
 #[test]
+fn a_number_of_an_open_document_sheet_can_be_shown_as_something_else() {
+    let header = ["id", "x"].map(text).concat();
+    for (number, shown, want) in [
+        ("1", "WAHR", "true"),
+        ("123", "R-123", r#""R-123""#),
+        ("123", "CHF 123", "123"),
+        ("-123", "-123", "-123"),
+        ("1234", "1 234", "1234"),
+        ("0.05", "005", "0.05"),
+    ] {
+        let cell = format!("<cell office:value='{number}'><text:p>{shown}</text:p></cell>");
+        let file = ods(&format!(
+            "<row>{header}</row><row>{}{cell}</row>",
+            text("k")
+        ));
+        assert_eq!(read(file, ""), [format!(r#"c/k {{"id":"k","x":{want}}}"#)]);
+    }
+}
+
+#[test]
 fn a_small_file_that_unpacks_to_a_huge_one_is_refused() {
     let long = "a".repeat(30_000);
     let strings = format!("<sst><si><t>{long}</t></si></sst>");
