@@ -44,11 +44,11 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   let [holders, cause] = [0, /** @type {unknown} */ (undefined)];
   /** @type {AccessError[]} */
   const denied = [];
-  // A member that has dropped a closed key either says so, or serves the value from its book.
+  // A member that has dropped a closed key says so, or has erased the value, or serves it.
   const isClosedOrHeld = (/** @type {URL} */ url) =>
     request(url, `${pathOf(key)}&digest=${digestIn(standIn(key, salt, value))}`, { signal }).then(
       () => true,
-      (error) => error.code === "closed",
+      (error) => error.code === "closed" || error.code === "forgotten",
     );
   const give = async (/** @type {URL} */ url) => {
     for (let round = 0; !signal.aborted; round++) {

@@ -91,12 +91,12 @@ def give(member: Member, seconds: float, key: bytes, salt: bytes, value: bytes) 
 def is_closed_or_held(
     member: Member, seconds: float, key: bytes, salt: bytes, value: bytes
 ) -> bool:
-    """A member that has dropped a closed key either says so, or serves the value from its book."""
+    """A member that has dropped a closed key says so, or has erased the value, or serves it."""
     digest = stand_in(key, salt, value)[-64:].decode()
     try:
         member.ask(f"{path_of(key)}&digest={digest}", seconds)
     except (AccessError, Refused) as error:
-        return error.code == "closed"
+        return error.code in ("closed", "forgotten")
     return True
 
 

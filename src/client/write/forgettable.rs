@@ -270,7 +270,7 @@ async fn upload_until_stored(
 }
 
 /// Returns whether a member that lacks the digest of a value has dropped its key with a closed
-/// prefix. It then either says so, or serves the value from its book.
+/// prefix. It then says so, says that the value has been erased since, or serves it from its book.
 async fn is_closed_or_held(api: &Api, salted: &Salted, limit: Duration) -> bool {
     let Some(digest) = digest_in(&salted.stand_in) else {
         return false;
@@ -279,6 +279,6 @@ async fn is_closed_or_held(api: &Api, salted: &Salted, limit: Duration) -> bool 
     let path = format!("{}&digest={digest}", path(&salted.key));
     match api.get(&path, limit).await {
         Ok(IgnoredAny) => true,
-        Err(error) => error.has_code(CLOSED_CODE),
+        Err(error) => error.has_code(CLOSED_CODE) || error.has_code("forgotten"),
     }
 }

@@ -228,6 +228,9 @@ fn a_forgettable_retry_succeeds_after_its_prefix_is_closed(scene: &mut Scene<'_>
     is_recognised(scene, &call);
     scene.move_to_home("later");
     is_recognised(scene, &call);
+
+    scene.run(&format!("forget {space}1"));
+    is_recognised(scene, &call);
 }
 
 fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
