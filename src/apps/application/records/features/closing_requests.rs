@@ -6,14 +6,15 @@
 //! of certified results, so they must not change.
 //!
 //! Invariants:
-//! - Only a vote freezes the entries of a member that may write to the space and has not agreed.
-//!   Enforced by `awaited_writers`.
+//! - Only a vote freezes the examined entries of a member that has not agreed, even if that member
+//!   may no longer write to the space. Enforced by `awaited_writers`.
 //! - A cancelled closing never drops a row. Enforced by `is_cancelled`.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
+use consortium_crypto::{Digest, Domain};
 
 use super::closer::is_cancelled;
 use super::step::Step;
@@ -21,8 +22,9 @@ use crate::kv::{self, outcome};
 use crate::records::encoding::closing::{Closing, Phase, closed_range};
 use crate::records::encoding::closing_request::ClosingRequest;
 use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::operation::Operation;
 use crate::records::encoding::paid::Stamp;
-use crate::records::encoding::rows::{self, CLOSING, ENTRY, Head, Version, member_of};
+use crate::records::encoding::rows::{self, APPROVALS, CLOSING, ENTRY, Head, Version, member_of};
 use crate::records::encoding::space::{Space, Who};
 use crate::records::state::removals::Kind;
 use crate::tree::LEAF_BYTES_MAX;
@@ -32,7 +34,7 @@ use crate::{Outcome, Signer};
 const REQUEST_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
 /// The maximum number of requests of one account. It equals that of its unfinished closings.
 const REQUESTS_MAX: u64 = 64;
-/// The work of looking for the signers under a prefix, above which all writers count as affected.
+/// The work of looking for the signers under a prefix, above which all writers are awaited too.
 /// It is half of what one operation may do, which leaves enough for freezing the prefix.
 const SCAN_WORK_MAX: u64 = 2 << 20;
 
@@ -125,7 +127,8 @@ impl Step<'_, '_> {
         Ok(Bytes::new())
     }
 
-    /// Ends the request for `prefix`, or has its closing undone after this block's operations.
+    /// Ends the request for `prefix`, or has its closing undone after this block's operations. If
+    /// only some joint owners have asked for the closing, it ends their approvals.
     pub(crate) fn cancel_closing(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         if let Some(request) = self.spaces.requests.at(prefix) {
             let member = self.voting_member();
@@ -138,7 +141,12 @@ impl Step<'_, '_> {
             return Ok(());
         }
 
-        let closing = self.stored_closing(prefix)?;
+        let closing = match self.stored_closing(prefix) {
+            Err(none) if none.code == Code::NoSpace as u16 => {
+                return self.cancel_approvals(prefix, none);
+            }
+            closing => closing?,
+        };
         if closing.phase >= Phase::Dropping {
             let why = "the members have begun to drop the entries, so the closing is final";
             return Err(refused(Code::Closed, why));
@@ -154,6 +162,33 @@ impl Step<'_, '_> {
 
         self.removals
             .set(self.draft, Kind::Reopen, prefix, Some(Bytes::new()));
+        Ok(())
+    }
+
+    /// Ends the joint owners' approvals for closing `prefix`, or fails with `none`.
+    fn cancel_approvals(&mut self, prefix: &[u8], none: Outcome) -> Result<(), Outcome> {
+        let close = Operation::Close(Bytes::copy_from_slice(prefix)).to_bytes();
+        let (Some(space), Ok(close)) = (self.spaces.of(prefix), close) else {
+            return Err(none);
+        };
+
+        // The row has one digest for each owner, which is zero if that owner has asked for nothing.
+        let row = rows::row(APPROVALS, &space.prefix);
+        let stored = self.draft.row(&row).unwrap_or_default();
+        let cancelled = Digest::of(Domain::Operation, &close);
+        let mut rest = stored.to_vec();
+        for approval in rest.chunks_exact_mut(cancelled.0.len()) {
+            if *approval == cancelled.0 {
+                approval.fill(0);
+            }
+        }
+        if rest == stored {
+            return Err(none);
+        }
+
+        self.check_owns_around(prefix)?;
+        let has_others = rest.iter().any(|byte| *byte != 0);
+        self.draft.set(row, has_others.then(|| rest.into()));
         Ok(())
     }
 
@@ -203,8 +238,9 @@ impl Step<'_, '_> {
         result.into()
     }
 
-    /// Returns the voting members that may write to `space` and have a version under `prefix`,
-    /// except for its owners and those that have `agreed`.
+    /// Returns the voting members that have a version under `prefix`, except for the owners of
+    /// `space` and those that have `agreed`. The right to write does not matter, because the owner
+    /// can take it away for a moment.
     fn awaited_writers(
         &mut self,
         space: &Space,
@@ -212,16 +248,19 @@ impl Step<'_, '_> {
         agreed: &[String],
     ) -> Result<Vec<String>, Outcome> {
         let owners = self.members_of(&space.owner);
-        let writers = space.rules.writers.iter();
-        let mut writers = BTreeSet::from_iter(writers.flat_map(|who| self.members_of(who)));
-        writers.retain(|name| !owners.contains(name) && agreed.binary_search(name).is_err());
-
-        if !writers.is_empty()
-            && let Some(signers) = self.signers_under(prefix)?
-        {
-            writers.retain(|name| signers.contains(name));
+        let mut others = BTreeSet::from_iter(self.members_of(&Who::Everybody));
+        others.retain(|name| !owners.contains(name) && agreed.binary_search(name).is_err());
+        if others.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(Vec::from_iter(writers))
+
+        let mut affected = BTreeSet::new();
+        let is_complete = self.find_signers(prefix, &mut affected)?;
+        if !is_complete {
+            let writers = space.rules.writers.iter();
+            affected.extend(writers.flat_map(|who| self.members_of(who)));
+        }
+        Ok(others.intersection(&affected).cloned().collect())
     }
 
     /// Returns the voting members that `who` stands for or belongs to.
@@ -237,10 +276,13 @@ impl Step<'_, '_> {
         names
     }
 
-    /// Returns the members that have signed a retained version under `prefix`, or `None` if it has
-    /// too many rows to look at.
-    fn signers_under(&mut self, prefix: &[u8]) -> Result<Option<BTreeSet<String>>, Outcome> {
-        let mut members = BTreeSet::new();
+    /// Adds to `members` those that have signed a retained version under `prefix`. Returns `false`
+    /// if it has too many rows to look at all of them.
+    fn find_signers(
+        &mut self,
+        prefix: &[u8],
+        members: &mut BTreeSet<String>,
+    ) -> Result<bool, Outcome> {
         let mut note = |version: &Version| {
             for member in version.signers().map(member_of) {
                 if !members.contains(member) {
@@ -249,40 +291,39 @@ impl Step<'_, '_> {
             }
         };
 
-        let mut work_left = SCAN_WORK_MAX;
-        let newest = rows::row(ENTRY, prefix);
-        if !self.count_scan(&newest, &mut work_left)? {
-            return Ok(None);
-        }
-
         // The earlier versions under a prefix are in one range for each length of key.
         let mut key_lengths = BTreeSet::new();
-        self.draft.rows_of(&newest, |row, body| {
-            let head = Head::from_body(&body).expect("a stored entry must decode");
+        let mut work_left = SCAN_WORK_MAX;
+        let newest = rows::row(ENTRY, prefix);
+        let mut is_complete = self.examine(&newest, &mut work_left, |row, body| {
+            let head = Head::from_body(body).expect("a stored entry must decode");
             note(&head.version);
             if head.oldest < head.version.number {
                 key_lengths.insert(row[1..].len() as u16);
             }
-            true
-        });
+        })?;
 
         for key_length in key_lengths {
-            let earlier = closed_range(prefix, key_length).start;
-            if !self.count_scan(&earlier, &mut work_left)? {
-                return Ok(None);
+            if !is_complete {
+                break;
             }
 
-            self.draft.rows_of(&earlier, |_, body| {
-                note(&Version::read(&body, 0).expect("a stored version must decode"));
-                true
-            });
+            let earlier = closed_range(prefix, key_length).start;
+            is_complete = self.examine(&earlier, &mut work_left, |_, body| {
+                note(&Version::read(body, 0).expect("a stored version must decode"));
+            })?;
         }
-        Ok(Some(members))
+        Ok(is_complete)
     }
 
-    /// Counts the work of reading the rows that begin with `start`, unless it exceeds `work_left`.
-    /// Returns whether they may be read.
-    fn count_scan(&mut self, start: &Bytes, work_left: &mut u64) -> Result<bool, Outcome> {
+    /// Calls `visit` for the rows that begin with `start`, as far as `work_left` allows, and counts
+    /// that work. Returns whether it has sufficed for all of them.
+    fn examine(
+        &mut self,
+        start: &Bytes,
+        work_left: &mut u64,
+        mut visit: impl FnMut(&Bytes, &Bytes),
+    ) -> Result<bool, Outcome> {
         let work = self.draft.scan_work(start, *work_left);
 
         // Even a range of a few rows costs as much as a page, because it must be looked up.
@@ -290,6 +331,16 @@ impl Step<'_, '_> {
         self.meter.long(work.min(*work_left))?;
 
         let fits = work <= *work_left;
+        let mut bytes = 0;
+        self.draft.rows_of(start, |row, body| {
+            bytes += (row.len() + body.len()) as u64;
+            let is_paid = fits || bytes <= *work_left;
+            if is_paid {
+                visit(&row, &body);
+            }
+            is_paid
+        });
+
         *work_left = work_left.saturating_sub(work);
         Ok(fits)
     }

@@ -76,6 +76,22 @@ fn all_writers_are_awaited_if_a_prefix_is_too_large_to_examine() {
 }
 
 #[test]
+fn a_removed_writer_is_awaited_if_it_has_signed_in_the_examined_part_of_a_large_prefix() {
+    let value = "v".repeat(100 << 10);
+    let mut ledger = Ledger::of(5, Records::new());
+    ledger.does("alice", space("a/", &["alice", "bob"]));
+    ledger.does("bob", put("a/large/0", "x"));
+    let puts = (1..25).map(|number| put(&format!("a/large/{number}"), &value));
+    all_done(&mut ledger, "alice", puts);
+
+    let removal = json!({"change_space": {"prefix": "a/", "remove_writers": ["bob"]}});
+    assert_eq!(ledger.says("alice", removal), "done");
+    let waiting = ledger.does("alice", close("a/large/"));
+    assert_eq!(waiting.bytes, "waiting for bob");
+    assert!(ledger.records.counted_work() < OPERATION_WORK);
+}
+
+#[test]
 fn an_account_has_at_most_64_requests() {
     let mut ledger = Ledger::of(5, Records::new());
     ledger.does("alice", space("a/", &["bob"]));
