@@ -220,6 +220,10 @@ fn closed_values_can_be_decrypted_and_erased() {
     run(&format!(
         "submit put {space}17 a-secret-price --as member-0"
     ));
+    for option in ["--dry-run", "--vote", "--no-copy"] {
+        let line = format!("space close {space}1 {option} --dir ledger");
+        ends(place, &line, 1, "can be closed only as a whole");
+    }
     assert_eq!(
         run(&format!("space close {space} --archive books"))["phase"],
         "closed"
@@ -359,6 +363,12 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
         |vote: &Value| format!("ballot approve {}", vote["ballot"].as_str().expect("open"));
     let vote = run("bob", "space close packs/2026/ --vote");
     assert_eq!(vote["effect"]["kind"], "close");
+    says(
+        "alice",
+        "space close packs/2026/ --cancel",
+        1,
+        "ballot reject",
+    );
     let tried = run("alice", &format!("{} --dry-run", approve(&vote)));
     assert_eq!(tried["effect"], vote["effect"]);
     says("alice", &approve(&vote), 0, "2 entries (2 by bob)");
@@ -368,6 +378,11 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
 
     // Joint owners both ask. A copy that is withdrawn no longer counts.
     run("alice", "space change packs/ --owner alice,bob");
+    run("bob", "space close packs/2026/");
+    for is_cancelled in [true, false] {
+        let result = run("bob", "space close packs/2026/ --cancel");
+        assert_eq!(result["cancelled"], is_cancelled);
+    }
     let first = run("alice", "space close packs/2026/");
     assert_eq!(first["awaited_owners"], json!(["bob"]));
     let copied = run("bob", "space close packs/2026/ --archive bob-books");

@@ -84,8 +84,10 @@ fn walk_through_loss_repair_and_erasure(
     scene.ends(archive, 0, "has been repaired");
     assert_eq!(scene.done(&get("Ada", url)), "Ada-Example\n");
 
+    // A damaged claim is not that of another ledger.
+    empty(&scene.place, &format!("books/{content}/chain"));
     scene.done(&format!("forget p/Ada {MEMBER}"));
-    scene.done(archive);
+    scene.ends(archive, 0, "its claim was damaged");
     scene.ends(&get("Ada", url), 1, "was forgotten");
     assert_eq!(scene.done(&get("Bea", url)), "Bea-Example\n");
 }
@@ -185,4 +187,49 @@ fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
     scene.ends(&inherited("Bea"), 1, "was forgotten");
     scene.done("archive kept --dir new");
     assert!(holding(&place.path("kept/books"), b"Bea-Example").is_empty());
+}
+
+#[test]
+fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_named() {
+    let place = Place::new();
+    let scene = Scene {
+        place,
+        settings: &[],
+    };
+    let place = &scene.place;
+    let _dev = Dev::with_members(place, 2, &[]);
+    let partner = "--dir ledger/member-1";
+    let done = |line: &str| scene.done(&format!("{line} {MEMBER}"));
+    let ends = |line: &str, status, why| scene.ends(&format!("{line} {MEMBER}"), status, why);
+
+    done("space create p/ --writers member-0 --forgettable --as member-0");
+    for (name, archive) in [("Ada", "anchored"), ("Bea", "interrupted")] {
+        done(&format!("submit put p/{name} {name}-Example --as member-0"));
+        done(&format!("space close p/ --archive {archive}"));
+        ends("space close p/ --cancel", 0, "jobs remove them");
+    }
+
+    // Each of these books can be found in only one way.
+    fs::remove_dir_all(place.path("anchored/books/begun")).expect("notes");
+    fs::remove_dir_all(place.path("interrupted/books/anchors")).expect("anchors");
+    done("submit put p/Cyd Cyd-Example --as member-0");
+    done("space close p/");
+    scene.done(&format!("space close p/ --archive theirs {partner}"));
+
+    let leave = format!("member leave {partner}");
+    scene.ends(&leave, 1, "has the last copy");
+    scene.done(&format!("{leave} --force"));
+
+    // A former member may still serve its book for a while, so the values are put out of its reach.
+    let values = holding(&place.path("theirs"), b"-Example");
+    values.iter().for_each(|it| fs::remove_file(it).unwrap());
+    place.until("members without the values", || {
+        let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
+        is_dropped.then_some(())
+    });
+    let former = "the former member member-1 has confirmed a copy";
+    ends("archive kept", 0, former);
+    for archive in ["anchored", "interrupted"] {
+        assert!(holding(&place.path(archive), b"-Example").is_empty());
+    }
 }

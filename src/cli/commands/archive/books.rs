@@ -106,6 +106,7 @@ impl Keeping {
             .as_ref()
             .is_some_and(|thread| !thread.is_finished())
         {
+            // A repair can take hours, during which the member must not report the job as stalled.
             job.measured(Duration::ZERO);
             sleep(WAIT_INTERVAL);
         }
@@ -161,7 +162,7 @@ impl Keeping {
         Ok(())
     }
 
-    /// Fails if a book is lost, or a forgotten value could not be erased.
+    /// Fails if a book is lost, or forgotten values cannot be erased.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         let found = lock(&self.found);
         let mut problems = found.problems.iter();
@@ -305,6 +306,8 @@ fn headline(kind: Kind) -> &'static str {
     match kind {
         Kind::Lost => "this member's copy of a closed book is lost",
         Kind::NotErased => "a forgotten value of a closed book cannot be erased",
+        Kind::DamagedClaim => "a closed book does not say which ledger it belongs to",
+        Kind::WithFormerMember => "a closed book must be copied from a former member",
         Kind::NotCopied => "a closed book cannot be copied",
         Kind::Incomplete => "the copy of a closed book is incomplete",
         Kind::NotChecked => "a closed book cannot be checked",
@@ -336,7 +339,16 @@ fn advice(kind: Kind) -> &'static str {
         Kind::Lost | Kind::NotCopied => {
             "Check that the job may write to the archive, and list a member that serves the book \
              with --api. If the book is in another archive, run `consortium space close PREFIX \
-             --archive URL` once. See docs/operate/books.md"
+             --archive URL` once. If only a former member has it, copy the directory `books` from \
+             that archive. See docs/operate/books.md"
+        }
+        Kind::WithFormerMember => {
+            "Get that copy first: copy the directory `books` from that archive to this one, \
+             without the objects named `keeper`. See docs/operate/books.md"
+        }
+        Kind::DamagedClaim => {
+            "Erasures do not reach its values. If only this ledger uses the archive, delete that \
+             object. Otherwise write into it the chain id of the ledger that copied the book first"
         }
         Kind::NotErased | Kind::NotDiscarded => {
             "Allow the job to delete objects there, and remove any lock. The packaged job can \

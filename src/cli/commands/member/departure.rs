@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consortium_datadir::keys;
-use consortium_procedures::book_copies::short_without;
+use consortium_procedures::book_copies::{ShortBook, short_without};
 use consortium_procedures::members::{entry, has_vote, obstacle};
 use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};
@@ -29,7 +29,11 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The number of closed books that a warning names.
 const NAMED_BOOKS_MAX: usize = 10;
 
-pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
+pub(super) async fn leave(
+    common: &Common,
+    targets: &Targets,
+    is_forced: bool,
+) -> Result<(), Failure> {
     let dir = own_folder(common)?;
     let me = keys::member(&dir)?;
     let list = membership(targets, true).await?;
@@ -55,7 +59,11 @@ pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Fail
 
         warn_of_size(&list, me);
         warn_of_departure(targets, me).await;
-        warn_of_books(targets, me).await?;
+        let short = warn_of_books(targets, me).await;
+        if !is_forced {
+            check_last_copies(&short)?;
+            ask_without_copies(&short)?;
+        }
         submit(targets, &[dir], &Operation::Leave).await?
     };
 
@@ -146,23 +154,22 @@ pub(super) async fn warn_of_removal(
 
     warn_of_size(list, id);
     warn_of_departure(targets, id).await;
-    warn_of_books(targets, id).await
+    ask_without_copies(&warn_of_books(targets, id).await)
 }
 
-/// Names the closed books that would have too few copies without the member `id`, and fails if a
-/// person at the terminal then stops. A check that fails is only noted, because a faulty member
-/// must not be able to prevent its own removal.
-async fn warn_of_books(targets: &Targets, id: MemberId) -> Result<(), Failure> {
+/// Names and returns the closed books that would have too few copies without the member `id`. A
+/// check that fails is only noted, because a faulty member must not be able to prevent its removal.
+async fn warn_of_books(targets: &Targets, id: MemberId) -> Vec<ShortBook> {
     let short = match timeout(targets.limit, short_without(targets, id)).await {
         Ok(short) => short.map_err(|error| Failure::from(error).what),
         Err(_) => Err("the members did not answer in time".into()),
     };
     let short = match short {
-        Ok(short) if short.is_empty() => return Ok(()),
+        Ok(short) if short.is_empty() => return short,
         Ok(short) => short,
         Err(what) => {
             say(format!("note: cannot check the closed books: {what}"));
-            return Ok(());
+            return Vec::new();
         }
     };
 
@@ -188,7 +195,28 @@ async fn warn_of_books(targets: &Targets, id: MemberId) -> Result<(), Failure> {
          MEMBER_DIR`. Until they have, keep the departing member's archive, because they may need \
          its directory `books`",
     );
-    if confirm("Continue without those copies?") {
+    short
+}
+
+/// Fails if the member would take the last copy of a book with it.
+fn check_last_copies(short: &[ShortBook]) -> Result<(), Failure> {
+    let Some(book) = short.iter().find(|book| book.is_last_copy) else {
+        return Ok(());
+    };
+
+    Err(Failure::refused(
+        format!(
+            "nothing was changed, because this member has the last copy of the closed book of {}",
+            terminal::bytes(&book.prefix)
+        ),
+        "repeat this command when another member has made its copy, or add --force and hand your \
+         archive over to them",
+    ))
+}
+
+/// Fails if a person at the terminal does not want to continue with the `short` books.
+fn ask_without_copies(short: &[ShortBook]) -> Result<(), Failure> {
+    if short.is_empty() || confirm("Continue without those copies?") {
         return Ok(());
     }
     Err(Failure::refused(

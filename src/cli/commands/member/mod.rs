@@ -112,7 +112,11 @@ pub(crate) enum MemberCommand {
     },
     /// Leave the ledger when the next view starts.
     #[command(after_help = "Example:  consortium member leave --dir ledger/member-3")]
-    Leave,
+    Leave {
+        /// Leave even if this member has the last copy of a closed book.
+        #[arg(long)]
+        force: bool,
+    },
     /// Announce a new address at which other members reach this one.
     #[command(
         after_help = "Example:  consortium member address ledger.example.org:7100 --dir alpha\n\
@@ -296,7 +300,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::Weight { id, weight } => {
             Operation::Move(Motion::Weight(member(id).await?, *weight))
         }
-        MemberCommand::Leave => return departure::leave(common, targets).await,
+        MemberCommand::Leave { force } => return departure::leave(common, targets, *force).await,
         MemberCommand::Address { address } => {
             return relocation::run(common, targets, &reachable(address)?).await;
         }

@@ -130,10 +130,12 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         Outcome::WaitingForApproval { owners } if !args.cancel => note_missing_approval(owners),
         Outcome::WaitingForWriters(request) => note_missing_writers(request),
         Outcome::WaitingForMembers(closing) => note_missing_members(closing),
+        Outcome::Cancelled => say(
+            "note: if members have made copies for this closing, their `archive` jobs remove them",
+        ),
         Outcome::WaitingForApproval { .. }
         | Outcome::Reviewed
         | Outcome::Done(_)
-        | Outcome::Cancelled
         | Outcome::NothingToCancel => {}
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Advice for the errors of closing a prefix.
 
-use consortium_procedures::closing::{AccessError, Error, Hazard, MissingValues};
+use consortium_procedures::closing::{AccessError, Error, Hazard, MissingValues, describe_former};
 
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::KEY_LIMITS;
@@ -66,6 +66,49 @@ pub(crate) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 on_ledger("upgrade status")
             ],
         ),
+        Error::BallotOpen(ballot) => Failure::refused(
+            format!(
+                "the prefix may still be closed, because the ballot {} for that is open",
+                ballot.id
+            ),
+            next![
+                format!(
+                    "a vote cannot be withdrawn, so ask those who have not voted ({}) to run ",
+                    terminal::line(&ballot.waiting_for.join(", "))
+                ),
+                on_ledger(format!("ballot reject {}", ballot.id))
+            ],
+        ),
+        Error::ApprovalsOpen {
+            space,
+            owner,
+            asked_by,
+            is_cancellable,
+        } => {
+            let space = terminal::bytes(&space);
+            let asked_by = terminal::line(&asked_by.join(", "));
+            let what = format!(
+                "nothing was cancelled: a request of {asked_by} waits for the other owners of \
+                 {space}, and it may be for this closing"
+            );
+            if is_cancellable {
+                return Failure::refused(what, "have an owner run this command without --vote");
+            }
+
+            let next = format!(
+                "before format 5, an owner can only replace its request. Have {asked_by} ask for a \
+                 change without effect: `consortium space change {space} --owner {owner}`"
+            );
+            Failure::refused(what, next)
+        }
+        Error::HiddenName { space } => Failure::refused(
+            "nothing was closed, because the space hides its keys, so that it can be closed only \
+             as a whole",
+            format!(
+                "name the space by its exact prefix, {}",
+                terminal::bytes(&space)
+            ),
+        ),
         Error::TooLate => Failure::refused(
             "the closing can no longer be cancelled, because the members have begun to drop its \
              entries",
@@ -95,6 +138,12 @@ pub(crate) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 "give an archive that you control, or agree without a copy with --no-copy. If you \
                  have copied their objects to your own archive, delete {object} there"
             ),
+        ),
+        Error::Incomplete(missing) if !missing.former_copies.is_empty() => Failure::refused(
+            describe(&missing),
+            "get that copy first: copy the directory `books` from that archive to yours, without \
+             the objects named `keeper`, and repeat this command. Use --allow-missing-values only \
+             if that copy is lost or lacks them too",
         ),
         Error::Incomplete(missing) => Failure::refused(
             describe(&missing),
@@ -131,10 +180,16 @@ pub(crate) fn of_hazard(hazard: &Hazard) -> String {
 }
 
 pub(crate) fn describe(missing: &MissingValues) -> String {
-    format!(
+    let text = format!(
         "the copy lacks forgettable values that none of the contacted members has: {} in all, the \
          first under the key {}",
         missing.count,
         terminal::bytes(&missing.first_key)
-    )
+    );
+    if missing.former_copies.is_empty() {
+        return text;
+    }
+
+    let former = describe_former(&missing.former_copies);
+    format!("{text}, but {}", terminal::line(&former))
 }

@@ -13,10 +13,19 @@ use bytes::Bytes;
 use consortium_blocks::{Genesis, NAME_BYTES_MAX};
 use consortium_crypto::Digest;
 
-use super::{BookError, Books, index_name, values};
+use super::{BookError, Books, index_name, invalid, values};
 
-/// The length of a chain id in hexadecimal.
-const CLAIM_BYTES: u64 = 64;
+/// The length of a chain id in hexadecimal, and of the line feed that an editor adds.
+const CLAIM_BYTES_MAX: u64 = 65;
+
+/// What the object says that reserves a folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Claim {
+    Absent,
+    Of(Digest),
+    /// It is not a chain id.
+    Damaged,
+}
 
 /// A chain, and the chain whose state it has inherited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +54,8 @@ pub struct Folder {
     pub(super) path: String,
     /// Whether the archive records that this folder is the chain's.
     pub(super) is_claimed: bool,
+    /// Whether that record is damaged, although the rest of the archive proves what it said.
+    pub(super) has_damaged_claim: bool,
     /// The folder of the chain's predecessor, which is only read.
     pub(super) inherited: Option<String>,
 }
@@ -55,6 +66,14 @@ impl Folder {
         format!("{}/keeper", self.path)
     }
 
+    /// Fails if the chain's claim is damaged. [`Books::claim_folder`] repairs that.
+    pub fn check_claim(&self) -> Result<(), BookError> {
+        if self.has_damaged_claim {
+            return Err(invalid(&claim_name(&self.path), "it is damaged"));
+        }
+        Ok(())
+    }
+
     /// Returns whether this is the folder that release 0.4.0 uses for every chain.
     pub(super) fn is_first(&self) -> bool {
         self.path == first_path(&self.content)
@@ -62,7 +81,8 @@ impl Folder {
 }
 
 impl Books {
-    /// Returns the folder that a chain has, or would get, in the book `content` of `prefix`.
+    /// Returns the folder that a chain has, or would get, in the book `content` of `prefix`. It
+    /// fails with [`BookError::Invalid`] if a claim is damaged, and its chain is unknown.
     pub fn folder(
         &self,
         content: &Digest,
@@ -71,10 +91,21 @@ impl Books {
     ) -> Result<Folder, BookError> {
         let first = first_path(content);
         let later = later_path(content, &lineage.chain);
-        let owner = self.claim_in(&first)?;
+        let first_claim = self.claim_in(&first)?;
+        let owner = match first_claim {
+            Claim::Absent => None,
+            Claim::Of(chain) => Some(chain),
+            Claim::Damaged => Some(self.first_owner(content, prefix)?),
+        };
 
-        let owns_first = owner.as_ref() == Some(&claim_of(&lineage.chain));
-        let has_later = !owns_first && self.claim_in(&later)?.is_some();
+        // A later folder has the chain id in its name, so any claim there is that chain's.
+        let owns_first = owner == Some(lineage.chain);
+        let own_claim = if owns_first {
+            first_claim
+        } else {
+            self.claim_in(&later)?
+        };
+        let has_later = !owns_first && own_claim != Claim::Absent;
         let may_take_first =
             owner.is_none() && !has_later && self.may_take_first(content, prefix, lineage)?;
         let is_first = owns_first || may_take_first;
@@ -82,9 +113,9 @@ impl Books {
         let mut inherited = None;
         if let Some(predecessor) = &lineage.predecessor {
             let theirs = later_path(content, predecessor);
-            if self.claim_in(&theirs)?.is_some() {
+            if self.claim_in(&theirs)? != Claim::Absent {
                 inherited = Some(theirs);
-            } else if !is_first && owner.is_none_or(|owner| owner == claim_of(predecessor)) {
+            } else if !is_first && owner.is_none_or(|owner| owner == *predecessor) {
                 inherited = Some(first.clone());
             }
         }
@@ -94,6 +125,7 @@ impl Books {
             lineage,
             path: if is_first { first } else { later },
             is_claimed: owns_first || has_later,
+            has_damaged_claim: own_claim == Claim::Damaged,
             inherited,
         })
     }
@@ -108,16 +140,18 @@ impl Books {
         // This ends, because a chain can lose the race only for the first folder.
         for _ in 0..3 {
             let folder = self.folder(content, prefix, lineage)?;
-            if folder.is_claimed {
-                return Ok(folder);
-            }
-
             let name = claim_name(&folder.path);
-            self.objects().create(&name, claim_of(&lineage.chain))?;
+            if folder.has_damaged_claim {
+                self.put(&name, &claim_of(&lineage.chain))?;
+            } else if folder.is_claimed {
+                return Ok(folder);
+            } else {
+                self.objects().create(&name, claim_of(&lineage.chain))?;
+            }
         }
 
         let name = claim_name(&first_path(content));
-        Err(super::invalid(&name, "the store does not keep it"))
+        Err(invalid(&name, "the store does not keep it"))
     }
 
     /// Returns whether a chain may take the first folder, which no chain has claimed.
@@ -143,19 +177,42 @@ impl Books {
         if !self.exists(&Self::anchor_name(&lineage.chain, prefix))? {
             return Ok(false);
         }
-        for other in self.chains()? {
-            if other != lineage.chain
-                && self.exists(&Self::anchor_name(&other, prefix))?
-                && self.claim_in(&later_path(content, &other))?.is_none()
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(self.users_of_first(content, prefix)? == [lineage.chain])
     }
 
-    fn claim_in(&self, path: &str) -> Result<Option<Bytes>, BookError> {
-        self.get(&claim_name(path), CLAIM_BYTES)
+    /// Returns the chain of the first folder, whose claim is damaged.
+    fn first_owner(&self, content: &Digest, prefix: &[u8]) -> Result<Digest, BookError> {
+        if let [chain] = self.users_of_first(content, prefix)?[..] {
+            return Ok(chain);
+        }
+
+        let what = "it is not a chain id, and nothing shows which ledger has claimed the book";
+        Err(invalid(&claim_name(&first_path(content)), what))
+    }
+
+    /// Returns the chains that have an anchor for `prefix`, but no later folder.
+    fn users_of_first(&self, content: &Digest, prefix: &[u8]) -> Result<Vec<Digest>, BookError> {
+        let mut users = Vec::new();
+        for chain in self.chains()? {
+            if self.exists(&Self::anchor_name(&chain, prefix))?
+                && self.claim_in(&later_path(content, &chain))? == Claim::Absent
+            {
+                users.push(chain);
+            }
+        }
+        Ok(users)
+    }
+
+    fn claim_in(&self, path: &str) -> Result<Claim, BookError> {
+        match self.get(&claim_name(path), CLAIM_BYTES_MAX) {
+            Ok(None) => Ok(Claim::Absent),
+            Ok(Some(text)) => {
+                let chain = String::from_utf8_lossy(&text).trim_end().parse();
+                Ok(chain.map_or(Claim::Damaged, Claim::Of))
+            }
+            Err(BookError::Invalid { .. }) => Ok(Claim::Damaged),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the name of the member whose copy this is, if one has claimed it.

@@ -19,6 +19,9 @@ pub struct Inventory {
     pub pack_bytes: u64,
     /// The number of forgettable values.
     pub values: u64,
+    /// Whether the chain's claim to its folder must be written again.
+    #[serde(default)]
+    pub has_damaged_claim: bool,
 }
 
 impl Books {
@@ -37,6 +40,7 @@ impl Books {
             anchor: digest(&anchor, ANCHOR_BYTES_MAX)?,
             pack_bytes: packs.iter().map(|pack| pack.bytes).sum(),
             values: self.count(&values(&folder.path, None))?,
+            has_damaged_claim: folder.has_damaged_claim,
         })
     }
 }

@@ -14,6 +14,7 @@
 
 mod among_blocks;
 mod anchor;
+mod begun;
 mod folder;
 mod inventory;
 pub mod locations;

@@ -230,3 +230,29 @@ fn a_book_without_a_claim_is_a_successors_only_if_no_other_chain_uses_it() {
     assert!(claim(lineage(2, Some(1))).is_first());
     assert!(!claim(lineage(1, None)).is_first());
 }
+
+#[test]
+fn a_damaged_claim_is_repaired_only_by_the_chain_that_provably_made_it() {
+    let [real, rehearsal] = [lineage(1, None), lineage(2, Some(1))];
+    for damage in ["".into(), "01010".into(), "x".repeat(64), "0".repeat(99)] {
+        let (books, store, _) = counting("read");
+        let claim = |lineage| books.claim_folder(&CONTENT, b"p/", lineage);
+        let intact = [real, rehearsal].map(|lineage| claim(lineage).unwrap());
+        for folder in &intact {
+            let name = format!("{}/chain", folder.path);
+            store.replace(&name, damage.clone().into()).unwrap();
+        }
+
+        let error = claim(real).unwrap_err().to_string();
+        assert!(error.contains("it is not a chain id"), "{error}");
+
+        for lineage in [real, rehearsal] {
+            let name = Books::anchor_name(&lineage.chain, b"p/");
+            store.create(&name, "anchor".into()).unwrap();
+        }
+        assert_eq!(claim(rehearsal).unwrap(), intact[1]);
+        let found = books.folder(&CONTENT, b"p/", real).unwrap();
+        assert!(found.is_first() && found.has_damaged_claim);
+        assert_eq!(claim(real).unwrap(), intact[0]);
+    }
+}

@@ -227,7 +227,8 @@ impl Books {
         let listed = self.objects().list(&values(&folder.path, None))?;
         let mut erasing = Erasing::new(self);
         erasing.erase(listed.iter().map(|object| &object.name));
-        erasing.finish().map(drop)
+        erasing.finish()?;
+        self.remove_begun(folder)
     }
 
     /// Returns a directory in which another chain still has a value of one of `keys`. `chains` are

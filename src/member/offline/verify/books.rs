@@ -72,6 +72,8 @@ pub fn verify_book(
 fn count_missing_values(book: &Book) -> Result<u64, BookError> {
     let books = &book.books;
     let folder = book.folder()?;
+    folder.check_claim()?;
+
     let mut missing = 0_u64;
     let mut next = book.closing.is_forgettable.then(Bytes::new);
     while let Some(from) = next {

@@ -20,6 +20,8 @@ pub struct ShortBook {
     pub copies: usize,
     /// The number of copies that the remaining members need.
     pub copies_needed: usize,
+    /// Whether the departing member has the only copy.
+    pub is_last_copy: bool,
 }
 
 /// Returns the books that would be short of copies without the member `leaving`. Those with the
@@ -44,22 +46,36 @@ pub async fn short_without(
     let keys = BTreeSet::from_iter(staying.iter().map(|member| member.identity));
 
     // Confirmations have the names under which members sign, which the list may show differently.
-    let signers = ledger.signers().await?.signers.into_iter();
-    let voters = signers.filter(|signer| keys.contains(&signer.key));
-    let voters = voters.map(|signer| signer.member.into()).collect();
-    Ok(short_among(&closings, &voters))
+    let signers = ledger.signers().await?.signers;
+    let voters = signers.iter().filter(|signer| keys.contains(&signer.key));
+    let voters = voters.map(|signer| signer.member.as_str().into()).collect();
+    let own = signers
+        .iter()
+        .find(|signer| MemberId::of(&signer.key) == leaving);
+    let name = own.map(|signer| signer.member.as_str());
+    Ok(short_among(&closings, &voters, name))
 }
 
-fn short_among(closings: &[Closing], voters: &BTreeSet<Arc<str>>) -> Vec<ShortBook> {
+fn short_among(
+    closings: &[Closing],
+    voters: &BTreeSet<Arc<str>>,
+    leaving: Option<&str>,
+) -> Vec<ShortBook> {
     let mut short = Vec::new();
     for closing in closings {
         // Before dropping begins, the ledger itself waits until there are enough copies again.
         let consent = closing.consent(voters);
         if closing.phase >= Phase::Dropping && consent.copies < consent.copies_needed {
+            let mut copies = closing
+                .confirmations
+                .iter()
+                .filter(|copy| copy.location.is_some());
+            let is_keeper = copies.any(|copy| Some(copy.member.as_str()) == leaving);
             short.push(ShortBook {
                 prefix: closing.prefix.clone(),
                 copies: consent.copies,
                 copies_needed: consent.copies_needed,
+                is_last_copy: is_keeper && consent.copies == 0,
             });
         }
     }

@@ -174,6 +174,10 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     assert_eq!(scene.absences("moved"), [Absence::Elsewhere]);
     let folder = moved.join(format!("books/{content}"));
     fs::create_dir_all(&folder).unwrap();
+    for claim in ["chain", "keeper"] {
+        fs::write(folder.join(claim), "left by a failed attempt").unwrap();
+    }
+    assert_eq!(scene.absences("moved"), [Absence::Elsewhere]);
     fs::write(folder.join("index"), "a part").unwrap();
     assert_eq!(scene.absences("moved"), [Absence::Incomplete]);
 
@@ -220,6 +224,7 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
         prefix: prefix(),
         copies: 0,
         copies_needed: 1,
+        is_last_copy: true,
     };
     assert_eq!(short_without(&scene.ledger, own).await.unwrap(), [lost]);
     let other = crate::testing::id(9);

@@ -4,10 +4,13 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait as Until};
 use consortium_application::records::{Code, Operation};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_membership::register::Done;
+use consortium_membership::register::{Act, Done};
 
-use super::{AccessError, Close, Error, Event, Hazard, Member, Signers, hazards, reader};
+use super::{
+    AccessError, Close, Error, Event, Hazard, Member, OpenBallot, Signers, hazards, reader,
+};
 use crate::effects::{self, Effect};
+use crate::ledger::RequestError;
 use crate::procedure::Reporter;
 use crate::rejection::{Denial, judge};
 use crate::votes;
@@ -85,6 +88,54 @@ impl<S: Signers> Close<'_, S> {
             Some(names) => names.split(',').map(str::to_owned).collect(),
             None => Vec::new(),
         };
+        Ok(())
+    }
+
+    /// Asks for the cancellation. Only its result shows whether joint owners had approvals for it.
+    pub(super) async fn cancel(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
+        let may_find_nothing = self.state.closing.is_none() && self.state.request.is_none();
+        match self.request(secret).await {
+            Ok(()) => self.state.has_cancelled_approvals = may_find_nothing,
+            Err(Error::Rejected(rejection))
+                if may_find_nothing && rejection.code() == Some(Code::NoSpace) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Finds the ballot and the joint owners' approvals through which the prefix may yet be closed.
+    pub(super) async fn read_proposals(&mut self) -> Result<(), Error<S::Error>> {
+        let open = match self.ledger.ballots(false).await {
+            Ok(open) => open,
+            // An owner whose credential is limited to its prefix must still be able to cancel.
+            Err(RequestError::Unserved { source, .. }) if source.is_access_denied() => {
+                return Ok(());
+            }
+            Err(error) => return Err(AccessError::from(error).into()),
+        };
+
+        let close = Operation::Close(self.state.options.prefix.clone());
+        let id = Act::MoveApplication(encode(&close)?).ballot();
+        let ballot = open
+            .ballots
+            .into_iter()
+            .find(|ballot| Some(ballot.id) == id);
+        self.state.closing_ballot = ballot.map(|ballot| OpenBallot {
+            id: ballot.id,
+            waiting_for: ballot
+                .waiting_for
+                .into_iter()
+                .map(|member| member.name)
+                .collect(),
+        });
+
+        let Some(space) = &self.space else {
+            return Ok(());
+        };
+        let mut requests = open.owner_requests;
+        requests.retain(|request| request.prefix == hex::encode(&space.prefix));
+        let owners = Vec::from_iter(requests.into_iter().flat_map(|request| request.asked_by));
+        self.state.approvals = (!owners.is_empty()).then(|| (space.prefix.clone(), owners));
         Ok(())
     }
 

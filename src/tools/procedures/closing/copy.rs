@@ -5,12 +5,12 @@
 //! so readers find only books that had all their pages.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::closed::PageId;
-use consortium_application::records::{Closing, LOCATION_BYTES_MAX};
+use consortium_application::records::{Closing, Confirmation, LOCATION_BYTES_MAX};
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_client::AskError;
 use consortium_crypto::{Digest, Domain};
@@ -37,6 +37,8 @@ pub enum Task {
 pub struct MissingValues {
     pub count: u64,
     pub first_key: Bytes,
+    /// The copies that former members have confirmed, which may still have the values.
+    pub former_copies: Vec<Confirmation>,
 }
 
 /// A copy of one closed prefix that is being made or checked.
@@ -220,6 +222,8 @@ impl<'a> Copier<'a> {
         let book = &self.book;
         let folder = &self.folder;
         let mut erased = vec![self.erasures(report).await?.of(&book.closing).keys()];
+        let height = book.anchor.header.height;
+        block_in_place(|| book.books.note_begun(folder, &book.closing.prefix, height))?;
         block_in_place(|| book.books.expect_values(folder))?;
 
         // The predecessor may have forgotten values after the state that this ledger inherited.
@@ -243,6 +247,7 @@ impl<'a> Copier<'a> {
                     let first = MissingValues {
                         count: 0,
                         first_key: stand_in.key,
+                        former_copies: Vec::new(),
                     };
                     missing.get_or_insert(first).count += 1;
                 }
@@ -303,6 +308,25 @@ impl<'a> Copier<'a> {
     pub(crate) fn update_anchor(&self) -> Result<(), AccessError> {
         Ok(block_in_place(|| anchors::store(&self.book))?)
     }
+}
+
+/// Returns the copies of `closing` that were confirmed by members that are no longer `voters`.
+pub(crate) fn former_copies(closing: &Closing, voters: &BTreeSet<String>) -> Vec<Confirmation> {
+    let mut copies = closing.confirmations.clone();
+    copies.retain(|copy| copy.location.is_some() && !voters.contains(&copy.member));
+    copies
+}
+
+/// Returns a clause that names the keepers and locations of `copies` from former members.
+pub fn describe_former(copies: &[Confirmation]) -> String {
+    let clauses = copies.iter().map(|copy| {
+        let location = copy.location.as_deref().unwrap_or_default();
+        format!(
+            "the former member {} has confirmed a copy at {location}",
+            copy.member
+        )
+    });
+    Vec::from_iter(clauses).join(", and ")
 }
 
 /// Returns whether the value need not be fetched. It is copied if the chain's predecessor has it.

@@ -1,6 +1,8 @@
 //! Decides the next step of a closing, without I/O.
 
+use bytes::Bytes;
 use consortium_application::records::{Closing, ClosingRequest, Operation, Phase, Who};
+use consortium_crypto::Digest;
 
 use super::{Error, Hazard, History, Member, Next, Options, location_of};
 
@@ -27,6 +29,22 @@ pub struct State {
     pub(super) is_behind: bool,
     /// Whether a closing or request that this run has seen no longer exists.
     pub(super) is_cancelled: bool,
+    /// The prefix of the space, if it hides the name with which the run's prefix ends.
+    pub(super) hiding_space: Option<Bytes>,
+    /// The ballot for the closing that a cancellation has found.
+    pub(super) closing_ballot: Option<OpenBallot>,
+    /// The prefix of the space, and the joint owners that wait there with some operation.
+    pub(super) approvals: Option<(Bytes, Vec<String>)>,
+    /// Whether this run has ended joint owners' approvals for the closing.
+    pub(super) has_cancelled_approvals: bool,
+}
+
+/// A ballot that closes the prefix if it passes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenBallot {
+    pub id: Digest,
+    /// The names of the members that may still vote.
+    pub waiting_for: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +122,10 @@ impl State {
             location: None,
             is_behind: false,
             is_cancelled: false,
+            hiding_space: None,
+            closing_ballot: None,
+            approvals: None,
+            has_cancelled_approvals: false,
         }
     }
 
@@ -239,6 +261,9 @@ fn check_prefix<E>(state: &State) -> Result<(), Error<E>> {
     if state.owner.is_none() {
         return Err(Error::NoSpace { prefix });
     }
+    if let Some(space) = state.hiding_space.clone() {
+        return Err(Error::HiddenName { space });
+    }
 
     // A vote ends the requests that it overlaps.
     if let Some(request) = &state.request
@@ -297,9 +322,14 @@ fn while_requested(state: &State, request: &ClosingRequest, history: &History) -
 
 fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
     if !state.has_agreed_closings {
+        if state.closing.is_none() {
+            check_no_ballot(state)?;
+            check_no_approvals(state)?;
+        }
         return Err(Error::NotCancellable);
     }
     if state.is_cancelled {
+        check_no_ballot(state)?;
         return Ok(Next::Done(Outcome::Cancelled));
     }
 
@@ -308,7 +338,7 @@ fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
         (Some(closing), _) => (&closing.prefix, closing.phase >= Phase::Dropping),
         (None, Some(request)) => (&request.prefix, false),
         (None, None) if state.owner.is_none() => return Err(Error::NoSpace { prefix }),
-        (None, None) => return Ok(Next::Done(Outcome::NothingToCancel)),
+        (None, None) => return cancellation_of_proposals(state, history),
     };
     if *found != prefix {
         let other = found.clone();
@@ -333,6 +363,45 @@ fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
         return Ok(Next::Done(Outcome::WaitingForApproval { owners }));
     }
     Ok(Next::Step(Step::Reopen))
+}
+
+/// Decides for a prefix that has neither a request nor a closing.
+fn cancellation_of_proposals<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
+    let owner = state.first_owner();
+    let cancel = Step::Cancel { owner };
+    let is_joint = state.owner.as_ref().is_some_and(Who::is_joint);
+    if is_joint && !state.options.is_by_vote && !history.has_taken(&cancel) {
+        return Ok(Next::Step(cancel));
+    }
+
+    check_no_ballot(state)?;
+    if state.options.is_by_vote {
+        check_no_approvals(state)?;
+    }
+    if state.has_cancelled_approvals {
+        return Ok(Next::Done(Outcome::Cancelled));
+    }
+    Ok(Next::Done(Outcome::NothingToCancel))
+}
+
+fn check_no_ballot<E>(state: &State) -> Result<(), Error<E>> {
+    match &state.closing_ballot {
+        Some(ballot) => Err(Error::BallotOpen(ballot.clone())),
+        None => Ok(()),
+    }
+}
+
+fn check_no_approvals<E>(state: &State) -> Result<(), Error<E>> {
+    let (Some((space, asked_by)), Some(owner)) = (&state.approvals, &state.owner) else {
+        return Ok(());
+    };
+
+    Err(Error::ApprovalsOpen {
+        space: space.clone(),
+        owner: owner.clone(),
+        asked_by: asked_by.clone(),
+        is_cancellable: state.has_agreed_closings,
+    })
 }
 
 /// Returns the steps that a run takes once each, in their order.

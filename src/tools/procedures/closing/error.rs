@@ -6,7 +6,7 @@ use consortium_client::AskError;
 use consortium_datadir::books::BookError;
 use consortium_offline::ArchiveQueryError;
 
-use super::{Hazard, MissingValues};
+use super::{Hazard, MissingValues, OpenBallot};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
 use crate::votes::VoteError;
@@ -36,6 +36,19 @@ pub enum Error<E> {
     Unsafe { hazards: Vec<Hazard> },
     #[error("this ledger's format cannot cancel a closing")]
     NotCancellable,
+    #[error("a ballot for the closing is open")]
+    BallotOpen(OpenBallot),
+    /// The ledger does not show what they have asked for. An owner's cancellation can end it only
+    /// if the format `is_cancellable`.
+    #[error("joint owners may have asked for the closing")]
+    ApprovalsOpen {
+        space: Bytes,
+        owner: Who,
+        asked_by: Vec<String>,
+        is_cancellable: bool,
+    },
+    #[error("a space with hidden keys can be closed only as a whole")]
+    HiddenName { space: Bytes },
     #[error("the members have begun to drop the entries")]
     TooLate,
     /// A cancellation has named a prefix that only overlaps the `other` one.

@@ -44,9 +44,9 @@ use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
 pub(crate) use self::anchors::{discard, usable};
-pub(crate) use self::copy::{Copier, location_of};
-pub use self::copy::{MissingValues, Task};
-pub use self::decision::{Outcome, State, Step, Wait};
+pub(crate) use self::copy::{Copier, former_copies, location_of};
+pub use self::copy::{MissingValues, Task, describe_former};
+pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub use self::hazards::Hazard;
@@ -254,9 +254,13 @@ impl<'a, S: Signers> Close<'a, S> {
     }
 
     async fn copy_values(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
-        let Some(missing) = self.copier().await?.copy_values(report).await? else {
+        let Some(mut missing) = self.copier().await?.copy_values(report).await? else {
             return Ok(());
         };
+
+        let signers = self.ledger.signers().await.map_err(AccessError::from)?;
+        let voters = signers.signers.into_iter().map(|signer| signer.member);
+        missing.former_copies = former_copies(self.closing(), &voters.collect());
 
         if !self.state.options.allows_missing_values {
             return Err(Error::Incomplete(missing));
@@ -303,6 +307,13 @@ impl<S: Signers> Procedure for Close<'_, S> {
             self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
             self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
             self.state.has_agreed_closings = reader::has_agreed_closings(self.ledger).await?;
+            if self.state.options.is_cancellation {
+                self.read_proposals().await?;
+            } else if let Some(space) = &self.space {
+                let prefix = &self.state.options.prefix;
+                let is_hidden = reader::is_hidden_name(self.ledger, space, prefix, report).await?;
+                self.state.hiding_space = is_hidden.then(|| space.prefix.clone());
+            }
         }
         if !mem::take(&mut self.is_current) {
             self.read(report).await?;
@@ -332,9 +343,13 @@ impl<S: Signers> Procedure for Close<'_, S> {
     ) -> Result<(), Self::Error> {
         match step {
             Step::Review => self.review(report).await?,
-            Step::Freeze { owner } | Step::Cancel { owner } => {
+            Step::Freeze { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
                 self.request(secret).await?;
+            }
+            Step::Cancel { owner } => {
+                let secret = self.signers.owner(owner).map_err(Error::Signer)?;
+                self.cancel(secret).await?;
             }
             Step::FreezeAs(member) => self.request(votes::identity(&member.dir)?).await?,
             Step::Vote => self.vote(report).await?,

@@ -6,12 +6,16 @@ use bytes::Bytes;
 use consortium_api::UpgradeStatus;
 use consortium_application::records::{Closing, ClosingRequest, LIMIT_MAX, Query, Range, Space};
 use consortium_blocks::Feature;
+use consortium_client::confidential::{Names, is_private};
 use consortium_client::{Api, AskError, Page};
 use consortium_committee::Height;
 
 use super::{AccessError, Event};
 use crate::ledger::{Ledger, Progress, RequestError};
 use crate::procedure::Reporter;
+
+/// The number of hex digits that the ledger stores in place of a hidden name.
+const TAG_DIGITS: usize = 64;
 
 /// Returns a closing that overlaps `prefix`, and the height of the state that was read.
 pub(super) async fn closing(
@@ -71,6 +75,30 @@ pub(super) async fn erasure_reads_written(
     let page = first_page(ledger, Query::Rules(prefix.clone(), None), report).await?;
     let rules = page.answer.rules.and_then(|set| set.compile());
     Ok(rules.is_some_and(|rules| rules.erasure_reads_written()))
+}
+
+/// Returns whether `prefix` ends within a name that `space` hides. No stored key begins with it.
+pub(super) async fn is_hidden_name(
+    ledger: &Ledger,
+    space: &Space,
+    prefix: &Bytes,
+    report: Reporter<'_, Event>,
+) -> Result<bool, AccessError> {
+    let name = &prefix[space.prefix.len()..];
+    let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let is_tag = name.len() == TAG_DIGITS && name.iter().all(is_digit);
+    if name.is_empty() || is_tag || !is_private(prefix) {
+        return Ok(false);
+    }
+
+    let query = Query::Confidential {
+        key: space.prefix.clone(),
+        reader: None,
+        from: 0,
+        limit: 1,
+    };
+    let found = first_page(ledger, query, report).await?.answer.confidential;
+    Ok(found.is_some_and(|space| space.names == Names::Hidden))
 }
 
 /// Returns the space that contains `prefix`.

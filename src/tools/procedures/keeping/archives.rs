@@ -22,6 +22,8 @@ const DOWN_FOR: Duration = Duration::from_secs(30);
 
 pub(super) struct Archive {
     pub(super) url: String,
+    /// The books whose anchors were found here after their closings had become final.
+    pub(super) final_books: BTreeSet<Digest>,
     books: Option<Arc<Books>>,
     /// Why the store as a whole has failed, and when.
     outage: Option<(String, Instant)>,
@@ -31,6 +33,7 @@ impl Archive {
     pub(super) fn new(url: String) -> Self {
         Self {
             url,
+            final_books: BTreeSet::new(),
             books: None,
             outage: None,
         }

@@ -222,9 +222,10 @@ impl<C: Connect> Keeper<C> {
         index: usize,
         report: Reporter<'_, Event>,
     ) {
-        // Only an unfinished closing can be cancelled.
+        // Only an unfinished closing can be cancelled. One that we never saw may have been followed
+        // by another that has already ended.
         let unfinished = state.unfinished.iter().map(|closing| closing.content);
-        let facts = Vec::from_iter(unfinished);
+        let facts = (Vec::from_iter(unfinished), state.sealed.len());
         if !self.discards.is_due(&index, &facts) {
             return;
         }
@@ -236,7 +237,7 @@ impl<C: Connect> Keeper<C> {
         let Ok(Some(books)) = self.archives[index].open() else {
             return self.discards.ended(index, facts, start, false);
         };
-        let cancelled = block_in_place(|| self.find_cancelled(state, &url, &books));
+        let cancelled = block_in_place(|| self.find_cancelled(state, index, &books));
         let mut problem = None;
         for (content, prefix) in cancelled.unwrap_or_default() {
             match block_in_place(|| discard(&books, &self.genesis, &content, &prefix)) {
@@ -257,16 +258,17 @@ impl<C: Connect> Keeper<C> {
 
     /// Returns the books that this chain had at a lower height than `state`, which lacks them.
     fn find_cancelled(
-        &self,
+        &mut self,
         state: &State,
-        url: &str,
+        index: usize,
         books: &Arc<Books>,
     ) -> Result<BTreeMap<Digest, Bytes>, BookError> {
+        let archive = &mut self.archives[index];
         let is_cancelled =
             |content: &Digest, height| !state.sealed.contains_key(content) && height < state.height;
 
         let mut cancelled = BTreeMap::new();
-        for (content, record) in self.records.of_archive(url) {
+        for (content, record) in self.records.of_archive(&archive.url) {
             if is_cancelled(content, record.height)
                 && let Ok(prefix) = hex::decode(&record.prefix)
             {
@@ -275,17 +277,34 @@ impl<C: Connect> Keeper<C> {
         }
 
         let chain = &self.lineage.chain;
+        for content in books.begun(chain)? {
+            if !state.sealed.contains_key(&content)
+                && let Some((height, prefix)) = books.begun_at(chain, &content)?
+                && is_cancelled(&content, height)
+            {
+                cancelled.insert(content, prefix);
+            }
+        }
+
+        // An anchor is named after its prefix, so only its content shows which closing it is for.
+        // It need not be read again once it has been found to be that of a final closing.
+        let is_final = |closing: &&Closing| closing.phase >= Phase::Dropping;
         let mut names = books.anchors(Some(chain))?;
-        for closing in state.sealed.values() {
-            if closing.phase >= Phase::Dropping {
+        for (content, closing) in &state.sealed {
+            let record = self.records.get(&archive.url, content);
+            let is_checked = record.is_some_and(|record| record.inventory.is_some());
+            if is_final(&closing) && (is_checked || archive.final_books.contains(content)) {
                 names.remove(&Books::anchor_name(chain, &closing.prefix));
             }
         }
         for name in &names {
-            if let Some(book) = usable(books, &self.genesis, name)?
-                && is_cancelled(&book.content, book.anchor.header.height)
-            {
+            let Some(book) = usable(books, &self.genesis, name)? else {
+                continue;
+            };
+            if is_cancelled(&book.content, book.anchor.header.height) {
                 cancelled.insert(book.content, book.closing.prefix);
+            } else if state.sealed.get(&book.content).filter(is_final).is_some() {
+                archive.final_books.insert(book.content);
             }
         }
         Ok(cancelled)

@@ -122,7 +122,7 @@ pub struct Keeper<C> {
 
     visits: Schedule<Digest, Facts>,
     erasures: Schedule<(Digest, usize), Tally>,
-    discards: Schedule<usize, Vec<Option<Digest>>>,
+    discards: Schedule<usize, (Vec<Option<Digest>>, usize)>,
     blocks: Blocks,
     /// No task is due before this time. It is `None` if something has changed.
     idle_until: Option<Instant>,

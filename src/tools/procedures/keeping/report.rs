@@ -48,8 +48,12 @@ pub struct Problem {
 pub enum Kind {
     /// The member's copy is missing or damaged, and cannot be repaired.
     Lost,
+    /// It is unknown which chain a book's values belong to, so none may erase them.
+    DamagedClaim,
     /// A forgotten value may still be in an archive.
     NotErased,
+    /// The member cannot get a complete copy, but a former member has confirmed one.
+    WithFormerMember,
     /// The member has never had a copy, and cannot get one.
     NotCopied,
     /// The first copy lacks values that nobody has, which only a person may accept.
@@ -73,7 +77,7 @@ pub enum Kind {
 impl Kind {
     /// Returns whether a single run fails because of it.
     pub fn is_failure(self) -> bool {
-        matches!(self, Self::Lost | Self::NotErased)
+        matches!(self, Self::Lost | Self::DamagedClaim | Self::NotErased)
     }
 }
 

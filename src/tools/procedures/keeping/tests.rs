@@ -189,6 +189,7 @@ fn a_book_is_read_whole_only_if_it_looks_different_or_its_period_is_over() {
         anchor: some(2),
         pack_bytes: 100,
         values: 3,
+        has_damaged_claim: false,
     };
     let record = Record {
         inventory: Some(known),

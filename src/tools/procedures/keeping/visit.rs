@@ -14,7 +14,7 @@ use super::decision::{
 use super::report::{Event, Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, now_seconds};
-use crate::closing::{AccessError, Copier, each_page, location_of};
+use crate::closing::{AccessError, Copier, describe_former, each_page, former_copies, location_of};
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
 use crate::rights::as_owner;
@@ -75,7 +75,7 @@ impl<C: Connect> Keeper<C> {
             Confirmed::NoCopy => self.chosen_archive(visit).map_or(confirmed, Confirmed::At),
             Confirmed::At(_) | Confirmed::Elsewhere => confirmed,
         };
-        match choose_home(wanted, &sightings, may_abandon) {
+        let visited = match choose_home(wanted, &sightings, may_abandon) {
             Home::At(index) => {
                 let kept = self.keep(visit, index, confirmed, report).await;
                 kept.map_err(|problem| problem.in_archive(&self.archives[index].url))
@@ -87,15 +87,17 @@ impl<C: Connect> Keeper<C> {
                 }
                 Ok(())
             }
-            Home::Unreachable(index) => {
-                let reason = looks[index].clone().err().unwrap_or_default();
-                Err(not_checked(reason).in_archive(&self.archives[index].url))
-            }
+            Home::Unreachable(index) => looks[index].clone().map(drop),
             Home::Unknown => {
                 let location = on_ledger.unwrap_or_default();
                 Err(Problem::new(Kind::UnknownArchive, location))
             }
-        }
+        };
+
+        // Erasures do not reach the book in such an archive, even if the member keeps it elsewhere.
+        let mut problems = looks.into_iter().filter_map(Result::err);
+        let damage = problems.find(|problem| problem.kind == Kind::DamagedClaim);
+        damage.map_or(visited, Err)
     }
 
     /// Returns the archive that `space close` was given for the book. That command makes no copy
@@ -109,25 +111,33 @@ impl<C: Connect> Keeper<C> {
     }
 
     /// Finds out whose copy of the book the archive `index` has.
-    fn look(&mut self, visit: &Visit<'_>, index: usize) -> Result<Sighting, String> {
+    fn look(&mut self, visit: &Visit<'_>, index: usize) -> Result<Sighting, Problem> {
         let archive = &mut self.archives[index];
+        let url = archive.url.clone();
+        let unreachable = |reason| not_checked(reason).in_archive(&url);
         let record = self.records.get(&archive.url, visit.content);
         let was_kept = record.is_some_and(|record| record.was_kept);
-        let Some(books) = archive.open()? else {
+        let Some(books) = archive.open().map_err(unreachable)? else {
             return Ok(Sighting::Seen {
                 holder: Holder::Nobody,
                 is_used: was_kept,
             });
         };
 
+        let prefix = &visit.closing.prefix;
+        let folder = block_in_place(|| books.folder(visit.content, prefix, self.lineage));
+        if let Err(error @ BookError::Invalid { .. }) = &folder {
+            return Err(Problem::new(Kind::DamagedClaim, error).in_archive(&url));
+        }
+
         let look = || {
-            let folder = books.folder(visit.content, &visit.closing.prefix, self.lineage)?;
+            let folder = folder?;
             Ok(Sighting::Seen {
                 holder: visit.holder(books.keeper(&folder)?.as_deref()),
                 is_used: was_kept || books.has_index(visit.content)?,
             })
         };
-        block_in_place(look).map_err(|error: BookError| archive.failed(&error))
+        block_in_place(look).map_err(|error: BookError| unreachable(archive.failed(&error)))
     }
 
     /// Keeps the book in the archive `index`.
@@ -167,6 +177,9 @@ impl<C: Connect> Keeper<C> {
             findings.found(BookError::Absent);
         } else if found.anchor.is_none() && record.was_kept {
             findings.found("its anchor is missing");
+        } else if found.has_damaged_claim {
+            // The copy itself is intact, so a failure to repair this must not withdraw it.
+            findings.damage = Some("its claim was damaged".into());
         }
 
         let is_vouched_for = is_confirmed && found.index.is_some() && found.anchor.is_some();
@@ -219,8 +232,11 @@ impl<C: Connect> Keeper<C> {
         report: Reporter<'_, Event>,
     ) -> Problem {
         let record = self.records.get(&self.archives[index].url, visit.content);
+        let former = former_copies(visit.closing, &visit.state.voters);
         let kind = if record.is_some_and(|record| record.was_kept) {
             Kind::Lost
+        } else if !former.is_empty() {
+            Kind::WithFormerMember
         } else if findings.lacks_only_values {
             Kind::Incomplete
         } else {
@@ -232,6 +248,9 @@ impl<C: Connect> Keeper<C> {
             && let Some(damage) = &findings.damage
         {
             reason = format!("{damage}; {reason}");
+        }
+        if !former.is_empty() {
+            reason = format!("{reason}; {}", describe_former(&former));
         }
         if matches!(confirmed, Confirmed::At(_))
             && let Err(problem) = self.confirm(visit, None, report).await
@@ -285,7 +304,8 @@ impl<C: Connect> Keeper<C> {
     }
 
     /// Writes the pages from the first source that has them: our member, the other members, or the
-    /// job's own archive of blocks.
+    /// job's own archive of blocks. It reports no progress, because the job that runs the keeper
+    /// reports to the member from another thread, however long this takes.
     async fn repair_pages(
         &mut self,
         visit: &Visit<'_>,
@@ -357,7 +377,10 @@ impl<C: Connect> Keeper<C> {
 
         let is_adopted = accepted.is_none() && may_adopt;
         if missing > accepted.unwrap_or(0) && !is_adopted {
-            let reason = format!("it lacks forgettable values that nobody has: {missing} in all");
+            let reason = format!(
+                "it lacks forgettable values that none of the contacted members has: {missing} in \
+                 all"
+            );
             findings.found(&reason);
             findings.lacks_only_values = true;
             return Err(reason);

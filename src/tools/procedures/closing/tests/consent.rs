@@ -130,6 +130,40 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         done(Outcome::NothingToCancel),
     );
     assert_decides(cancelling(&inside, &[]), Err(Error::OtherPrefix { other }));
+
+    // A cancellation does not succeed while the closing can still go ahead.
+    let ballot = OpenBallot {
+        id: Digest::ZERO,
+        waiting_for: vec![partner.name.clone()],
+    };
+    let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
+    let owner = Who::Member(names.join(","));
+    for has_agreed_closings in [false, true] {
+        let proposed = |state: &mut State| {
+            declined(state);
+            state.has_agreed_closings = has_agreed_closings;
+            state.closing_ballot = Some(ballot.clone());
+        };
+        assert_decides(
+            cancelling(&proposed, &cancelled),
+            Err(Error::BallotOpen(ballot.clone())),
+        );
+
+        let approved = |state: &mut State| {
+            by_vote(state);
+            state.request = None;
+            state.has_agreed_closings = has_agreed_closings;
+            state.owner = Some(owner.clone());
+            state.approvals = Some(("packs/".into(), names[..1].to_vec()));
+        };
+        let open = Error::ApprovalsOpen {
+            space: "packs/".into(),
+            owner: owner.clone(),
+            asked_by: names[..1].to_vec(),
+            is_cancellable: has_agreed_closings,
+        };
+        assert_decides(cancelling(&approved, &[]), Err(open));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
