@@ -35,6 +35,8 @@ pub use follow::Follower;
 pub use frame::FrameDamage;
 pub use log::{FILE_BYTES_MAX, FILE_BYTES_MIN, Log, LogCounts, Options, Position, Record};
 pub use medium::{Directory, Medium, MediumFile};
+#[doc(hidden)]
+pub use objects::OLD_VERSIONS_ADVICE;
 pub use objects::{Access, Listed, Objects, ObjectsError, ProxyConnector, without_secrets};
 pub use objects::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
 pub use packs::{PackError, Packs, is_pack_name};

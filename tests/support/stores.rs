@@ -58,13 +58,21 @@ pub(crate) struct Store {
 impl Store {
     /// Starts moto, and creates a bucket with Object Lock.
     pub(crate) fn s3() -> Option<Self> {
+        Self::s3_with("x-amz-bucket-object-lock-enabled: true\r\n")
+    }
+
+    /// Starts moto, and creates a bucket in which an erasure leaves no old version.
+    pub(crate) fn s3_without_versions() -> Option<Self> {
+        Self::s3_with("")
+    }
+
+    fn s3_with(bucket_headers: &str) -> Option<Self> {
         let mut command = Command::new("moto_server");
         command.args(["-H", "127.0.0.1", "-p", "0"]);
         // This makes even short listings span several pages.
         command.env("MOTO_S3_DEFAULT_MAX_KEYS", "3");
         let (server, address) = started(command, "Running on ", "pip install 'moto[server,s3]'")?;
-        let locked = "x-amz-bucket-object-lock-enabled: true\r\n";
-        make(&address, "/kept", locked);
+        make(&address, "/kept", bucket_headers);
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = |name: &str, text: String| {
             let path = folder.path().join(name);
@@ -165,6 +173,20 @@ impl Store {
         self.empty(&format!("{chain}/more/"));
     }
 
+    /// Sends a request without a body to moto, and returns the response, which must be a success.
+    pub(crate) fn ask_s3(&self, method: &str, path: &str) -> String {
+        let endpoint = self
+            .settings
+            .iter()
+            .find(|(name, _)| *name == "AWS_ENDPOINT");
+        let (_, endpoint) = endpoint.expect("the store is S3");
+
+        // Without any credentials, moto refuses to delete. It does not check the signature.
+        let head = "Authorization: AWS4-HMAC-SHA256 \
+            Credential=key/20200101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0\r\n";
+        send(endpoint.trim_start_matches("http://"), method, path, head)
+    }
+
     /// Replaces the archive's object `name` with an empty one.
     pub(crate) fn empty(&self, name: &str) {
         (self.put_empty)(&format!("of/ledger/{name}"));
@@ -216,15 +238,20 @@ fn started(mut command: Command, mark: &str, install: &str) -> Option<(Running, 
 
 /// Creates a bucket or an empty object at `path`.
 fn make(address: &str, path: &str, head: &str) {
+    send(address, "PUT", path, head);
+}
+
+fn send(address: &str, method: &str, path: &str, head: &str) -> String {
     let mut socket = TcpStream::connect(address).expect("it listens");
     let request = format!(
-        "PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n{head}\
+        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n{head}\
          Connection: close\r\n\r\n"
     );
     socket.write_all(request.as_bytes()).expect("sent");
     let mut answer = String::new();
     socket.read_to_string(&mut answer).expect("answered");
     assert!(answer.starts_with("HTTP/1.1 20"), "{path}: {answer}");
+    answer
 }
 
 /// Objects with their generations, which count from 1.

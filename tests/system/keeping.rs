@@ -100,9 +100,84 @@ fn a_book_in_a_directory_is_repaired_and_erased() {
 
 #[test]
 fn a_book_in_s3_is_repaired_and_erased() {
-    if let Some(store) = Store::s3() {
+    if let Some(store) = Store::s3_without_versions() {
         walk_through_loss_repair_and_erasure(store.url, &store.settings, |_, it| store.empty(it));
     }
+}
+
+/// Permanently deletes the old versions whose names contain `part`, as a lifecycle rule would.
+fn delete_versions(store: &Store, part: &str) {
+    let listing = store.ask_s3("GET", "/kept?versions&max-keys=1000");
+    for entry in listing.split("<Key>").skip(1) {
+        let (key, rest) = entry.split_once("</Key>").expect("a key");
+        let (_, version) = rest.split_once("<VersionId>").expect("a version");
+        let (version, _) = version.split_once('<').expect("its end");
+        if key.contains(part) && rest.contains("<IsLatest>false") {
+            store.ask_s3("DELETE", &format!("/kept/{key}?versionId={version}"));
+        }
+    }
+}
+
+#[test]
+fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_buckets() {
+    let (Some(store), Some(other_server)) = (Store::s3(), Store::s3()) else {
+        return;
+    };
+    let (scene, _dev) = Scene::start(&store.settings);
+    let place = &scene.place;
+    let archive = &format!("archive {} {MEMBER}", store.url);
+    scene.done(archive);
+    scene.done(&format!("forget p/Bea {MEMBER}"));
+    place.until("a warning about a value among the blocks", || {
+        err(&scene.run(archive))
+            .contains("retains old versions")
+            .then_some(())
+    });
+
+    scene.done(&format!("submit put p/Cyd Cyd-Example {MEMBER}"));
+    scene.done(&format!("space close p/ --archive {} {MEMBER}", store.url));
+    place.until("members without the values", || {
+        let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
+        is_dropped.then_some(())
+    });
+    scene.done(&format!("forget p/Ada {MEMBER}"));
+    for _ in 0..2 {
+        scene.ends(archive, 1, "2 in all. Add a lifecycle rule");
+    }
+    place.until("a warning", || {
+        scene.status_says("old version").then_some(())
+    });
+    delete_versions(&store, "/forgettable/");
+    scene.done(archive);
+    place.until("no warning", || {
+        (!scene.status_says("old version")).then_some(())
+    });
+
+    // No member serves a book in a bucket, so this copy comes from the first archive.
+    store.ask_s3("PUT", "/second");
+    scene.done(&format!("space close p/ --archive s3://second/a {MEMBER}"));
+    assert_eq!(scene.done(&get("Cyd", "s3://second/a")), "Cyd-Example\n");
+    scene.done(archive);
+
+    // Another server lacks this bucket too, which says nothing about the copy.
+    let mut misled = place.program(&Vec::from_iter(archive.split(' ')));
+    let misled = misled.envs(other_server.settings.iter().cloned()).output();
+    let said = err(&misled.expect("the program runs"));
+    assert!(said.contains("cannot be checked"), "{said}");
+    assert!(!said.contains("no longer claims"), "{said}");
+    assert!(!said.contains("ReadWritePaths"), "{said}");
+
+    let listing = store.ask_s3("GET", "/second?max-keys=1000");
+    for entry in listing.split("<Key>").skip(1) {
+        let (key, _) = entry.split_once('<').expect("a key");
+        store.ask_s3("DELETE", &format!("/second/{key}"));
+    }
+    store.ask_s3("DELETE", "/second");
+    scene.ends(archive, 1, "no longer claims to have its own copy");
+    scene.ends(archive, 1, "its bucket is gone");
+
+    store.ask_s3("PUT", "/second");
+    scene.ends(archive, 0, "confirmed the copy of p/ at s3://second/a");
 }
 
 #[test]

@@ -35,7 +35,10 @@ fn a_business_survives_procedures_in_a_random_order() {
 #[test]
 #[ignore = "long: two lives of a minute each"]
 fn a_business_is_restored_from_an_object_store_with_a_gap() {
-    for store in [Store::s3(), Store::azure()].into_iter().flatten() {
+    for store in [Store::s3_without_versions(), Store::azure()]
+        .into_iter()
+        .flatten()
+    {
         let options = format!("--archive {} --only archive-outage lose-all", store.url);
         live(&options, &store.settings);
     }

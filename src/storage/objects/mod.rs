@@ -21,6 +21,7 @@ mod address;
 mod clouds;
 mod credentials;
 mod environment;
+mod erasure;
 mod location;
 mod parallel;
 mod profile;
@@ -35,6 +36,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::erasure::OLD_VERSIONS_ADVICE;
 pub use self::parallel::{PARALLEL_REQUESTS, ReadAhead, in_parallel};
 pub use self::proxy::Connector as ProxyConnector;
 use bytes::Bytes;
@@ -159,6 +161,14 @@ pub enum ObjectsError {
         /// Advice on what to change.
         next: String,
     },
+}
+
+impl ObjectsError {
+    /// Returns whether the store has said that the bucket or container does not exist.
+    #[doc(hidden)]
+    pub fn is_missing_bucket(&self) -> bool {
+        matches!(self, Self::Refused { next, .. } if next == refusal::NO_BUCKET)
+    }
 }
 
 impl Objects {
@@ -416,44 +426,6 @@ impl Objects {
             Err(ObjectsError::Missing { .. }) => Ok(()),
             other => other,
         }
-    }
-
-    /// Deletes the object `name` if it exists. In a local directory, its contents are also
-    /// overwritten with zeros.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the object cannot be deleted or overwritten.
-    #[doc(hidden)]
-    pub fn erase(&self, name: &str) -> Result<(), ObjectsError> {
-        let key = self.key(name)?;
-        let path = self.folder.as_ref().map(|folder| folder.join(name));
-        let open = |path| File::options().write(true).open(path).ok();
-
-        // Delete the file's name first, and then overwrite its contents through a handle that was
-        // opened earlier. In the opposite order, a reader could find an object full of zeros.
-        let file = path.as_ref().and_then(open);
-        self.remove(name)?;
-
-        // Check that the object is really gone, because a server that does not support deletion may
-        // respond with "not found".
-        if self.act("look at", name, self.version(&key))?.is_some() {
-            return Err(ObjectsError::Failed {
-                act: "remove",
-                name: name.into(),
-                what: "the object still exists after the deletion".into(),
-            });
-        }
-
-        let Some((mut file, path)) = file.zip(path) else {
-            return Ok(());
-        };
-        let mut wipe = || {
-            let mut zeros = io::Read::take(io::repeat(0), file.metadata()?.len());
-            io::copy(&mut zeros, &mut file)?;
-            file.sync_all()
-        };
-        wipe().map_err(|source| ObjectsError::Folder { path, source })
     }
 
     /// Creates or replaces the object `name` by compare-and-swap, and returns whether it did.

@@ -186,7 +186,7 @@ impl Service {
         };
 
         let lost = [HttpErrorKind::Interrupted, HttpErrorKind::Timeout];
-        let (head, body) = match (answered, unanswered) {
+        let (mut head, body) = match (answered, unanswered) {
             (Ok(answer), unanswered) => {
                 if answer.status().is_server_error()
                     && let Some(unanswered) = unanswered
@@ -208,6 +208,13 @@ impl Service {
         let translates_errors = !matches!(self.peer, Peer::Credentials);
         if head.status.is_success() || !translates_errors {
             return Ok(HttpResponse::from_parts(head, body));
+        }
+
+        // S3 responds in this way to a request for a version that a deletion has replaced.
+        if head.status == StatusCode::METHOD_NOT_ALLOWED
+            && head.headers.contains_key("x-amz-delete-marker")
+        {
+            head.status = StatusCode::NOT_FOUND;
         }
 
         let text = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;

@@ -314,7 +314,11 @@ fn a_directory_survives_an_outage() {
 #[test]
 #[ignore = "long: makes thousands of requests to the emulators"]
 fn every_kind_of_store_survives_an_outage() {
-    let stores = [Store::s3(), Store::azure(), Some(Store::google())];
+    let stores = [
+        Store::s3_without_versions(),
+        Store::azure(),
+        Some(Store::google()),
+    ];
     survive_an_outage(&stores.map(|store| store.expect("the emulators must be installed")));
 }
 

@@ -3,6 +3,7 @@
 //! The work is done by `consortium_procedures::keeping`. It has its own thread, because copying a
 //! book can take hours, during which blocks must be archived and the job must report.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -13,6 +14,7 @@ use consortium_datadir::Config;
 use consortium_datadir::books::locations;
 use consortium_procedures::Ledger;
 use consortium_procedures::keeping::{Connect, Event, Keeper, Kind, Problem};
+use consortium_storage::{OLD_VERSIONS_ADVICE, Objects};
 
 use super::{ArchiveArgs, sleep};
 use crate::cli::shared::job::Job;
@@ -113,22 +115,33 @@ impl Keeping {
         Ok(())
     }
 
-    /// Keeps the books in the member's other archives, after a single run has failed on its own.
-    pub(super) fn run_if_apart(&mut self, job: &Job) -> Result<(), Failure> {
+    /// Returns the archives to which the member has copied books.
+    pub(super) fn known_archives(&self) -> BTreeSet<String> {
         let dir = &self.members.dir;
         let known =
             local_genesis(dir).and_then(|genesis| locations::read(dir, &genesis.chain()).ok());
-        let own = locations::absolute(&self.url).unwrap_or_default();
-        if self.follows || known.iter().flatten().all(|url| *url == own) {
-            return Ok(());
-        }
+        known.unwrap_or_default()
+    }
 
-        self.run(job)?;
+    pub(super) fn has_used_own_archive(&self) -> bool {
+        locations::absolute(&self.url).is_ok_and(|own| self.known_archives().contains(&own))
+    }
+
+    /// Keeps and reports the books, although the job is about to fail because of its blocks.
+    pub(super) fn run_before_exit(&mut self, job: &Job) -> Result<(), Failure> {
+        if self.thread.is_none() {
+            self.follows = false;
+            self.run(job)?;
+        }
         self.report(job, None)
     }
 
     /// Prints the new problems, and tells the member about all of them and about `other`.
-    pub(super) fn report(&mut self, job: &Job, other: Option<String>) -> Result<(), Failure> {
+    pub(super) fn report(
+        &mut self,
+        job: &Job,
+        other: impl IntoIterator<Item = String>,
+    ) -> Result<(), Failure> {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let ended = thread.join();
             ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
@@ -144,7 +157,7 @@ impl Keeping {
             problems
                 .iter()
                 .take(PRINTED_MAX)
-                .map(|problem| format!("{}. {}", describe(problem), advice(problem.kind))),
+                .map(|problem| warning(problem)),
         );
         if problems.len() > PRINTED_MAX {
             warnings.push("there are more problems with the closed books".into());
@@ -233,29 +246,33 @@ impl Connect for Members {
         Ok(Ledger::clone(&targets))
     }
 
-    fn other_members(&self) -> Option<Ledger> {
+    fn other_members(&self) -> Result<Option<Ledger>, String> {
         if self.common.lists_members() {
-            return None;
+            return Ok(None);
         }
         if let Ok(siblings) = Targets::siblings(&self.common, &self.dir)
             && !siblings.members.is_empty()
         {
-            return Some(Ledger::clone(&siblings));
+            return Ok(Some(Ledger::clone(&siblings)));
         }
 
         // Our member names the others, which admit its identity key.
-        let address = Config::load(&self.dir).ok()?.listen_api.to_string();
-        let url = LocalAccess::new(&self.dir, &address).url;
-        let discovered = Targets::discover(&self.common, local_genesis(&self.dir)?, url);
-        let discovered: Targets = discovered.ok()??;
-        Some(Ledger::clone(&discovered))
+        let config = Config::load(&self.dir).map_err(|error| error.to_string())?;
+        let url = LocalAccess::new(&self.dir, &config.listen_api.to_string()).url;
+        let genesis = local_genesis(&self.dir).ok_or("the genesis file cannot be read")?;
+        match Targets::discover(&self.common, genesis, url) {
+            Ok(Some(discovered)) => Ok(Some(Ledger::clone(&discovered))),
+            Ok(None) => Err("this member does not name their addresses".into()),
+            Err(failure) => Err(failure.what),
+        }
     }
 }
 
 fn print(event: Event) {
     say(match event {
         Event::Repaired { prefix, reason } => format!(
-            "warning: the closed book of {} has been repaired: {}",
+            "note: the closed book of {} has been repaired, and is complete again. Before the \
+             repair, the check had found this: {}",
             terminal::bytes(&prefix),
             terminal::line(&reason)
         ),
@@ -307,7 +324,15 @@ fn headline(kind: Kind) -> &'static str {
         Kind::Lost => "this member's copy of a closed book is lost",
         Kind::NotErased => "a forgotten value of a closed book cannot be erased",
         Kind::DamagedClaim => "a closed book does not say which ledger it belongs to",
+        Kind::WithOtherMember => "a closed book must be copied from another member",
         Kind::WithFormerMember => "a closed book must be copied from a former member",
+        Kind::BucketGone => {
+            "this member's copy of a closed book is lost, because its bucket is gone"
+        }
+        Kind::OldVersions => {
+            "an erased value of a closed book remains as an old version, until a lifecycle rule \
+             for noncurrent versions removes it"
+        }
         Kind::NotCopied => "a closed book cannot be copied",
         Kind::Incomplete => "the copy of a closed book is incomplete",
         Kind::NotChecked => "a closed book cannot be checked",
@@ -318,6 +343,31 @@ fn headline(kind: Kind) -> &'static str {
         Kind::NoLedger => "the closings cannot be read from the member",
         Kind::Files => "a file about the closed books cannot be used",
     }
+}
+
+fn warning(problem: &Problem) -> String {
+    let text = format!("{}. {}", describe(problem), advice(problem.kind));
+    if !matches!(
+        problem.kind,
+        Kind::NotErased | Kind::NotDiscarded | Kind::NotChecked
+    ) {
+        return text;
+    }
+
+    let archive = problem.archive.as_deref();
+    if archive.and_then(Objects::directory_of).is_some() {
+        return format!(
+            "{text}. The packaged job can change another directory only if its unit lists it in \
+             ReadWritePaths"
+        );
+    }
+    if problem.kind == Kind::NotChecked {
+        return text;
+    }
+    format!(
+        "{text}. The permission is s3:DeleteObject in S3, `d` in Azure, and \
+         storage.objects.delete in Google Cloud"
+    )
 }
 
 fn describe(problem: &Problem) -> String {
@@ -338,9 +388,15 @@ fn advice(kind: Kind) -> &'static str {
     match kind {
         Kind::Lost | Kind::NotCopied => {
             "Check that the job may write to the archive, and list a member that serves the book \
-             with --api. If the book is in another archive, run `consortium space close PREFIX \
-             --archive URL` once. If only a former member has it, copy the directory `books` from \
-             that archive. See docs/operate/books.md"
+             with --api. One that keeps it in a bucket must set `closed_books`. Or copy the \
+             directory `books` from a keeper's archive. If the book is in another archive of this \
+             member, run `consortium space close PREFIX --archive URL` once. See \
+             docs/operate/books.md"
+        }
+        Kind::WithOtherMember => {
+            "List one of those members with --api. One that keeps the book in a bucket must set \
+             `closed_books`. Or copy the directory `books` from its archive to this one, without \
+             the objects named `keeper`. See docs/operate/books.md"
         }
         Kind::WithFormerMember => {
             "Get that copy first: copy the directory `books` from that archive to this one, \
@@ -351,17 +407,18 @@ fn advice(kind: Kind) -> &'static str {
              object. Otherwise write into it the chain id of the ledger that copied the book first"
         }
         Kind::NotErased | Kind::NotDiscarded => {
-            "Allow the job to delete objects there, and remove any lock. The packaged job can \
-             change another directory only if its unit lists it in ReadWritePaths"
+            "Check that the job can reach the archive and may delete there, and remove any lock"
         }
+        Kind::BucketGone => {
+            "Create the bucket or container again, or name another archive with `consortium space \
+             close PREFIX --archive URL`. The job then repairs the copy"
+        }
+        Kind::OldVersions => OLD_VERSIONS_ADVICE,
         Kind::Incomplete => {
-            "If the values were never uploaded, run `consortium space close PREFIX --archive URL \
-             --allow-missing-values`"
+            "List the other members with --api. If the values were never uploaded, run `consortium \
+             space close PREFIX --archive URL --allow-missing-values`"
         }
-        Kind::NotChecked => {
-            "Check the store and the job's credentials. The packaged job can change another \
-             directory only if its unit lists it in ReadWritePaths"
-        }
+        Kind::NotChecked => "Check the store, and the job's settings and credentials for it",
         Kind::UnknownArchive => {
             "Erasures do not reach it. Run `consortium space close PREFIX --archive URL` once with \
              its address, or with the job's archive if it no longer exists"

@@ -72,8 +72,14 @@ impl Retries {
         error.may_pass() || self.has_worked && error.is_refusal()
     }
 
-    /// Waits until the next retry, and prints a rate-limited warning.
-    fn wait(&mut self, error: &ArchiveError) {
+    /// Waits until the next retry, and prints a rate-limited warning. The books are kept meanwhile,
+    /// because they may be in another archive, or be lost with this one.
+    fn wait(
+        &mut self,
+        error: &ArchiveError,
+        keeping: &mut Keeping,
+        job: &Job,
+    ) -> Result<(), Failure> {
         if self
             .warned_at
             .is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
@@ -82,7 +88,11 @@ impl Retries {
             self.warned_at = Some(Instant::now());
         }
 
+        // The member notices a long outage by itself, and a short one needs no operator.
+        keeping.start()?;
+        keeping.report(job, error.is_refusal().then(|| error.to_string()))?;
         sleep(RETRY_DELAY);
+        Ok(())
     }
 }
 
@@ -144,7 +154,7 @@ impl Monitor {
         }
     }
 
-    fn report(&mut self, done: &Done, problem: Option<String>) {
+    fn report(&mut self, done: &Done, problems: &[String]) {
         let Contents {
             checkpoints,
             gaps,
@@ -188,7 +198,8 @@ impl Monitor {
             .time_stamp
             .iter()
             .flat_map(|stamp| stamp.problem.clone());
-        let warnings: Vec<String> = gaps.chain(repairs).chain(stamps).chain(problem).collect();
+        let problems = problems.iter().cloned();
+        let warnings: Vec<String> = gaps.chain(repairs).chain(stamps).chain(problems).collect();
         for warning in warnings
             .iter()
             .filter(|warning| !self.warnings.contains(warning))
@@ -212,7 +223,8 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
 
     let authority = args.stamps.authority()?;
     let mut monitor = Monitor::start(dir, &args.url, authority.is_some());
-    let mut archiver = open(dir, args, &mut retries)?;
+    let mut keeping = Keeping::new(common, dir, args, monitor.books_problem.take());
+    let mut archiver = open(dir, args, &mut retries, &mut keeping, &monitor.job)?;
 
     let deadline = monitor.stamp_deadline_seconds;
     let mut stamping = authority
@@ -221,7 +233,6 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
 
     // A round that uploads only a part of a checkpoint prints no line of its own.
     let mut unprinted_bytes = 0;
-    let mut keeping = Keeping::new(common, dir, args, monitor.books_problem.take());
 
     loop {
         // Only the first round is long enough to need a progress bar.
@@ -236,19 +247,16 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             }
         });
 
-        // A repair may need the blocks of the first round, but books in other archives must be kept
-        // even if that round has failed.
-        if args.follow {
-            keeping.start()?;
-        }
         let mut round = match round {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
-                retries.wait(&error);
-                archiver = open(dir, args, &mut retries)?;
+                retries.wait(&error, &mut keeping, job)?;
+                archiver = open(dir, args, &mut retries, &mut keeping, job)?;
                 continue;
             }
             Err(error) => {
-                keeping.run_if_apart(&monitor.job)?;
+                if !keeping.known_archives().is_empty() {
+                    keeping.run_before_exit(job)?;
+                }
                 return Err(error.into());
             }
             Ok(round) => round,
@@ -281,11 +289,17 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 .map(|stamping| stamping.advance(&archiver, &monitor.job)),
         };
 
-        monitor.report(&done, archiver.problem());
-        if !args.follow {
+        let problems = [archiver.problem(), archiver.erasure_problem()];
+        let problems = Vec::from_iter(problems.into_iter().flatten());
+        monitor.report(&done, &problems);
+
+        // The keeper starts only now, because a repair may need the blocks of the first round.
+        if args.follow {
+            keeping.start()?;
+        } else {
             keeping.run(&monitor.job)?;
         }
-        keeping.report(&monitor.job, archiver.problem())?;
+        keeping.report(&monitor.job, problems)?;
 
         if !args.follow {
             monitor.job.finish();
@@ -337,7 +351,13 @@ fn await_certificate(
 }
 
 /// Opens the archive. With `--follow`, temporary errors are retried.
-fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archiver, Failure> {
+fn open(
+    dir: &Path,
+    args: &ArchiveArgs,
+    retries: &mut Retries,
+    keeping: &mut Keeping,
+    job: &Job,
+) -> Result<Archiver, Failure> {
     loop {
         member_dir::check_dir(dir)?;
         if !member_dir::has_settings(dir) {
@@ -353,9 +373,17 @@ fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archive
         }
 
         match objects.and_then(|objects| Archiver::open(dir, objects)) {
-            Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
-            opened => {
-                let mut archiver = opened?;
+            Err(error) if args.follow && retries.is_worth_waiting(&error) => {
+                retries.wait(&error, keeping, job)?;
+            }
+            Err(error) => {
+                // A mistyped address must get no books, but a deleted bucket is a lost copy.
+                if keeping.has_used_own_archive() {
+                    keeping.run_before_exit(job)?;
+                }
+                return Err(error.into());
+            }
+            Ok(mut archiver) => {
                 archiver.schedule_checkpoints(args.follow, args.keep_checkpoints);
                 return Ok(archiver);
             }

@@ -245,7 +245,7 @@ impl Decision {
 
 fn agree_to_closing(prefix: &[u8]) -> String {
     format!(
-        "agree with `consortium space close {} --archive URL`",
+        "agree with `consortium space close {}`",
         advice::word(prefix)
     )
 }

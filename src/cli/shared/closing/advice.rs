@@ -1,6 +1,8 @@
 //! Advice for the errors of closing a prefix.
 
-use consortium_procedures::closing::{AccessError, Error, Hazard, MissingValues, describe_former};
+use consortium_procedures::closing::{
+    AccessError, Error, Hazard, MissingValues, describe_former, describe_keepers,
+};
 
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::KEY_LIMITS;
@@ -8,6 +10,10 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
+
+const FROM_KEEPER: &str = "list a member that keeps the book with --api. One that keeps it in a \
+    bucket must set `closed_books`. Or copy the directory `books` from its archive to yours, \
+    without the objects named `keeper`. See docs/operate/books.md";
 
 pub(crate) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
     match error {
@@ -139,11 +145,31 @@ pub(crate) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                  have copied their objects to your own archive, delete {object} there"
             ),
         ),
+        Error::NotServed { keepers, is_noted } => {
+            let mut what = "the copy was not made yet, because the members have dropped the \
+                entries, and none of those contacted serves the book"
+                .to_owned();
+            if !keepers.is_empty() {
+                what = format!("{what}; {}", terminal::line(&describe_keepers(&keepers)));
+            }
+            if !is_noted {
+                return Failure::refused(what, FROM_KEEPER);
+            }
+
+            let next = format!(
+                "the archive has been noted. Unless this member has an intact copy elsewhere, its \
+                 `archive` job will make the copy there, from other members or from its blocks. To \
+                 make it now, {FROM_KEEPER}"
+            );
+            Failure::refused(what, next)
+        }
+        Error::Incomplete(missing) if !missing.keepers.is_empty() => {
+            Failure::refused(describe(&missing), FROM_KEEPER)
+        }
         Error::Incomplete(missing) if !missing.former_copies.is_empty() => Failure::refused(
             describe(&missing),
             "get that copy first: copy the directory `books` from that archive to yours, without \
-             the objects named `keeper`, and repeat this command. Use --allow-missing-values only \
-             if that copy is lost or lacks them too",
+             the objects named `keeper`, and repeat this command. See docs/operate/books.md",
         ),
         Error::Incomplete(missing) => Failure::refused(
             describe(&missing),
@@ -186,6 +212,10 @@ pub(crate) fn describe(missing: &MissingValues) -> String {
         missing.count,
         terminal::bytes(&missing.first_key)
     );
+    if !missing.keepers.is_empty() {
+        let keepers = describe_keepers(&missing.keepers);
+        return format!("{text}, but {}", terminal::line(&keepers));
+    }
     if missing.former_copies.is_empty() {
         return text;
     }

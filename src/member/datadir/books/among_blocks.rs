@@ -50,7 +50,7 @@ impl Books {
         chain: &Digest,
         erasures: &[&Erasure],
     ) -> Result<(), BookError> {
-        let mut erasing = Erasing::new(self);
+        let mut erasing = Erasing::new(self, chain);
         for erasure in erasures {
             let place = Place::of(&erasure.key);
             for (object, name) in self.mirrored(&format!("{chain}/{FOLDER}/{place}"))? {
@@ -79,7 +79,7 @@ impl Books {
             _ => Vec::from_iter((0..=u8::MAX).map(|shard| format!("{all}/{shard:02x}"))),
         };
 
-        let mut erasing = Erasing::new(self);
+        let mut erasing = Erasing::new(self, chain);
         for folder in folders {
             let mut mirrored = self.mirrored(&folder)?;
             mirrored.retain(|(_, name)| matches!(name, Name::Value(..)));

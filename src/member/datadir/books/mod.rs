@@ -83,6 +83,7 @@ pub struct Books {
     objects: Option<Objects>,
     /// The packs by name, with the most recently used one last.
     cache: Mutex<Cache>,
+    erased_objects: AtomicU64,
 }
 
 /// The object store has its own runtime, which must not be dropped in asynchronous code.
@@ -101,6 +102,7 @@ impl Books {
         Self {
             objects: Some(objects),
             cache: Mutex::default(),
+            erased_objects: AtomicU64::new(0),
         }
     }
 

@@ -5,6 +5,7 @@
 //! written after the values are gone.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
@@ -197,7 +198,7 @@ impl Books {
         }
 
         let marked = self.erased(folder)?;
-        let mut erasing = Erasing::new(self);
+        let mut erasing = Erasing::new(self, &folder.lineage.chain);
         for place in wanted {
             let is_marked = marked.covers(place);
             if is_marked && !is_thorough {
@@ -214,6 +215,19 @@ impl Books {
         erasing.finish()
     }
 
+    /// Returns how many erased values of `chain` the store may retain as old versions, and the
+    /// directory whose objects name them. Returns `None` if there are none.
+    pub fn old_versions(&self, chain: &Digest) -> Result<Option<(usize, String)>, BookError> {
+        let notes = version_notes(chain);
+        let count = self.objects().old_versions(&notes)?;
+        Ok((count > 0).then_some((count, notes)))
+    }
+
+    /// Returns the number of objects that have been erased since the archive was opened.
+    pub fn erased_objects(&self) -> u64 {
+        self.erased_objects.load(Ordering::Relaxed)
+    }
+
     fn may_have_values(&self, folder: &Folder) -> Result<bool, BookError> {
         Ok(
             folder.is_claimed
@@ -225,7 +239,7 @@ impl Books {
     /// nothing is marked as erased. The pages stay, because another chain may need them.
     pub fn discard(&self, folder: &Folder) -> Result<(), BookError> {
         let listed = self.objects().list(&values(&folder.path, None))?;
-        let mut erasing = Erasing::new(self);
+        let mut erasing = Erasing::new(self, &folder.lineage.chain);
         erasing.erase(listed.iter().map(|object| &object.name));
         erasing.finish()?;
         self.remove_begun(folder)
@@ -261,14 +275,16 @@ impl Books {
 /// Erases objects, and remembers the first failure, so that one locked object protects no others.
 pub(super) struct Erasing<'a> {
     books: &'a Books,
+    notes: String,
     count: u64,
     failure: Option<BookError>,
 }
 
 impl<'a> Erasing<'a> {
-    pub(super) fn new(books: &'a Books) -> Self {
+    pub(super) fn new(books: &'a Books, chain: &Digest) -> Self {
         Self {
             books,
+            notes: version_notes(chain),
             count: 0,
             failure: None,
         }
@@ -278,7 +294,7 @@ impl<'a> Erasing<'a> {
     pub(super) fn erase<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> bool {
         let mut is_gone = true;
         for name in names {
-            match self.books.objects().erase(name) {
+            match self.books.objects().erase_and_note(name, &self.notes) {
                 Ok(()) => self.count += 1,
                 Err(error) => {
                     self.failure.get_or_insert(error.into());
@@ -290,6 +306,8 @@ impl<'a> Erasing<'a> {
     }
 
     pub(super) fn finish(self) -> Result<u64, BookError> {
+        let total = &self.books.erased_objects;
+        total.fetch_add(self.count, Ordering::Relaxed);
         self.failure.map_or(Ok(self.count), Err)
     }
 }
@@ -304,6 +322,10 @@ pub(super) fn values(path: &str, place: Option<&Place>) -> String {
         Some(place) => format!("{path}/{FOLDER}/{place}"),
         None => format!("{path}/{FOLDER}"),
     }
+}
+
+fn version_notes(chain: &Digest) -> String {
+    format!("books/old-versions/{chain}")
 }
 
 fn markers(path: &str) -> String {

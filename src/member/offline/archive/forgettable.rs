@@ -26,6 +26,7 @@ use consortium_datadir::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name
 use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
+use super::names::version_notes;
 
 /// The pause after a comparison, as a multiple of the time that it took.
 const REST_FACTOR: u32 = 100;
@@ -65,10 +66,15 @@ impl Mirror {
         }
     }
 
+    /// Returns whether the member has ever stored a forgettable value.
+    pub(super) fn has_values(&self) -> bool {
+        self.files.0.exists()
+    }
+
     /// Deletes erased values from the archive and uploads new values. Returns the number of bytes
     /// written.
     pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {
-        if !self.files.0.exists() {
+        if !self.has_values() {
             return Ok(0);
         }
 
@@ -159,9 +165,16 @@ impl Mirror {
         let began = Instant::now();
         match self.mirror(objects, chain, place, &ours, theirs) {
             Ok(written) => tally.bytes += written,
-            Err(error) => {
-                tally.failure.get_or_insert(error);
+            // A continuous archiver carries on after a failed erasure, so that must hide no other.
+            Err(error)
+                if tally
+                    .failure
+                    .as_ref()
+                    .is_none_or(ArchiveError::is_failed_erasure) =>
+            {
+                tally.failure = Some(error);
             }
+            Err(_) => {}
         }
         tally.writing += began.elapsed();
         Ok(())
@@ -181,8 +194,12 @@ impl Mirror {
         if floor > Name::floor(theirs) {
             objects.create(&object(chain, place, Name::Floor(floor)), Bytes::new())?;
         }
+
+        // A value that cannot be erased must not keep the key's later values out of the archive.
+        let mut erased = Ok(());
         for name in theirs.iter().filter(|name| name.is_below(floor)) {
-            objects.erase(&object(chain, place, *name))?;
+            let object = object(chain, place, *name);
+            erased = erased.and(objects.erase_and_note(&object, &version_notes(chain)));
         }
 
         let mut written = 0;
@@ -205,6 +222,8 @@ impl Mirror {
                 }
             }
         }
+
+        erased?;
         Ok(written)
     }
 

@@ -14,6 +14,7 @@
 
 mod checkpoint;
 mod cut;
+mod erasures;
 mod extent;
 pub(super) mod forgettable;
 mod manifest;
@@ -156,6 +157,10 @@ impl ArchiveError {
     /// changes the store's configuration or our settings.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Objects(ObjectsError::Refused { .. }))
+    }
+
+    fn is_failed_erasure(&self) -> bool {
+        matches!(self, Self::Objects(error) if error.is_failed_erasure())
     }
 
     /// Returns whether a retry may succeed, for example because the store did not respond or the

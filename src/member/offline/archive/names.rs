@@ -78,6 +78,11 @@ pub(super) fn subfolder(chain: &Digest, kind: &str) -> String {
     format!("{chain}.v2/{kind}")
 }
 
+/// Returns the prefix of the notes about the old versions of erased values.
+pub(super) fn version_notes(chain: &Digest) -> String {
+    subfolder(chain, "old-versions")
+}
+
 /// Returns the object name for the blocks from `first` to `last`, or for their proof.
 pub(crate) fn name(chain: &Digest, kind: Kind, first: Height, last: Height) -> String {
     let end = match kind {

@@ -23,7 +23,7 @@ use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
 use super::forgettable::fetch_object;
-use super::names::subfolder;
+use super::names::{subfolder, version_notes};
 
 /// How often the archive is compared although nothing has changed in the member's directory. This
 /// notices lost objects, and costs one request.
@@ -255,7 +255,7 @@ fn erase_ended(
     // An object that cannot be erased must not protect the others.
     let mut result = Ok(());
     for value in obsolete {
-        result = result.and(objects.erase(&value.object(chain)));
+        result = result.and(objects.erase_and_note(&value.object(chain), &version_notes(chain)));
     }
     for lower in archived.floors.range(..floor) {
         result = result.and(objects.remove(&floor_object(chain, *lower)));

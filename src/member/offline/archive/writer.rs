@@ -33,6 +33,7 @@ use serde::Serialize;
 
 use super::ArchiveError;
 use super::cut::{Cut, Cutter, Stretch};
+use super::erasures::Erasures;
 use super::extent::{Extent, extent_bytes_max};
 use super::forgettable::Mirror;
 use super::names::{self, Kind, Known, Listing};
@@ -77,6 +78,7 @@ pub struct Archiver {
     schedule: Schedule,
     mirror: Mirror,
     proposed: ProposedMirror,
+    erasures: Erasures,
 }
 
 /// The contents of an archive, as of an archiver's last round.
@@ -183,6 +185,7 @@ impl Archiver {
             tails: Tails::new(chain, extent_bytes_max),
             mirror: Mirror::new(Files(data.join(FOLDER)), Journal::of(dir)),
             proposed: ProposedMirror::new(Files(data.join(PROPOSED_FOLDER))),
+            erasures: Erasures::default(),
             schedule: Schedule::new(data),
         };
         archiver.restart()?;
@@ -264,6 +267,12 @@ impl Archiver {
         ))
     }
 
+    /// Says why the archive still has forgotten values among its blocks, if it does.
+    #[doc(hidden)]
+    pub fn erasure_problem(&self) -> Option<String> {
+        self.erasures.problem(&self.chain)
+    }
+
     /// Returns the chain id.
     pub fn chain(&self) -> Digest {
         self.chain
@@ -329,12 +338,29 @@ impl Archiver {
     /// Mirrors the forgettable values of versions and of open agreements. Returns the number of
     /// bytes written.
     fn mirror_values(&mut self) -> Result<u64, ArchiveError> {
+        if !self.erasures.is_due() {
+            return Ok(0);
+        }
+
         // In this order, the value of an agreement that has executed is archived as a version
         // before it is erased as a proposed value.
         let local = self.proposed.look();
         let of_versions = self.mirror.round(&self.objects, &self.chain);
         let of_agreements = self.proposed.round(&self.objects, &self.chain, local?);
-        Ok(of_versions? + of_agreements?)
+        let mut mirrored = match (of_versions, of_agreements) {
+            (Err(first), Err(second)) if first.is_failed_erasure() => Err(second),
+            (Err(error), _) | (_, Err(error)) => Err(error),
+            (Ok(first), Ok(second)) => Ok(first + second),
+        };
+        if self.schedule.is_continuous {
+            mirrored = self.erasures.absorb(mirrored);
+        }
+        let bytes = mirrored?;
+
+        if self.mirror.has_values() {
+            self.erasures.check_versions(&self.objects, &self.chain)?;
+        }
+        Ok(bytes)
     }
 
     /// Uploads the log's new blocks, after recording a gap if the member has pruned some of them.

@@ -426,3 +426,68 @@ fn an_object_that_no_archive_can_have_is_named() {
     assert!(matches!(error, ObjectsError::Refused { .. }), "{error}");
     assert!(error.to_string().contains("of/chain//x"), "{error}");
 }
+
+#[test]
+fn an_erasure_notes_only_a_version_that_may_remain() {
+    const MARKER: &str = "x-amz-delete-marker: true\r\n";
+
+    // Each row has the object's version id, the response to a request for that version after the
+    // deletion, and the number of versions that may remain.
+    for (id, status, head, want) in [
+        (None, 404, "", 0),
+        (Some("null"), 404, "", 0),
+        (Some("null"), 405, MARKER, 0),
+        (Some("null"), 200, "", 1),
+        (Some("v1"), 403, "", 1),
+    ] {
+        let notes = Bucket::default();
+        let deletions = AtomicUsize::new(0);
+        let server = Server::start(move |asked| {
+            let marks = "etag: \"1\"\r\nlast-modified: Sat, 01 Jan 2000 00:00:00 GMT\r\n";
+            if asked.method == "POST" {
+                deletions.fetch_add(1, Ordering::Relaxed);
+                let body = "<DeleteResult><Deleted><Key>value</Key></Deleted></DeleteResult>";
+                return Reply::Says(200, String::new(), body.into());
+            }
+            if asked.path.contains("versionId") {
+                return Reply::Says(status, format!("{marks}{head}"), Vec::new());
+            }
+            if asked.path.ends_with("/value") && deletions.load(Ordering::Relaxed) == 0 {
+                let id = id.map(|id| format!("x-amz-version-id: {id}\r\n"));
+                return Reply::Says(
+                    200,
+                    format!("{marks}{}", id.unwrap_or_default()),
+                    Vec::new(),
+                );
+            }
+            notes.reply(asked)
+        });
+
+        let client = s3(&server, &[]).expect("settings");
+        client.erase_and_note("value", "notes").expect("erased");
+        let requests = server.asked();
+        let notes = requests.iter().filter(|asked| asked.method == "PUT");
+        assert_eq!(notes.count(), want, "{id:?} {status}");
+        assert!(want > 0 || requests.len() == 3, "{requests:?}");
+    }
+}
+
+#[test]
+fn a_denied_deletion_names_the_erasure_and_the_permission() {
+    let server = Server::start(|asked| {
+        let body = "<DeleteResult><Error><Key>value</Key><Code>AccessDenied</Code>\
+            <Message>Access Denied</Message></Error></DeleteResult>";
+        match asked.method.as_str() {
+            "POST" => Reply::Says(200, String::new(), body.into()),
+            _ => Reply::Says(404, String::new(), Vec::new()),
+        }
+    });
+
+    let client = s3(&server, &[]).expect("settings");
+    let error = client.erase("value").expect_err("denied");
+    assert!(error.is_failed_erasure(), "{error}");
+    let ObjectsError::Refused { next, .. } = &error else {
+        panic!("{error}");
+    };
+    assert!(next.contains("s3:DeleteObject"), "{next}");
+}

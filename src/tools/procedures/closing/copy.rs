@@ -37,6 +37,8 @@ pub enum Task {
 pub struct MissingValues {
     pub count: u64,
     pub first_key: Bytes,
+    /// The other current members that have confirmed a copy, which may have the values.
+    pub keepers: Vec<String>,
     /// The copies that former members have confirmed, which may still have the values.
     pub former_copies: Vec<Confirmation>,
 }
@@ -98,6 +100,7 @@ impl<'a> Copier<'a> {
     /// Returns once the archive has all pages, and they have been read back and verified.
     pub(super) async fn complete_pages(
         &self,
+        archives: &[Arc<Books>],
         report: Reporter<'_, Event>,
     ) -> Result<(), AccessError> {
         match self.verify_pages(report) {
@@ -106,7 +109,7 @@ impl<'a> Copier<'a> {
             verified => return Ok(verified?),
         }
 
-        self.copy_pages(self.ledger, report).await?;
+        self.copy_pages(self.ledger, archives, report).await?;
         Ok(self.verify_pages(report)?)
     }
 
@@ -124,10 +127,12 @@ impl<'a> Copier<'a> {
         block_in_place(|| self.book.verify_pages(progress))
     }
 
-    /// Copies the pages from `members`, which have them in their state or in their own books.
+    /// Copies the pages from the same book in one of `archives`, or else from `members`, which have
+    /// them in their state or in their own books.
     pub(crate) async fn copy_pages(
         &self,
         members: &Ledger,
+        archives: &[Arc<Books>],
         report: Reporter<'_, Event>,
     ) -> Result<(), AccessError> {
         let book = &self.book;
@@ -148,7 +153,16 @@ impl<'a> Copier<'a> {
                 let batch = book.source.pages(prefix, &from, BATCH_BYTES, &fetch);
                 batch.map_err(|_| "it lacks a page of the closed prefix".to_owned())
             };
-            let batch = members.asks().closed_pages(prefix, &from, check).await?;
+            let read = |books: &Arc<Books>| {
+                let read = books.read(&book.content, |fetch| {
+                    book.source.pages(prefix, &from, BATCH_BYTES, fetch)
+                });
+                read.ok()
+            };
+            let batch = match block_in_place(|| archives.iter().find_map(read)) {
+                Some(batch) => batch,
+                None => members.asks().closed_pages(prefix, &from, check).await?,
+            };
 
             // A batch repeats the ancestors of its first leaf.
             let mut new = batch.pages.iter().filter(|page| page.id.low >= from);
@@ -168,13 +182,14 @@ impl<'a> Copier<'a> {
         Ok(block_in_place(|| writer.finish())?)
     }
 
-    /// Copies the forgettable values that have not been erased, and returns those that nobody has.
+    /// Copies the forgettable values that have not been erased, and returns those that it lacks.
     /// It also erases the others, both from the book and from among the blocks beside it.
     pub(super) async fn copy_values(
         &self,
+        archives: &[Arc<Books>],
         report: Reporter<'_, Event>,
     ) -> Result<Option<MissingValues>, AccessError> {
-        let missing = self.copy_values_from(self.ledger, &[], report).await;
+        let missing = self.copy_values_from(self.ledger, archives, report).await;
 
         let Book { books, closing, .. } = &self.book;
         let chain = self.book.genesis.chain();
@@ -188,7 +203,7 @@ impl<'a> Copier<'a> {
         missing
     }
 
-    /// Copies the values that the book lacks from `members`, or from among the blocks in
+    /// Copies the values that the book lacks from `members`, or from the books and blocks in
     /// `archives`, and erases the forgotten ones from the book. Returns those that are missing.
     pub(crate) async fn copy_values_from(
         &self,
@@ -247,6 +262,7 @@ impl<'a> Copier<'a> {
                     let first = MissingValues {
                         count: 0,
                         first_key: stand_in.key,
+                        keepers: Vec::new(),
                         former_copies: Vec::new(),
                     };
                     missing.get_or_insert(first).count += 1;
@@ -269,7 +285,7 @@ impl<'a> Copier<'a> {
         let found = match members.asks().salted(&key, stand_in.digest).await {
             Ok((salt, value)) => Some(Salted { key, salt, value }),
             Err(AskError::Problem(problem)) if matches!(problem.status, 400 | 404 | 410) => {
-                block_in_place(|| self.find_among_blocks(stand_in, archives))?
+                block_in_place(|| self.find_in_archives(stand_in, archives))?
             }
             Err(error) => return Err(error.into()),
         };
@@ -280,14 +296,23 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn find_among_blocks(
+    fn find_in_archives(
         &self,
         StandIn { key, digest, .. }: &StandIn,
         archives: &[Arc<Books>],
     ) -> Result<Option<Salted>, BookError> {
-        let Lineage { chain, predecessor } = Lineage::of(&self.book.genesis);
+        let Book {
+            content, closing, ..
+        } = &self.book;
+        let lineage = Lineage::of(&self.book.genesis);
         for books in archives {
-            for chain in [chain].iter().chain(&predecessor) {
+            let folder = books.folder(content, &closing.prefix, lineage);
+            let in_book = folder.and_then(|folder| books.readable_value(&folder, key, digest));
+            if let Some(salted) = intact(in_book)? {
+                return Ok(Some(salted));
+            }
+
+            for chain in [lineage.chain].iter().chain(&lineage.predecessor) {
                 if let Some(salted) = books.value_among_blocks(chain, key, digest)? {
                     return Ok(Some(salted));
                 }
@@ -308,6 +333,33 @@ impl<'a> Copier<'a> {
     pub(crate) fn update_anchor(&self) -> Result<(), AccessError> {
         Ok(block_in_place(|| anchors::store(&self.book))?)
     }
+}
+
+/// Returns those of `archives`, other than `target`, that respond and have the book `content`.
+pub(crate) fn other_copies(
+    archives: impl Iterator<Item = Arc<Books>>,
+    target: &Books,
+    content: &Digest,
+) -> Vec<Arc<Books>> {
+    let has_copy = |books: &Arc<Books>| {
+        books.location() != target.location() && books.has_index(content).unwrap_or(false)
+    };
+    block_in_place(|| archives.filter(has_copy).collect())
+}
+
+/// Returns the `voters` that have confirmed a copy of `closing`, apart from our `own` members.
+pub(crate) fn keepers(closing: &Closing, voters: &BTreeSet<String>, own: &[&str]) -> Vec<String> {
+    let copies = closing.confirmations.iter();
+    let copies = copies.filter(|copy| copy.location.is_some());
+
+    let mut keepers = Vec::from_iter(copies.map(|copy| copy.member.clone()));
+    keepers.retain(|keeper| voters.contains(keeper) && !own.contains(&keeper.as_str()));
+    keepers
+}
+
+/// Returns a clause that names `keepers`.
+pub fn describe_keepers(keepers: &[String]) -> String {
+    format!("a copy has been confirmed by {}", keepers.join(", "))
 }
 
 /// Returns the copies of `closing` that were confirmed by members that are no longer `voters`.

@@ -190,7 +190,7 @@ impl State {
         first.unwrap_or_default().to_owned()
     }
 
-    fn notes_archive(&self) -> bool {
+    pub(super) fn notes_archive(&self) -> bool {
         self.options.archive.is_some() && !self.options.members.is_empty()
     }
 }

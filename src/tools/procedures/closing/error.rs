@@ -60,6 +60,12 @@ pub enum Error<E> {
     /// `object` names the keeper.
     #[error("this archive has another member's copy")]
     ForeignCopy { keeper: String, object: String },
+    /// The members have dropped the entries. If the archive `is_noted`, a job may still copy them.
+    #[error("none of the contacted members serves the book")]
+    NotServed {
+        keepers: Vec<String>,
+        is_noted: bool,
+    },
     #[error("the copy lacks forgettable values that none of the contacted members has")]
     Incomplete(MissingValues),
 }

@@ -27,16 +27,17 @@ mod error;
 mod hazards;
 mod reader;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, mem};
 
 use bytes::Bytes;
-use consortium_api::Wait as Until;
+use consortium_api::{CLOSED_CODE, Wait as Until};
 use consortium_application::kv;
 use consortium_application::records::{Closing, Phase, Space};
-use consortium_client::StaleReason;
+use consortium_client::{AskError, StaleReason};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_datadir::books::{BookError, Books, locations};
@@ -44,8 +45,8 @@ use consortium_storage::{Access, Objects};
 use tokio::task::block_in_place;
 
 pub(crate) use self::anchors::{discard, usable};
-pub(crate) use self::copy::{Copier, former_copies, location_of};
-pub use self::copy::{MissingValues, Task, describe_former};
+pub(crate) use self::copy::{Copier, former_copies, keepers, location_of, other_copies};
+pub use self::copy::{MissingValues, Task, describe_former, describe_keepers};
 pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
@@ -143,6 +144,8 @@ pub struct Close<'a, S> {
     signers: S,
     books: Option<Arc<Books>>,
     copier: Option<Copier<'a>>,
+    /// The members' other archives that have the book, once they have been looked for.
+    other_copies: Option<Vec<Arc<Books>>>,
     state: State,
     /// The space around the prefix, as the first observation found it.
     space: Option<Space>,
@@ -170,6 +173,7 @@ impl<'a, S: Signers> Close<'a, S> {
             signers,
             books,
             copier: None,
+            other_copies: None,
             state: State::new(options),
             space: None,
             height: Height(0),
@@ -253,14 +257,70 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(self.copier.insert(copier))
     }
 
+    /// Returns the members' other archives that have the book, from which it can be moved.
+    fn other_copies(&mut self) -> Result<Vec<Arc<Books>>, AccessError> {
+        if let Some(known) = &self.other_copies {
+            return Ok(known.clone());
+        }
+
+        // Until dropping begins, the members have everything.
+        let closing = self.closing();
+        let (Some(target), Some(content)) = (&self.books, &closing.content) else {
+            return Ok(Vec::new());
+        };
+        if closing.phase < Phase::Dropping {
+            return Ok(Vec::new());
+        }
+
+        let chain = self.ledger.need_genesis()?.chain();
+        let mut urls = BTreeSet::new();
+        for Member { dir, .. } in &self.state.options.members {
+            if let Ok(Ok(known)) = as_owner(dir, || locations::read(dir, &chain)) {
+                urls.extend(known);
+            }
+        }
+
+        let opened = urls.iter().map(|url| open_books(url, Access::Read));
+        let found = other_copies(opened.flatten(), target, content);
+        Ok(self.other_copies.insert(found).clone())
+    }
+
+    async fn voters(&self) -> Result<BTreeSet<String>, AccessError> {
+        let signers = self.ledger.signers().await?.signers;
+        Ok(signers.into_iter().map(|signer| signer.member).collect())
+    }
+
+    fn other_keepers(&self, voters: &BTreeSet<String>) -> Vec<String> {
+        let members = self.state.options.members.iter();
+        let own = Vec::from_iter(members.map(|member| member.name.as_str()));
+        keepers(self.closing(), voters, &own)
+    }
+
+    async fn copy_pages(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
+        let archives = self.other_copies()?;
+        match self.copier().await?.complete_pages(&archives, report).await {
+            Err(AccessError::Unproved(AskError::Problem(problem)))
+                if problem.code == CLOSED_CODE =>
+            {
+                Err(Error::NotServed {
+                    keepers: self.other_keepers(&self.voters().await?),
+                    is_noted: self.state.notes_archive(),
+                })
+            }
+            copied => Ok(copied?),
+        }
+    }
+
     async fn copy_values(&mut self, report: Reporter<'_, Event>) -> Result<(), Error<S::Error>> {
-        let Some(mut missing) = self.copier().await?.copy_values(report).await? else {
+        let archives = self.other_copies()?;
+        let copier = self.copier().await?;
+        let Some(mut missing) = copier.copy_values(&archives, report).await? else {
             return Ok(());
         };
 
-        let signers = self.ledger.signers().await.map_err(AccessError::from)?;
-        let voters = signers.signers.into_iter().map(|signer| signer.member);
-        missing.former_copies = former_copies(self.closing(), &voters.collect());
+        let voters = self.voters().await?;
+        missing.keepers = self.other_keepers(&voters);
+        missing.former_copies = former_copies(self.closing(), &voters);
 
         if !self.state.options.allows_missing_values {
             return Err(Error::Incomplete(missing));
@@ -360,7 +420,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
                     .await?
             }
             Step::Claim(member) => self.copier().await?.claim(&member.name)?,
-            Step::CopyPages => self.copier().await?.complete_pages(report).await?,
+            Step::CopyPages => self.copy_pages(report).await?,
             Step::CopyValues => self.copy_values(report).await?,
             Step::StoreAnchor => self.copier().await?.store_anchor()?,
             Step::Confirm(member) => self.confirm(member).await?,

@@ -27,6 +27,8 @@ pub(super) struct Archive {
     books: Option<Arc<Books>>,
     /// Why the store as a whole has failed, and when.
     outage: Option<(String, Instant)>,
+    /// Whether the store has then said that the bucket does not exist.
+    has_no_bucket: bool,
 }
 
 impl Archive {
@@ -36,6 +38,7 @@ impl Archive {
             final_books: BTreeSet::new(),
             books: None,
             outage: None,
+            has_no_bucket: false,
         }
     }
 
@@ -46,6 +49,8 @@ impl Archive {
         {
             return Err(reason.clone());
         }
+
+        self.has_no_bucket = false;
 
         // A directory can be removed while we have it open.
         if self.directory().is_some_and(|path| !path.exists()) {
@@ -74,12 +79,21 @@ impl Archive {
 
     /// Describes `error`, and finds out whether it concerns one book or the whole store.
     pub(super) fn failed(&mut self, error: &BookError) -> String {
-        let fails =
-            |books: &Arc<Books>| block_in_place(|| books.anchors(Some(&Digest::ZERO)).is_err());
-        if matches!(error, BookError::Objects(_)) && self.books.as_ref().is_some_and(fails) {
+        if matches!(error, BookError::Objects(_))
+            && let Some(books) = &self.books
+            && let Err(general) = block_in_place(|| books.anchors(Some(&Digest::ZERO)))
+        {
+            self.has_no_bucket =
+                matches!(general, BookError::Objects(general) if general.is_missing_bucket());
             return self.is_down(error.to_string());
         }
         error.to_string()
+    }
+
+    /// Returns the archive's real location, if its bucket did not exist at the last failure.
+    pub(super) fn missing_bucket(&self) -> Option<String> {
+        let books = self.books.as_ref().filter(|_| self.has_no_bucket)?;
+        Some(books.location())
     }
 
     fn is_down(&mut self, reason: String) -> String {

@@ -7,6 +7,7 @@ use consortium_crypto::Digest;
 use consortium_datadir::books::Inventory;
 
 use super::records::Record;
+use super::report::Kind;
 
 /// Every page and value is read once in this period. Reading from a cloud costs money, and the
 /// frequent check already notices objects that are gone.
@@ -75,6 +76,33 @@ pub(super) enum Check {
     Anchor,
     /// Read every page and value, and copy what is missing.
     Thorough,
+}
+
+/// What is known about a copy that cannot be completed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shortfall {
+    pub(super) was_kept: bool,
+    pub(super) lacks_only_values: bool,
+    /// Whether another current member has confirmed a copy.
+    pub(super) has_keeper: bool,
+    pub(super) has_former_keeper: bool,
+}
+
+/// Chooses the problem to report. Only [`Kind::Incomplete`] advises to accept the loss of values.
+pub(super) fn choose_kind(shortfall: Shortfall) -> Kind {
+    if shortfall.was_kept {
+        return Kind::Lost;
+    }
+    if shortfall.has_former_keeper && !shortfall.has_keeper {
+        return Kind::WithFormerMember;
+    }
+    if !shortfall.lacks_only_values {
+        return Kind::NotCopied;
+    }
+    if shortfall.has_keeper {
+        return Kind::WithOtherMember;
+    }
+    Kind::Incomplete
 }
 
 /// Returns whether `member` keeps the book of `closing`. Until dropping begins, a member may object
@@ -190,14 +218,15 @@ pub(super) fn is_period_over(content: &Digest, done_seconds: u64, now_seconds: u
 /// times in a row. `tasks` is the number of tasks of its kind.
 pub(super) fn pause(failures: u32, took: Duration, tasks: usize) -> Duration {
     let spacing = CHECK_SPACING.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-    let planned = match failures.checked_sub(1) {
-        None => CHECK_INTERVAL,
-        Some(doublings) => doubled(RETRY_MIN, doublings).min(RETRY_MAX),
-    };
+
+    // A failed attempt has mostly waited for the store, which is no work to rest from.
+    if let Some(doublings) = failures.checked_sub(1) {
+        return doubled(RETRY_MIN, doublings).min(RETRY_MAX).max(spacing);
+    }
 
     // A book that took hours to copy must still be checked the next day.
     let rest = took.saturating_mul(REST_FACTOR).min(6 * RETRY_MAX);
-    planned.max(spacing).max(rest)
+    CHECK_INTERVAL.max(spacing).max(rest)
 }
 
 /// Returns the pause after `count` blocks that have changed no closing.

@@ -82,6 +82,8 @@ impl<C: Connect> Keeper<C> {
             let problem = match done {
                 Ok(None) => None,
                 Ok(Some(directory)) => Some(Problem::new(Kind::OtherChain, directory)),
+                // The values have gone with their bucket.
+                Err(_) if self.deleted_location(state, closing, index).is_some() => None,
                 Err(reason) if has_none => Some(Problem::new(Kind::NotChecked, reason)),
                 Err(reason) => Some(Problem::new(Kind::NotErased, reason)),
             };

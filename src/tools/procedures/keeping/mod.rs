@@ -9,6 +9,7 @@
 //! read the ledger if it has changed            state
 //! erase, and discard cancelled books           erasing
 //! copy, check, repair, confirm or withdraw     visit, with the choices in decision
+//! notice old versions and deleted buckets      buckets
 //! request a block if a closing needs one       submit
 //! ```
 //!
@@ -19,6 +20,7 @@
 //! - A keeper never agrees to a closing for its member. Enforced by `is_duty`.
 
 mod archives;
+mod buckets;
 mod decision;
 mod erasing;
 mod records;
@@ -64,8 +66,9 @@ pub trait Connect {
     /// Returns the job's own member, or why it cannot be contacted.
     fn own_member(&self) -> Result<Ledger, String>;
 
-    /// Returns the other members, if they can be found. It is called only for a repair.
-    fn other_members(&self) -> Option<Ledger>;
+    /// Returns the other members, or why they cannot be found. Returns `None` if
+    /// [`Connect::own_member`] includes them. It is called only for a repair.
+    fn other_members(&self) -> Result<Option<Ledger>, String>;
 }
 
 /// What a problem is about. A number is that of a known archive.
@@ -74,6 +77,7 @@ enum Subject {
     Book(Digest),
     Erasure(Digest, usize),
     Discard(usize),
+    Versions(usize),
     /// One of the problems that were found in an archive without the member.
     Unaided(usize, usize),
     Blocks,
@@ -108,7 +112,7 @@ pub struct Keeper<C> {
 
     ledger: Option<Ledger>,
     /// The other members, once the current pass has looked for them.
-    others: Option<Option<Ledger>>,
+    others: Option<Result<Option<Ledger>, String>>,
     submitter: Submitter,
     /// The job's own archive comes first. None is ever removed, so that their numbers stay valid.
     archives: Vec<Archive>,
@@ -123,6 +127,8 @@ pub struct Keeper<C> {
     visits: Schedule<Digest, Facts>,
     erasures: Schedule<(Digest, usize), Tally>,
     discards: Schedule<usize, (Vec<Option<Digest>>, usize)>,
+    /// The facts are the number of objects that this job has erased in the archive.
+    versions: Schedule<usize, Option<u64>>,
     blocks: Blocks,
     /// No task is due before this time. It is `None` if something has changed.
     idle_until: Option<Instant>,
@@ -160,6 +166,7 @@ impl<C: Connect> Keeper<C> {
             visits: Schedule::new(follows),
             erasures: Schedule::new(follows),
             discards: Schedule::new(follows),
+            versions: Schedule::new(follows),
             blocks: Blocks::default(),
             idle_until: None,
             problems: BTreeMap::new(),
@@ -200,6 +207,9 @@ impl<C: Connect> Keeper<C> {
                 self.discard_cancelled(&state, index, report);
             }
             let is_complete = self.visit_books(&ledger, &state, report).await;
+            for index in 0..self.archives.len() {
+                self.check_old_versions(index);
+            }
             self.idle_until = is_complete.then(|| self.next_due());
             self.save_records();
         }
@@ -279,6 +289,7 @@ impl<C: Connect> Keeper<C> {
             Subject::Book(content) => duties.contains(content),
             Subject::Erasure(content, _) => state.sealed.contains_key(content),
             Subject::Discard(_)
+            | Subject::Versions(_)
             | Subject::Unaided(..)
             | Subject::Blocks
             | Subject::Ledger
@@ -426,7 +437,12 @@ impl<C: Connect> Keeper<C> {
 
     fn next_due(&self) -> Instant {
         let visit = self.visits.next_due();
-        let all = [visit, self.erasures.next_due(), self.discards.next_due()];
+        let all = [
+            visit,
+            self.erasures.next_due(),
+            self.discards.next_due(),
+            self.versions.next_due(),
+        ];
         all.into_iter().flatten().min().unwrap_or_else(Instant::now)
     }
 
@@ -480,7 +496,7 @@ impl<C: Connect> Keeper<C> {
 
     fn others(&mut self) -> Option<Ledger> {
         let find = || block_in_place(|| self.connect.other_members());
-        self.others.get_or_insert_with(find).clone()
+        self.others.get_or_insert_with(find).clone().ok()?
     }
 
     fn set(&mut self, subject: Subject, problem: Option<Problem>) {

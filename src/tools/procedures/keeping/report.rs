@@ -50,13 +50,19 @@ pub enum Kind {
     Lost,
     /// It is unknown which chain a book's values belong to, so none may erase them.
     DamagedClaim,
+    /// The bucket or container with the member's copy has been deleted.
+    BucketGone,
     /// A forgotten value may still be in an archive.
     NotErased,
+    /// The store retains old versions of erased values.
+    OldVersions,
+    /// The member cannot get the values, but another member has confirmed a copy.
+    WithOtherMember,
     /// The member cannot get a complete copy, but a former member has confirmed one.
     WithFormerMember,
     /// The member has never had a copy, and cannot get one.
     NotCopied,
-    /// The first copy lacks values that nobody has, which only a person may accept.
+    /// The first copy lacks values, and nobody has confirmed one. Only a person may accept that.
     Incomplete,
     /// The copy could not be checked, so it may still be intact.
     NotChecked,
@@ -77,7 +83,14 @@ pub enum Kind {
 impl Kind {
     /// Returns whether a single run fails because of it.
     pub fn is_failure(self) -> bool {
-        matches!(self, Self::Lost | Self::DamagedClaim | Self::NotErased)
+        matches!(
+            self,
+            Self::Lost
+                | Self::DamagedClaim
+                | Self::BucketGone
+                | Self::NotErased
+                | Self::OldVersions
+        )
     }
 }
 

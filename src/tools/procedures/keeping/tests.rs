@@ -30,8 +30,8 @@ impl Connect for Members {
         Ok(self.own.clone())
     }
 
-    fn other_members(&self) -> Option<Ledger> {
-        Some(self.all.clone())
+    fn other_members(&self) -> Result<Option<Ledger>, String> {
+        Ok(Some(self.all.clone()))
     }
 }
 
@@ -219,12 +219,31 @@ fn a_book_is_read_whole_only_if_it_looks_different_or_its_period_is_over() {
 }
 
 #[test]
+fn missing_values_are_to_be_accepted_only_if_nobody_has_confirmed_a_copy() {
+    for (has_keeper, has_former_keeper, want) in [
+        (false, false, Kind::Incomplete),
+        (true, false, Kind::WithOtherMember),
+        (true, true, Kind::WithOtherMember),
+        (false, true, Kind::WithFormerMember),
+    ] {
+        let shortfall = Shortfall {
+            was_kept: false,
+            lacks_only_values: true,
+            has_keeper,
+            has_former_keeper,
+        };
+        assert_eq!(choose_kind(shortfall), want, "{shortfall:?}");
+    }
+}
+
+#[test]
 fn failures_and_many_books_lengthen_the_pauses() {
     for (failures, took, tasks, want) in [
         (0, 0, 1, 300),
         (0, 0, 5000, 5000),
         (0, 60, 1, 1200),
         (1, 0, 1, 5),
+        (1, 60, 1, 5),
         (3, 0, 1, 20),
         (99, 0, 1, 3600),
     ] {

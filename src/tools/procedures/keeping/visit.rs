@@ -9,12 +9,16 @@ use consortium_offline::{Archive, Rebuilt, rebuild_book};
 use tokio::task::block_in_place;
 
 use super::decision::{
-    Check, Confirmed, Holder, Home, Sighting, choose_check, choose_home, must_confirm,
+    Check, Confirmed, Holder, Home, Shortfall, Sighting, choose_check, choose_home, choose_kind,
+    must_confirm,
 };
 use super::report::{Event, Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, now_seconds};
-use crate::closing::{AccessError, Copier, describe_former, each_page, former_copies, location_of};
+use crate::closing::{
+    AccessError, Copier, describe_former, describe_keepers, each_page, former_copies, keepers,
+    location_of, other_copies,
+};
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
 use crate::rights::as_owner;
@@ -87,7 +91,14 @@ impl<C: Connect> Keeper<C> {
                 }
                 Ok(())
             }
-            Home::Unreachable(index) => looks[index].clone().map(drop),
+            Home::Unreachable(index) => {
+                match self.deleted_location(visit.state, visit.closing, index) {
+                    Some(location) => {
+                        Err(self.give_up_bucket(visit, index, location, report).await)
+                    }
+                    None => looks[index].clone().map(drop),
+                }
+            }
             Home::Unknown => {
                 let location = on_ledger.unwrap_or_default();
                 Err(Problem::new(Kind::UnknownArchive, location))
@@ -233,21 +244,27 @@ impl<C: Connect> Keeper<C> {
     ) -> Problem {
         let record = self.records.get(&self.archives[index].url, visit.content);
         let former = former_copies(visit.closing, &visit.state.voters);
-        let kind = if record.is_some_and(|record| record.was_kept) {
-            Kind::Lost
-        } else if !former.is_empty() {
-            Kind::WithFormerMember
-        } else if findings.lacks_only_values {
-            Kind::Incomplete
-        } else {
-            Kind::NotCopied
-        };
+        let keepers = keepers(visit.closing, &visit.state.voters, &[visit.member]);
+        let kind = choose_kind(Shortfall {
+            was_kept: record.is_some_and(|record| record.was_kept),
+            lacks_only_values: findings.lacks_only_values,
+            has_keeper: !keepers.is_empty(),
+            has_former_keeper: !former.is_empty(),
+        });
 
         if kind == Kind::Lost
             && !findings.lacks_only_values
             && let Some(damage) = &findings.damage
         {
             reason = format!("{damage}; {reason}");
+        }
+        if let Some(Err(why)) = &self.others
+            && visit.state.voters.len() > 1
+        {
+            reason = format!("{reason}; the other members could not be asked: {why}");
+        }
+        if !keepers.is_empty() {
+            reason = format!("{reason}; {}", describe_keepers(&keepers));
         }
         if !former.is_empty() {
             reason = format!("{reason}; {}", describe_former(&former));
@@ -258,6 +275,37 @@ impl<C: Connect> Keeper<C> {
             reason = format!("{reason}; it cannot be withdrawn: {}", problem.reason);
         }
         Problem::new(kind, reason)
+    }
+
+    /// Withdraws the copy at `location`, whose bucket has been deleted, and returns the problem.
+    async fn give_up_bucket(
+        &mut self,
+        visit: &Visit<'_>,
+        index: usize,
+        location: String,
+        report: Reporter<'_, Event>,
+    ) -> Problem {
+        let url = self.archives[index].url.clone();
+        let is_confirmed = visit.state.location(visit.closing) == Some(location.as_str());
+
+        // After the withdrawal, only this record shows that the bucket has existed.
+        let record = self.records.change(&url, visit.closing, visit.state.height);
+        record.was_kept = true;
+        record.inventory = None;
+        record.location = Some(location);
+
+        let mut reason = "the store says that it does not exist".to_owned();
+        if is_confirmed && let Err(problem) = self.confirm(visit, None, report).await {
+            reason = format!("{reason}; it cannot be withdrawn: {}", problem.reason);
+        }
+        Problem::new(Kind::BucketGone, reason).in_archive(&url)
+    }
+
+    /// Returns the known archives, other than `books`, that have the book.
+    fn other_copies(&mut self, visit: &Visit<'_>, books: &Books) -> Vec<Arc<Books>> {
+        let all = self.archives.iter_mut();
+        let opened = all.filter_map(|archive| archive.open().ok().flatten());
+        other_copies(opened, books, visit.content)
     }
 
     /// Checks and completes the copy in `books`. Returns `false` if it is another member's.
@@ -303,20 +351,21 @@ impl<C: Connect> Keeper<C> {
         values.map(|()| true)
     }
 
-    /// Writes the pages from the first source that has them: our member, the other members, or the
-    /// job's own archive of blocks. It reports no progress, because the job that runs the keeper
-    /// reports to the member from another thread, however long this takes.
+    /// Writes the pages from the first source that has them: its member's other archives, that
+    /// member, the others, or the job's own archive of blocks. It reports no progress, because the
+    /// job that runs the keeper reports to the member from another thread, however long this takes.
     async fn repair_pages(
         &mut self,
         visit: &Visit<'_>,
         books: &Books,
         copier: &Copier<'_>,
     ) -> Result<(), String> {
-        let mut copied = copier.copy_pages(visit.ledger, &mut drop).await;
+        let archives = self.other_copies(visit, books);
+        let mut copied = copier.copy_pages(visit.ledger, &archives, &mut drop).await;
         if matches!(copied, Err(AccessError::Unproved(_)))
             && let Some(others) = self.others()
         {
-            copied = copier.copy_pages(&others, &mut drop).await;
+            copied = copier.copy_pages(&others, &archives, &mut drop).await;
         }
 
         match copied {
@@ -324,7 +373,7 @@ impl<C: Connect> Keeper<C> {
             Err(AccessError::Unproved(_)) => {
                 let rebuilt = block_in_place(|| self.rebuild(visit, books));
                 rebuilt.map_err(|reason| {
-                    format!("no member that could be reached has it, and {reason}")
+                    format!("no member that could be reached serves it, and {reason}")
                 })?;
             }
             Err(error) => return Err(text(error)),
@@ -362,24 +411,31 @@ impl<C: Connect> Keeper<C> {
             block_in_place(|| books.accept_missing(folder, 0)).map_err(text)?;
         }
 
-        let blocks = Vec::from_iter(self.archives[0].open().ok().flatten());
+        let mut archives = self.other_copies(visit, books);
+        archives.extend(self.archives[0].open().ok().flatten());
         let copy = async |members: &Ledger| {
-            let missing = copier.copy_values_from(members, &blocks, &mut drop).await?;
+            let missing = copier
+                .copy_values_from(members, &archives, &mut drop)
+                .await?;
             Ok::<_, AccessError>(missing.map_or(0, |missing| missing.count))
         };
         let mut missing = copy(visit.ledger).await.map_err(text)?;
+        let mut failure = String::new();
         if missing > accepted.unwrap_or(0) {
             // Even without other members, this notices a value that was forgotten meanwhile.
             let others = self.others();
             let members = others.as_ref().unwrap_or(visit.ledger);
-            missing = copy(members).await.unwrap_or(missing);
+            match copy(members).await {
+                Ok(count) => missing = count,
+                Err(error) => failure = format!("; asking the members has failed: {error}"),
+            }
         }
 
         let is_adopted = accepted.is_none() && may_adopt;
         if missing > accepted.unwrap_or(0) && !is_adopted {
             let reason = format!(
-                "it lacks forgettable values that none of the contacted members has: {missing} in \
-                 all"
+                "it lacks forgettable values that none of the contacted members serves: {missing} \
+                 in all{failure}"
             );
             findings.found(&reason);
             findings.lacks_only_values = true;

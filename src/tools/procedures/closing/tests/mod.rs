@@ -406,6 +406,7 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
     let missing = MissingValues {
         count: 1,
         first_key: "people/3".into(),
+        keepers: Vec::new(),
         former_copies: Vec::new(),
     };
     let mut options = scene.options(0, "people/");
