@@ -86,7 +86,7 @@ fn walk_through_loss_repair_and_erasure(
 
     // A damaged claim is not that of another ledger.
     empty(&scene.place, &format!("books/{content}/chain"));
-    scene.done(&format!("forget p/Ada {MEMBER}"));
+    scene.done(&format!("forget p/Ada --as member-0 {MEMBER}"));
     scene.ends(archive, 0, "its claim was damaged");
     scene.ends(&get("Ada", url), 1, "was forgotten");
     assert_eq!(scene.done(&get("Bea", url)), "Bea-Example\n");
@@ -127,7 +127,7 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     let place = &scene.place;
     let archive = &format!("archive {} {MEMBER}", store.url);
     scene.done(archive);
-    scene.done(&format!("forget p/Bea {MEMBER}"));
+    scene.done(&format!("forget p/Bea --as member-0 {MEMBER}"));
     place.until("a warning about a value among the blocks", || {
         err(&scene.run(archive))
             .contains("retains old versions")
@@ -140,7 +140,7 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
         let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
         is_dropped.then_some(())
     });
-    scene.done(&format!("forget p/Ada {MEMBER}"));
+    scene.done(&format!("forget p/Ada --as member-0 {MEMBER}"));
     for _ in 0..2 {
         scene.ends(archive, 1, "2 in all. Add a lifecycle rule");
     }
@@ -201,7 +201,7 @@ fn a_following_job_finishes_a_closing_and_a_lost_value_is_reported_until_it_is_b
         let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
         is_dropped.then_some(())
     });
-    scene.done(&format!("forget p/Ada {MEMBER}"));
+    scene.done(&format!("forget p/Ada --as member-0 {MEMBER}"));
     place.until("an archive without the value", || {
         let is_erased = err(&scene.run(&get("Ada", "kept"))).contains("was forgotten");
         is_erased.then_some(())
@@ -247,13 +247,13 @@ fn a_successor_erases_its_own_copy_and_not_that_of_its_predecessor() {
     scene.done("archive kept --dir new");
     assert_eq!(scene.done(&inherited("Ada")), "Ada-Example\n");
 
-    scene.done("forget p/Ada --dir new");
+    scene.done("forget p/Ada --as member-0 --dir new");
     scene.ends("archive kept --dir new", 0, "another ledger's copy");
     scene.ends(&inherited("Ada"), 1, "was forgotten");
     assert_eq!(scene.done(&get("Ada", "kept")), "Ada-Example\n");
 
     // What the predecessor forgets is not served by its successor either.
-    scene.done(&format!("forget p/Bea {MEMBER}"));
+    scene.done(&format!("forget p/Bea --as member-0 {MEMBER}"));
     scene.ends(
         &format!("archive kept {MEMBER}"),
         0,

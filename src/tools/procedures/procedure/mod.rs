@@ -174,7 +174,8 @@ pub async fn run<P: Procedure>(
                 }
 
                 let report = &mut |event| observer.on_event(event);
-                procedure.execute(&step, report).await?;
+                // The future of a step is large, and would otherwise be part of every caller's.
+                Box::pin(procedure.execute(&step, report)).await?;
                 history.steps.push(step);
                 deadlines.clear();
 
