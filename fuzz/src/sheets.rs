@@ -40,9 +40,9 @@ fn options() -> Options {
 
 fn body(input: &[u8]) -> Run {
     check_export(input);
-    check_stated_types(input);
+    let is_cell = check_stated_types(input);
     let Ok(reader) = Reader::open(Cursor::new(input), options()) else {
-        return Run::accepted_if(false);
+        return Run::accepted_if(is_cell);
     };
     let mut last_line = 0;
     for entry in reader.flatten() {
@@ -50,11 +50,13 @@ fn body(input: &[u8]) -> Run {
         assert!(!entry.key.is_empty());
         last_line = entry.line;
     }
-    Run::accepted_if(last_line > 0)
+    Run::accepted_if(last_line > 0 || is_cell)
 }
 
-/// Reads `input` as one cell of each type that has further forms if it is stated.
-fn check_stated_types(input: &[u8]) {
+/// Reads `input` as one cell of each type that has further forms if it is stated. Returns
+/// whether it is an amount or a date.
+fn check_stated_types(input: &[u8]) -> bool {
+    let mut is_read = false;
     let cell = String::from_utf8_lossy(&input[..input.len().min(CELL_BYTES_MAX)]);
     let file = format!("key,x\nk,\"{}\"", cell.replace('"', "\"\""));
     for kind in [Kind::Number, Kind::Date] {
@@ -72,8 +74,10 @@ fn check_stated_types(input: &[u8]) {
                 is_same_value(&entry.value, &spaced),
                 "invalid JSON: {entry:?}"
             );
+            is_read = true;
         }
     }
+    is_read && !input.is_empty()
 }
 
 fn check_export(value: &[u8]) {

@@ -21,10 +21,10 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
-        "force" => command == "space close",
+        "force" => matches!(command, "space close" | "member leave"),
         // A variable for `submit` must not make a script skip its vote or its closing.
         "dry-run" => !matches!(command, "submit" | "import"),
-        "spaces" => command == "apply",
+        "spaces" | "writes-under" => command == "apply",
         "revision" => command.starts_with("rules"),
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),

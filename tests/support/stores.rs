@@ -21,6 +21,10 @@ use axum::routing::get;
 
 use crate::support::Running;
 
+/// Without any credentials, moto refuses to delete or overwrite. It does not check the signature.
+const S3_SIGNED: &str = "Authorization: AWS4-HMAC-SHA256 \
+    Credential=key/20200101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0\r\n";
+
 /// How long an emulator may take to start listening.
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// The exit code with which a shell, or a version manager's shim, reports a missing program.
@@ -103,7 +107,7 @@ impl Store {
             other_settings,
             secret: "never-printed",
             nowhere: ("s3://other/bucket", "NoSuchBucket"),
-            put_empty: Box::new(move |name| make(&address, &format!("/kept/{name}"), "")),
+            put_empty: Box::new(move |name| make(&address, &format!("/kept/{name}"), S3_SIGNED)),
             _server: Some((server, folder)),
         })
     }
@@ -181,10 +185,12 @@ impl Store {
             .find(|(name, _)| *name == "AWS_ENDPOINT");
         let (_, endpoint) = endpoint.expect("the store is S3");
 
-        // Without any credentials, moto refuses to delete. It does not check the signature.
-        let head = "Authorization: AWS4-HMAC-SHA256 \
-            Credential=key/20200101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0\r\n";
-        send(endpoint.trim_start_matches("http://"), method, path, head)
+        send(
+            endpoint.trim_start_matches("http://"),
+            method,
+            path,
+            S3_SIGNED,
+        )
     }
 
     /// Replaces the archive's object `name` with an empty one.

@@ -142,7 +142,7 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     });
     scene.done(&format!("forget p/Ada --as member-0 {MEMBER}"));
     for _ in 0..2 {
-        scene.ends(archive, 1, "2 in all. Add a lifecycle rule");
+        scene.ends(archive, 1, "of a closed book remains as an old version");
     }
     place.until("a warning", || {
         scene.status_says("old version").then_some(())

@@ -86,7 +86,7 @@ fn what_is_outside_the_language_does_not_compile() {
         'open => Syntax 1
         '\ud800' => Syntax 2
         has(new) => Syntax 1
-        size(1, 2) => Syntax 7
+        size(1, 2) => Unsupported 7
         [1].all(if, true) => Syntax 9
     "#;
     for (source, expected) in table(cases).chain([("'\u{202e}'", "Unsupported 2")]) {

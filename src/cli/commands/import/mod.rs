@@ -14,6 +14,7 @@ use consortium_sheets::{Encoding, Kind, Locale, Options, Reader, UtcOffset};
 use self::report::{Report, temporary, unreadable};
 use crate::application::{Service, offers};
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::lists;
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
@@ -45,6 +46,7 @@ pub(crate) struct ImportArgs {
     rename: Vec<(String, String)>,
     /// Leave these columns out of the values.
     #[arg(long, value_name = "COLUMN", value_delimiter = ',')]
+    #[arg(value_parser = lists::item::<String>)]
     omit: Vec<String>,
     /// The types of columns: text, number, integer, date, boolean or json [default: detected].
     #[arg(long, value_name = "COLUMN=TYPE", value_delimiter = ',', value_parser = column_type)]

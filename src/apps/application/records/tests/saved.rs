@@ -192,8 +192,9 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     let (reads, written) = disk.counts();
     ledger.records = disk.reopen(1);
     disk.image = ledger.records.image();
-    // Reopening reads one page for each kind of row that it keeps in memory, such as spaces.
-    assert!(written > 200 && disk.counts().0 <= reads + 5);
+    // Reopening reads one page for each kind of row that it keeps in memory, such as spaces
+    // and requests for closings.
+    assert!(written > 200 && disk.counts().0 <= reads + 6);
     assert_eq!(disk.counts().1, written);
     ledger.block(&[put("1000", &[8; 400])]);
     let entries = disk.save(ledger.records.image().expect("it has pages"));
