@@ -70,7 +70,7 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
     };
-    let options = ["--spaces=t/", "--history", "--again"];
+    let options = ["--spaces=t/", "--history", "--outbox", "--again"];
     rig.submit_all(&["put t/a 1", "put t/a 2"]);
     rig.kill("bob");
     let founder = rig.done(&["key", "generate", "--dir=next", "--name=bob"]);
@@ -84,8 +84,11 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
 
     // The old ledger goes on, so the successor lacks this version.
     rig.start_bob();
-    rig.cli("submit put t/a 3");
-    rig.apply(&options[..2]);
+    rig.apply(&options[..3]);
+    rig.shows(&versions("t"), "t/a|12");
+    let request = "SELECT ledger.put('lost', 't/a', '3')";
+    rig.local(request);
+    assert_eq!(rig.settled(), "lost|executed|");
     rig.shows(&versions("t"), "t/a|123");
     rig.kill("apply");
     rig.kill("bob");
@@ -99,4 +102,20 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     rig.shows(&versions("t"), "t/a|123!45");
     rig.shows(GAPS, "");
     rig.passes_check();
+
+    assert_eq!(rig.settled(), "lost|unknown|lost");
+    rig.warns("whose outcome is unknown");
+    let dump = run(rig.bob.tool("pg_dump").args(["--clean", "bob"]));
+    let dump = dump.expect("a dump");
+    assert_eq!(rig.local(request), "unknown");
+    rig.local("SELECT ledger.resolve('lost', 'pending')");
+    assert_eq!(rig.settled(), "lost|executed|");
+    rig.shows(&versions("t"), "t/a|123!453");
+
+    // The database is restored while `apply` runs and no event arrives. The position is locked
+    // first, so that the restore cannot deadlock with a commit.
+    let lock = "LOCK consortium.position, consortium.outbox, consortium.requests";
+    rig.local(&format!("BEGIN; {lock};\n{dump}\nCOMMIT;"));
+    rig.shows(&versions("t"), "t/a|123!453");
+    assert_eq!(rig.settled(), "lost|executed|");
 }

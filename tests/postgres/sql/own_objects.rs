@@ -9,6 +9,14 @@ use crate::destination::{put, schema};
 const STATES: &str = "SELECT string_agg(state, ',' ORDER BY name) FROM ledger.spaces";
 
 impl Rig {
+    /// Adds a trigger that makes PostgreSQL skip every row.
+    fn skip_rows(&self, event: &str, table: &str) {
+        self.local(&format!(
+            "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+            CREATE TRIGGER skip BEFORE {event} ON {table} FOR EACH ROW EXECUTE FUNCTION skip()"
+        ));
+    }
+
     /// Gives each key its slot, in one transaction.
     fn assign(&self, slots: &[(&str, u32)]) {
         let value = |(_, slot): &(&str, u32)| json!({ "slot": slot }).to_string();
@@ -71,6 +79,16 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
     rig.local("DELETE FROM notes");
     rig.shows(&keys("ledger.u"), "");
     rig.shows(STATES, "current,current");
+
+    for (event, operation, want) in [("INSERT", "put u/2 2", "u/2"), ("DELETE", "del u/2", "")] {
+        rig.skip_rows(event, "ledger.u");
+        rig.cli(&format!("submit {operation}"));
+        let problem = "SELECT state, problem ~ 'trigger skip' FROM ledger.spaces WHERE name = 'u'";
+        rig.shows(problem, "paused|t");
+        rig.local("DROP FUNCTION skip CASCADE");
+        rig.shows(&keys("ledger.u"), want);
+        rig.shows(STATES, "current,current");
+    }
 }
 
 #[test]
@@ -141,4 +159,10 @@ fn rows_of_a_shared_table_exchange_their_values_under_an_index_with_a_function()
     );
     rig.writes("bob", &[row("a", "2"), row("b", "1")]);
     rig.copy_is("bob.t", "(a,2)(b,1)");
+
+    rig.skip_rows("INSERT", "bob.t");
+    rig.writes("bob", &[row("c", "3")]);
+    rig.pauses("bob", "the trigger skip");
+    rig.local("DROP FUNCTION skip CASCADE");
+    rig.copy_is("bob.t", "(a,2)(b,1)(c,3)");
 }

@@ -49,6 +49,13 @@ fn only_intended_roles_write_whatever_postgresql_grants() {
             "read-only",
         ),
         ("etl", "DELETE FROM consortium.agreements", "read-only"),
+        ("etl", "DELETE FROM consortium.position", "read-only"),
+        ("etl", "DELETE FROM consortium.wanted", "read-only"),
+        (
+            "postgres",
+            "INSERT INTO consortium.spaces TABLE consortium.spaces",
+            "--disable-triggers",
+        ),
         (
             "postgres",
             "UPDATE ledger.outbox SET state = 'pending'",
@@ -59,6 +66,14 @@ fn only_intended_roles_write_whatever_postgresql_grants() {
     ] {
         rig.refuses(role, statement, why);
     }
+
+    rig.local(
+        "CREATE TABLE orders (id int);
+        CREATE FUNCTION send() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+            AS $$BEGIN PERFORM ledger.put(NEW.id, 't/a', '1'); RETURN NEW; END$$;
+        CREATE TRIGGER send AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION send()",
+    );
+    rig.wait_for_log("apply", "orders writes to the ledger");
 
     // The restored functions are open to PUBLIC, and to `reports` by default privileges.
     rig.kill("apply");

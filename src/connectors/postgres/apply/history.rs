@@ -18,7 +18,7 @@ pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *"
 #[derive(Clone, Copy)]
 pub(super) struct Restore {
     pub(super) time_us: u64,
-    height: u64,
+    pub(super) height: u64,
 }
 
 impl Restore {

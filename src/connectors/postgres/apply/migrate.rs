@@ -15,7 +15,7 @@ use super::super::connect::{qualified, quoted};
 use super::copy::{SERIAL, TableCopy, child_name, exact_cast, output_text, with_suffix};
 use super::fault::{ASK_OWNER, Trouble};
 use super::table::column_of;
-use super::views;
+use super::{skipped, views};
 
 /// A query that says whether the relation `$1` has the trigger that `apply` puts on its copies. It
 /// returns no row if the relation does not exist.
@@ -158,6 +158,7 @@ impl<'a> Migration<'a> {
         if empties {
             let delete = format!("DELETE FROM {}", self.old.storage());
             client.batch_execute(&delete).await?;
+            skipped::require_none(client, &self.old.storage(), "true", &[]).await?;
         }
 
         let mut names = retired.clone();

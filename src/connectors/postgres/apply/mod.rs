@@ -25,9 +25,11 @@ mod namespace;
 mod owner;
 mod prepared;
 mod recent;
+mod restored;
 mod retry;
 mod rows;
 mod search_path;
+mod skipped;
 mod snapshot;
 mod sql;
 mod state;
@@ -171,10 +173,17 @@ async fn follow(
             None => (!writer.is_saved()).then_some(IDLE_EVERY),
         };
         let patience = until_save.into_iter().chain(writer.until_retry()).min();
-        let step = match (read_ahead.take(), patience) {
-            (Some(step), _) => Ok(step),
-            (None, Some(patience)) => timeout(patience, events.step()).await,
-            (None, None) => Ok(events.step().await),
+        let next_step = async {
+            match (read_ahead.take(), patience) {
+                (Some(step), _) => Ok(step),
+                (None, Some(patience)) => timeout(patience, events.step()).await,
+                (None, None) => Ok(events.step().await),
+            }
+        };
+        let step = tokio::select! {
+            biased;
+            step = next_step => step,
+            watched = writer.watch_position() => match watched? {},
         };
 
         let is_due = match step {

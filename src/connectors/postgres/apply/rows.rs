@@ -23,6 +23,7 @@ use super::super::connect::quoted;
 use super::copy::{SERIAL, TableCopy, exact_cast};
 use super::fault::{FILL_AGAIN, Trouble};
 use super::inspection::Inspection;
+use super::skipped;
 
 /// The number of bytes of rows that are gathered before they are written.
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -161,7 +162,7 @@ impl TableCopy<'_> {
 
         let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
         let is_many = inserted.rows.len() >= COPY_ROWS_MIN;
-        if is_many
+        let count = if is_many
             && let Some(text) = inspection.copy_text
             && self.can_start_copy(&insert).await?
         {
@@ -171,21 +172,26 @@ impl TableCopy<'_> {
             let failed = |error| Halt::passing(format!("COPY could not start: {error}"));
             let mut sink = pin!(sink.map_err(failed).map_err(Trouble::Halt)?);
             sink.send(Bytes::from(text)).await?;
-            sink.finish().await?;
+            sink.finish().await?
         } else if !inserted.rows.is_empty() {
-            self.insert(&insert, &inserted).await?;
+            self.insert(&insert, &inserted).await?
+        } else {
+            0
+        };
+        if count < inserted.rows.len() as u64 {
+            skipped::blame_triggers(self.client, &table).await?;
         }
 
         Ok(inspection.unknown_fields)
     }
 
-    async fn insert(&self, statement: &str, rows: &Parameters<'_>) -> Result<(), Trouble> {
+    /// Returns the number of inserted rows.
+    async fn insert(&self, statement: &str, rows: &Parameters<'_>) -> Result<u64, Trouble> {
         let values = [
             (&rows.rows as _, Type::TEXT_ARRAY),
             (&rows.keys as _, Type::TEXT_ARRAY),
         ];
-        self.client.execute_typed(statement, &values).await?;
-        Ok(())
+        Ok(self.client.execute_typed(statement, &values).await?)
     }
 
     /// Returns whether `COPY` can take the place of the statement `insert`.
@@ -220,13 +226,14 @@ impl TableCopy<'_> {
         ];
 
         let missed = self.client.query_typed_one(&first_missed, &values).await?;
-        match missed.get::<_, Option<&str>>(0) {
-            Some(key) => Err(Trouble::fault(
-                format!("the copy has diverged: it lacks the row {key}"),
-                FILL_AGAIN,
-            )),
-            None => Ok(()),
-        }
+        let Some(key) = missed.get::<_, Option<&str>>(0) else {
+            return Ok(());
+        };
+
+        let diverged = format!("the copy has diverged: it lacks the row {key}");
+        let blamed = skipped::blame_triggers(self.client, &self.storage()).await;
+        blamed.map_err(|trouble| trouble.within(&format!("{diverged}, or else")))?;
+        Err(Trouble::fault(diverged, FILL_AGAIN))
     }
 
     /// Returns an expression for the text of `column` in the row `r`.

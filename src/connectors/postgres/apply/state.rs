@@ -18,6 +18,7 @@ use super::Plan;
 use super::audience::Subscription;
 use super::fault::Fault;
 use super::history::{Restore, TIME};
+use super::restored::Version;
 use super::retry::Retry;
 use super::table::{Definition, Table};
 
@@ -297,7 +298,13 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
         let statements = include_str!("setup-restores.sql");
         client.batch_execute(statements).await?;
     }
-    Ok(())
+
+    let ask = "SELECT WHERE to_regproc('consortium.restore_guards') IS NULL";
+    if client.execute_typed(ask, &[]).await? > 0 {
+        client.batch_execute(include_str!("guards.sql")).await?;
+    }
+    let restore = "SELECT consortium.restore_guards()";
+    Ok(client.batch_execute(restore).await?)
 }
 
 /// Loads the state, or returns `None` if nothing has been committed yet.
@@ -344,11 +351,16 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
 }
 
 /// Saves the options, and `next` as the position in the event stream.
-pub(super) async fn save_position(client: &Client, plan: &Plan<'_>, next: u64) -> Result<(), Halt> {
+pub(super) async fn save_position(
+    client: &Client,
+    plan: &Plan<'_>,
+    next: u64,
+) -> Result<Version, Halt> {
     let save = format!(
         "INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4, {TIME} $5)
         ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted, restored_at)
-            = ($1, $2, $3, $4, excluded.restored_at)"
+            = ($1, $2, $3, $4, excluded.restored_at)
+        RETURNING xmin::text"
     );
     let restored_us = Restore::of(plan).map(|restore| restore.time_us.cast_signed());
     let chain = plan.ledger.rules.chain().to_string();
@@ -361,6 +373,6 @@ pub(super) async fn save_position(client: &Client, plan: &Plan<'_>, next: u64) -
         (&excepted as _, Type::TEXT_ARRAY),
         (&restored_us as _, Type::INT8),
     ];
-    client.execute_typed(&save, &values).await?;
-    Ok(())
+    let saved = client.query_typed_one(&save, &values).await?;
+    Ok(Version(saved.get(0)))
 }

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use super::audience::Search;
 use super::buffer::Buffer;
 use super::fault::{FILL_AGAIN, Trouble};
 use super::owner::{Owner, Transaction};
+use super::restored::{self, Version};
 use super::retry::Retry;
 use super::rows::BATCH_BYTES_MAX;
 use super::search_path::SearchPath;
@@ -57,6 +59,8 @@ pub(super) struct Writer<'a> {
     has_sql_changed: bool,
     /// The value of [`Writer::first_needed`] at the last database commit.
     saved: Option<u64>,
+    /// The stored position as we last read or wrote it.
+    version: Version,
     pub(super) saved_at: Instant,
     is_begun: bool,
     pub(super) sources: BTreeMap<String, SourceState>,
@@ -90,7 +94,11 @@ impl<'a> Writer<'a> {
         search_path.review(&client).await?;
 
         client.batch_execute(BEGIN).await?;
+        restored::require_access(&client).await?;
         state::set_up(&client).await?;
+        restored::require_position(&client).await?;
+        restored::advance_sequences(&client).await?;
+        let version = Version::read(&client).await?;
         let stored = state::load(&client).await?;
         let is_fill_due = plan.is_again.get() || is_fill_due(plan, stored.as_ref())?;
 
@@ -109,6 +117,7 @@ impl<'a> Writer<'a> {
             sql: None,
             has_sql_changed: false,
             saved,
+            version,
             saved_at: Instant::now(),
             is_begun: false,
             sources: sources.unwrap_or_default(),
@@ -170,6 +179,11 @@ impl<'a> Writer<'a> {
     /// Returns whether to commit before the next event is applied.
     pub(super) fn is_urgent(&self) -> bool {
         self.sql.as_ref().is_some_and(Sql::is_urgent)
+    }
+
+    /// Fails once somebody else has replaced the stored position.
+    pub(super) async fn watch_position(&self) -> Result<Infallible, Halt> {
+        self.version.watch(&self.client).await
     }
 
     /// Returns whether the current position has been committed.
@@ -505,7 +519,7 @@ impl<'a> Writer<'a> {
         if let Some(sql) = &mut self.sql {
             sql.write(&self.client).await?;
         }
-        state::save_position(&self.client, self.plan, self.next).await?;
+        self.version = state::save_position(&self.client, self.plan, self.next).await?;
         self.client.batch_execute("COMMIT").await?;
 
         if let Some(sql) = &mut self.sql {
@@ -545,6 +559,7 @@ impl<'a> Writer<'a> {
         if !mem::replace(&mut self.is_begun, true) {
             self.search_path.review(&self.client).await?;
             self.client.batch_execute(BEGIN).await?;
+            self.version.require(&self.client).await?;
         }
         Ok(&self.client)
     }

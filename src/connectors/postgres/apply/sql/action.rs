@@ -131,10 +131,8 @@ async fn write_table(table: Table<'_>, actions: &[&Action]) -> Result<Option<Str
             // The first of a run has the earliest block. An inherited row can have any height.
             Action::DeleteSince { height, time_us } => {
                 let name = table.qualified();
-                let delete = format!(
-                    "DELETE FROM {name} WHERE (time, height) >= ({TIME} {time_us}, {height})"
-                );
-                table.client.batch_execute(&delete).await?;
+                let condition = format!("(time, height) >= ({TIME} {time_us}, {height})");
+                table.delete_where(&name, &condition, &[]).await?;
             }
             Action::ClearHistory => {}
         }

@@ -201,7 +201,6 @@ pub(super) async fn set_up(client: &Client, saved: &mut Saved) -> Result<(), Hal
     }
 
     client.batch_execute(include_str!("agreements.sql")).await?;
-    client.batch_execute(include_str!("guards.sql")).await?;
     saved.are_agreements_stale = true;
     saved.save(client).await
 }

@@ -41,7 +41,7 @@ impl Table<'_> {
         let clear = format!(
             "UPDATE {table} t SET value = NULL, raw = NULL FROM {ROWS} WHERE t.key = u.key"
         );
-        let is_cleared = self.attempt(&clear, rows).await?.is_none();
+        let is_cleared = self.attempt(None, &clear, rows).await?.is_none();
         if !is_cleared && !is_referenced(self.client, &table).await? {
             self.delete(rows, &[]).await?;
         }

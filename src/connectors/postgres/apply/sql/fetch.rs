@@ -27,7 +27,7 @@ use super::state::{self, Condition};
 use super::table::{Erased, Table, rejection};
 use crate::Halt;
 use crate::apply::fault::Trouble;
-use crate::apply::{Plan, search_path};
+use crate::apply::{Plan, search_path, skipped};
 
 /// The number of values that are downloaded at once.
 const DOWNLOADS_MAX: usize = 16;
@@ -157,10 +157,12 @@ async fn store(
         ("ledger.history", &in_history[..]),
         (&table.qualified(), "true"),
     ] {
+        let condition = format!("{scope} AND stored_key = $4 AND reference = $5 AND raw IS NULL");
+        let unchanged = format!("{condition} AND ($2 IS NOT NULL OR problem IS DISTINCT FROM $3)");
         let update = format!(
             "UPDATE {target} SET key = coalesce($1, key), raw = $2, problem = $3,
                 value = CASE WHEN $3 IS NULL THEN convert_from($2, 'UTF8')::jsonb END
-            WHERE {scope} AND stored_key = $4 AND reference = $5 AND raw IS NULL"
+            WHERE {condition}"
         );
 
         let mut problem = content.problem.as_deref().map(str::to_owned);
@@ -175,7 +177,10 @@ async fn store(
                 (&reference as _, Type::TEXT),
             ];
             match table.client.execute_typed(&update, &values).await {
-                Ok(_) => break,
+                Ok(_) => {
+                    skipped::require_none(table.client, target, &unchanged, &values).await?;
+                    break;
+                }
                 Err(error) if is_last => return Err(error.into()),
                 Err(error) => problem = Some(rejection(error)?.why),
             }

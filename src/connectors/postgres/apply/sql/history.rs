@@ -7,10 +7,11 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::row::{Row, key_text};
-use super::table::{COLUMNS, ROWS, Table, query};
+use super::table::{COLUMNS, HISTORY, ROWS, Table, query};
 use crate::Halt;
 use crate::apply::fault::Trouble;
 use crate::apply::history::{Restore, TIME};
+use crate::apply::skipped;
 
 /// Why versions are missing. The column `reason` of `ledger.history_gaps` has further values.
 #[derive(Clone, Copy)]
@@ -48,7 +49,11 @@ impl Reason {
 pub(super) async fn mark_lost(client: &Client, restore: Restore) -> Result<(), Halt> {
     let is_lost = restore.is_lost();
     let mark = format!("UPDATE ledger.history SET is_lost = true WHERE {is_lost}");
-    Ok(client.batch_execute(&mark).await?)
+    client.batch_execute(&mark).await?;
+
+    let unmarked = format!("{is_lost} AND NOT is_lost");
+    let checked = skipped::require_none(client, HISTORY, &unmarked, &[]).await;
+    checked.map_err(Trouble::into_stop)
 }
 
 impl Table<'_> {
@@ -66,7 +71,7 @@ impl Table<'_> {
             "INSERT INTO ledger.history (space, is_deleted, {COLUMNS})
             SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} ORDER BY place"
         );
-        for rejected in self.insert(&insert, rows).await? {
+        for rejected in self.insert(HISTORY, &insert, rows).await? {
             let gap = Gap {
                 reason: Reason::Rejected,
                 stored_key: &rejected.row.stored_key,
@@ -120,8 +125,7 @@ impl Table<'_> {
         let lacking = Vec::from_iter(places.iter().map(at_place));
 
         if !lacking.is_empty() {
-            let delete = format!("DELETE FROM ledger.history h USING {ROWS} WHERE {is_same_block}");
-            query(self.client, &delete, &lacking).await?;
+            self.delete_versions(&is_same_block, &lacking).await?;
             self.record(&lacking).await?;
             self.want(&lacking).await?;
         }
@@ -129,16 +133,31 @@ impl Table<'_> {
         // The real deletion takes the place of one that a reload has inferred.
         let deletions = Vec::from_iter(rows.iter().copied().filter(|row| row.is_deleted));
         if !deletions.is_empty() {
-            let delete = format!(
-                "DELETE FROM ledger.history h USING {ROWS}
-                WHERE {is_same_key} AND h.signers IS NULL AND h.time >= u.time AND NOT EXISTS (
+            let is_inferred = format!(
+                "{is_same_key} AND h.signers IS NULL AND h.time >= u.time AND NOT EXISTS (
                     SELECT FROM ledger.history e
                     WHERE e.space = h.space AND e.{identity} = h.{identity} AND NOT e.is_deleted
                         AND NOT e.is_lost AND e.time > u.time AND e.time <= h.time)"
             );
-            query(self.client, &delete, &deletions).await?;
+            self.delete_versions(&is_inferred, &deletions).await?;
         }
         Ok(!lacking.is_empty())
+    }
+
+    /// Deletes each version `h` that meets `condition` for a row `u` of `rows`.
+    async fn delete_versions(self, condition: &str, rows: &[&Row]) -> Result<(), Trouble> {
+        let delete = format!("DELETE FROM ledger.history h USING {ROWS} WHERE {condition}");
+        query(self.client, &delete, rows).await?;
+
+        let triggers = skipped::triggers_of(HISTORY);
+        let remaining = format!(
+            "SELECT FROM ledger.history h, {ROWS}
+            WHERE ({triggers}) IS NOT NULL AND {condition} LIMIT 1"
+        );
+        if !query(self.client, &remaining, rows).await?.is_empty() {
+            skipped::blame_triggers(self.client, HISTORY).await?;
+        }
+        Ok(())
     }
 
     /// Returns how many versions the history has of `stored_key` up to the time `until_us`.
@@ -198,10 +217,9 @@ impl Table<'_> {
 
     pub(super) async fn clear_history(self) -> Result<(), Trouble> {
         let space = self.literal();
-        let clear = format!(
-            "DELETE FROM ledger.history WHERE space = {space};
-            DELETE FROM consortium.history_gaps WHERE space = {space}"
-        );
+        let condition = format!("space = {space}");
+        self.delete_where(HISTORY, &condition, &[]).await?;
+        let clear = format!("DELETE FROM consortium.history_gaps WHERE {condition}");
         Ok(self.client.batch_execute(&clear).await?)
     }
 }

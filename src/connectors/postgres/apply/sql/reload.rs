@@ -20,10 +20,11 @@ use super::displaced::Written;
 use super::listing::{Listing, Sweep};
 use super::row::{FORGOTTEN, Row, RowMaker, Stored, key_text};
 use super::state::{Condition, Space};
-use super::table::{Erased, Table};
+use super::table::{Erased, HISTORY, Table};
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::fault::Trouble;
+use crate::apply::skipped;
 use crate::compare::State;
 
 /// The number of skipped prefixes that `ledger.spaces` names. An owner can close very many.
@@ -238,21 +239,35 @@ impl Merge<'_> {
         let time_us = self.time_us;
         let has_history = self.reload.plan.has_history;
         let identity = self.table.identity();
+        let triggers = skipped::triggers_of(&table);
         // A row that somebody has added to the table by hand was never on the ledger.
         let statement = |strays: &str| {
             format!(
-                "WITH gone AS (DELETE FROM {table} WHERE {strays} RETURNING key, stored_key)
-                INSERT INTO ledger.history (space, is_deleted, key, stored_key, height, time)
-                SELECT {space}, true, key, stored_key, {height},
-                    timestamptz 'epoch' + interval '1 microsecond' * {time_us}
-                FROM gone WHERE {has_history} AND (SELECT NOT is_deleted FROM ledger.history h
-                    WHERE h.space = {space} AND h.{identity} = gone.{identity} AND NOT is_lost
-                    ORDER BY time DESC, height DESC, number DESC LIMIT 1)"
+                "WITH gone AS (DELETE FROM {table} WHERE {strays} RETURNING key, stored_key),
+                inferred AS (SELECT * FROM gone
+                    WHERE {has_history} AND (SELECT NOT is_deleted FROM ledger.history h
+                        WHERE h.space = {space} AND h.{identity} = gone.{identity} AND NOT is_lost
+                        ORDER BY time DESC, height DESC, number DESC LIMIT 1)),
+                recorded AS (
+                    INSERT INTO ledger.history (space, is_deleted, key, stored_key, height, time)
+                    SELECT {space}, true, key, stored_key, {height},
+                        timestamptz 'epoch' + interval '1 microsecond' * {time_us}
+                    FROM inferred RETURNING true)
+                SELECT (SELECT count(*) FROM gone) < (SELECT count(*) FROM {table}
+                        WHERE ({triggers}) IS NOT NULL AND {strays}),
+                    (SELECT count(*) FROM recorded) < (SELECT count(*) FROM inferred)"
             )
         };
 
         let deleted = self.sweep.strays(self.table, listed, closed, statement);
-        deleted.await.map(drop)
+        for has_skipped in deleted.await? {
+            for (index, target) in [&table[..], HISTORY].into_iter().enumerate() {
+                if has_skipped.get(index) {
+                    skipped::blame_triggers(self.table.client, target).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Queues the forgettable values that are missing, and those whose erasure the listing would

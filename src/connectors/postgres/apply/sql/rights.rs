@@ -5,7 +5,7 @@
 //! itself do not count, because a restore can produce them: those of `PUBLIC`, and default
 //! privileges. `apply` revokes them at its start and while it runs. The functions also check their
 //! caller, so that nothing gets in while `apply` is down. The rule is in `outbox/rights.sql`, and
-//! `guards.sql` closes the ways around the functions.
+//! `../guards.sql` closes the ways around the functions.
 //!
 //! Invariants:
 //! - No privilege on a table or view lets a role add or change a request.

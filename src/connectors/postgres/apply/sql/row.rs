@@ -16,6 +16,7 @@ use super::{json, problem_of_read};
 use crate::Halt;
 use crate::halt::plain;
 
+/// The view `ledger.history_gaps` compares with this text.
 pub(super) const FORGOTTEN: &str = "the value was forgotten";
 pub(super) const LEFT_OUT: &str = "the value is forgettable, and apply runs without --forgettable";
 pub(super) const NO_READER: &str = "the value is confidential, and apply has no key";

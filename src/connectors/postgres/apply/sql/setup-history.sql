@@ -36,7 +36,9 @@ CREATE VIEW ledger.history_gaps AS
     SELECT space, key, reason, until FROM consortium.history_gaps
     UNION ALL
     SELECT space, key, 'unreadable', max(time) FROM ledger.history
-    WHERE raw IS NULL AND NOT is_deleted AND NOT is_lost GROUP BY space, key
+    WHERE raw IS NULL AND NOT is_deleted AND NOT is_lost
+        AND problem IS DISTINCT FROM 'the value was forgotten'
+    GROUP BY space, key
     UNION ALL
     SELECT name COLLATE "C", (it ->> 'prefix') COLLATE "C",
         CASE WHEN is_recorded THEN 'loading' ELSE 'not_recorded' END, NULL

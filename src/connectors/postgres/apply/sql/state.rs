@@ -9,6 +9,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use crate::Halt;
+use crate::apply::restored;
 use crate::apply::state::has_table;
 use crate::halt::plain;
 
@@ -185,7 +186,9 @@ pub(super) async fn load(client: &Client) -> Result<Option<Saved>, Halt> {
     }
 
     let ask = "SELECT state::text FROM consortium.spaces";
-    let row = client.query_typed_one(ask, &[]).await?;
+    let Some(row) = client.query_typed_opt(ask, &[]).await? else {
+        return Err(restored::incomplete("spaces"));
+    };
     serde_json::from_str(row.get(0)).map(Some).map_err(|why| {
         let what = format!("the state in consortium.spaces cannot be read: {why}");
         Halt::stop(what, "if a newer release has written it, use that release")

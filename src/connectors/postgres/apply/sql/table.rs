@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures_util::future::join3;
 use postgres_protocol::escape::escape_literal;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
 use super::displaced::Written;
@@ -21,6 +21,7 @@ use crate::Halt;
 use crate::apply::copy::with_suffix;
 use crate::apply::fault::{Fault, Trouble, is_conflict, summary};
 use crate::apply::migrate::is_referenced;
+use crate::apply::skipped;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;
 
@@ -37,6 +38,8 @@ pub(super) const ROWS: &str =
     FROM (SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6),
             unnest($7), unnest($8), unnest($9), generate_series(1, cardinality($1))::bigint)
         u(key, stored_key, raw, problem, reference, signers, height, us, is_deleted, place)) u";
+
+pub(super) const HISTORY: &str = "ledger.history";
 
 /// The table of one space.
 #[derive(Clone, Copy)]
@@ -175,10 +178,11 @@ impl Table<'_> {
         self.delete(&rows, &puts).await?;
 
         // Another rejection can hide a conflict, so the batch is halved until all are known.
+        let table = self.qualified();
         let upsert = self.upsert();
         let mut parts = vec![&puts[..]];
         while let Some(part) = parts.pop() {
-            let Some(rejection) = self.attempt(&upsert, part).await? else {
+            let Some(rejection) = self.attempt(Some(&table), &upsert, part).await? else {
                 continue;
             };
 
@@ -215,7 +219,7 @@ impl Table<'_> {
         rows: &[&Row],
         written: &mut Written,
     ) -> Result<(), Trouble> {
-        let rejected = self.insert(insert, rows).await?;
+        let rejected = self.insert(&self.qualified(), insert, rows).await?;
         let Some(first) = rejected.first() else {
             return Ok(());
         };
@@ -241,10 +245,7 @@ impl Table<'_> {
         let table = self.qualified();
         let identity = self.identity();
         let array = if self.space.is_hidden { "$2" } else { "$1" };
-        let delete = format!(
-            "DELETE FROM {table}
-            WHERE {identity} = ANY ({array}) AND key NOT IN (SELECT unnest($3))"
-        );
+        let condition = format!("{identity} = ANY ({array}) AND key NOT IN (SELECT unnest($3))");
 
         let keys = Vec::from_iter(rows.iter().map(|row| &row.key));
         let stored_keys = Vec::from_iter(rows.iter().map(|row| &row.stored_key[..]));
@@ -256,8 +257,19 @@ impl Table<'_> {
             (&kept as _, Type::TEXT_ARRAY),
         ];
 
-        self.client.execute_typed(&delete, &values).await?;
-        Ok(())
+        self.delete_where(&table, &condition, &values).await
+    }
+
+    /// Deletes all rows of `target` that meet `condition`.
+    pub(super) async fn delete_where(
+        self,
+        target: &str,
+        condition: &str,
+        values: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<(), Trouble> {
+        let delete = format!("DELETE FROM {target} WHERE {condition}");
+        self.client.execute_typed(&delete, values).await?;
+        skipped::require_none(self.client, target, condition, values).await
     }
 
     /// Asks for the forgettable values among `rows` to be fetched.
@@ -277,13 +289,14 @@ impl Table<'_> {
     /// Runs `insert` for all `rows`, and returns those that it rejects even without a value.
     pub(super) async fn insert<'r>(
         self,
+        target: &str,
         insert: &str,
         rows: &[&'r Row],
     ) -> Result<Vec<Rejected<'r>>, Trouble> {
         let mut parts = vec![rows];
         let mut rejected = Vec::new();
         while let Some(part) = parts.pop() {
-            let Some(rejection) = self.attempt(insert, part).await? else {
+            let Some(rejection) = self.attempt(Some(target), insert, part).await? else {
                 continue;
             };
 
@@ -297,7 +310,10 @@ impl Table<'_> {
                 problem: Some(rejection.why.into()),
                 ..row.clone()
             };
-            if let Some(Rejection { why, .. }) = self.attempt(insert, &[&without_value]).await? {
+            let rejection = self
+                .attempt(Some(target), insert, &[&without_value])
+                .await?;
+            if let Some(Rejection { why, .. }) = rejection {
                 rejected.push(Rejected { row, why });
             }
         }
@@ -305,8 +321,10 @@ impl Table<'_> {
     }
 
     /// Runs `statement` in a savepoint, and returns why the database rejects the rows, if it does.
+    /// If there is a `target`, the statement must write each row to that table.
     pub(super) async fn attempt(
         self,
+        target: Option<&str>,
         statement: &str,
         rows: &[&Row],
     ) -> Result<Option<Rejection>, Trouble> {
@@ -315,16 +333,26 @@ impl Table<'_> {
         }
 
         let client = self.client;
+        let statement = format!("{statement} RETURNING true");
         let (begun, done, released) = join3(
             client.batch_execute("SAVEPOINT batch"),
-            query(client, statement, rows),
+            query(client, &statement, rows),
             client.batch_execute("RELEASE batch"),
         )
         .await;
         begun?;
 
-        let Err(error) = done else {
-            return Ok(released.map(|()| None)?);
+        let error = match done {
+            Ok(written) => {
+                released?;
+                if let Some(target) = target
+                    && written.len() < rows.len()
+                {
+                    skipped::blame_triggers(client, target).await?;
+                }
+                return Ok(None);
+            }
+            Err(error) => error,
         };
 
         let why = rejection(error)?;
@@ -361,21 +389,20 @@ impl Table<'_> {
 
     /// Erases forgettable values and their hidden names from the table.
     pub(super) async fn erase(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
-        let update = format!("UPDATE {} SET problem = $1", self.qualified());
-        self.erase_with(&update, "true", "false", erased, why).await
+        self.erase_with(&self.qualified(), "true", "false", erased, why)
+            .await
     }
 
     /// Like [`Table::erase`], for the history.
     pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Trouble> {
-        let update = "UPDATE ledger.history SET problem = CASE WHEN NOT is_deleted THEN $1 END";
         let scope = format!("space = {}", self.literal());
-        self.erase_with(update, &scope, "is_deleted", erased, why)
+        self.erase_with(HISTORY, &scope, "is_deleted", erased, why)
             .await
     }
 
     async fn erase_with(
         self,
-        update: &str,
+        target: &str,
         scope: &str,
         is_deletion: &str,
         erased: Erased<'_>,
@@ -388,12 +415,17 @@ impl Table<'_> {
         };
 
         let is_hidden = self.space.is_hidden;
-        let update = format!(
-            "{update}, value = NULL, raw = NULL, reference = NULL,
-                key = CASE WHEN {is_hidden} THEN '\\x' || encode(stored_key, 'hex') ELSE key END
-            WHERE {scope} AND (stored_key = ANY ($2) OR $2 IS NULL AND stored_key IS NOT NULL
+        let key =
+            format!("CASE WHEN {is_hidden} THEN '\\x' || encode(stored_key, 'hex') ELSE key END");
+        let condition = format!(
+            "{scope} AND (stored_key = ANY ($2) OR $2 IS NULL AND stored_key IS NOT NULL
                     AND (reference IS NOT NULL OR {is_deletion}))
                 AND ($3 IS NULL OR reference = $3 OR {is_deletion})"
+        );
+        let update = format!(
+            "UPDATE {target} SET problem = CASE WHEN NOT {is_deletion} THEN $1 END, value = NULL,
+                raw = NULL, reference = NULL, key = {key}
+            WHERE {condition}"
         );
 
         let values = [
@@ -402,7 +434,10 @@ impl Table<'_> {
             (&reference as _, Type::TEXT),
         ];
         self.client.execute_typed(&update, &values).await?;
-        Ok(())
+
+        let remains =
+            format!("{condition} AND (num_nonnulls(value, raw, reference) > 0 OR key <> {key})");
+        skipped::require_none(self.client, target, &remains, &values).await
     }
 }
 

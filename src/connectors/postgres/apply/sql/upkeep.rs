@@ -78,7 +78,8 @@ async fn watch(
     let pending = first("pending");
     let unknown = first("unknown");
     let ask = format!(
-        "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL,
+        "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL
+                OR EXISTS (SELECT FROM consortium.requests WHERE code = 'lost' AND id IS NOT NULL),
             EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered'),
             (SELECT format('the request %L in ledger.outbox waits, because %s', id, message)
                 FROM consortium.requests WHERE code = 'waiting' ORDER BY number LIMIT 1)"

@@ -158,6 +158,13 @@ BEGIN
         END IF;
     END IF;
 
+    -- A lost request had been settled, so it needs its content again before it can be sent.
+    IF state = 'unknown' THEN
+        UPDATE consortium.requests r SET key = key, value = value, arguments = arguments,
+                seed = gen_random_uuid(), settled_at = NULL
+            WHERE r.sequence = name AND r.code = 'lost' AND r.settled_at IS NOT NULL;
+    END IF;
+
     IF current_setting('consortium.notify', true) IS DISTINCT FROM 'off' THEN
         PERFORM pg_notify('consortium_outbox', '');
     END IF;
@@ -183,7 +190,15 @@ LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 BEGIN
     IF state = 'pending' THEN
-        UPDATE consortium.requests r SET state = state, message = NULL, requested_at = DEFAULT
+        IF EXISTS (SELECT FROM consortium.requests r
+            WHERE r.id = id AND r.code = 'lost' AND r.settled_at IS NOT NULL)
+        THEN
+            RAISE 'the content of the lost request % has been erased', quote_literal(id)
+                USING ERRCODE = 'object_not_in_prerequisite_state',
+                HINT = 'Repeat the request with the same id and arguments, and then resolve it.';
+        END IF;
+        UPDATE consortium.requests r SET state = state, code = NULL, message = NULL,
+                requested_at = DEFAULT
             WHERE r.id = id AND r.state = 'unknown';
     ELSIF state IN ('executed', 'rejected') THEN
         UPDATE consortium.requests r SET state = state, code = 'resolved', settled_at = now(),

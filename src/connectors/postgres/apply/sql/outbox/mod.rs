@@ -46,6 +46,7 @@ pub(super) use self::uploader::upload;
 use self::window::Window;
 use crate::Halt;
 use crate::apply::Plan;
+use crate::apply::history::Restore;
 use crate::apply::state::has_table;
 use crate::halt::plain;
 
@@ -85,6 +86,13 @@ const DOUBT: &str = "UPDATE consortium.requests SET state = 'unknown', code = NU
         expiry = $2
     WHERE state = 'pending' AND settled_at IS NULL AND id IS NOT NULL AND executed IS NULL
         AND ($3 IS NULL OR sequence = ANY ($3))";
+/// Marks the requests that executed above the height `$2`, from which the ledger `$1` was restored.
+/// Those of still earlier ledgers have no expiry. The rows keep `settled_at` until the application
+/// repeats the request, because they have lost their content and cannot be sent.
+const LOSE: &str = "UPDATE consortium.requests SET state = 'unknown', code = 'lost', height = NULL,
+        message = 'the ledger was restored from a state before this request'
+    WHERE (SELECT chain FROM consortium.outbox) <> $1 AND state = 'executed' AND height > $2
+        AND expiry > 0";
 const PRUNED: &str = "the blocks that would show the outcome are no longer available";
 const OTHER_KEY: &str = "a key that this database does not know has used the request's number";
 
@@ -154,6 +162,12 @@ impl Outbox {
             set_prefixes(plan, client, !exists).await?;
         }
         let mut outbox = Self::load(client, now, member).await?;
+
+        if let Some(restore) = Restore::of(plan) {
+            let height = restore.height.cast_signed();
+            let values = [(&chain as _, Type::TEXT), (&height as _, Type::INT8)];
+            client.execute_typed(LOSE, &values).await?;
+        }
 
         // A request that was signed for another ledger cannot execute here, but may have executed
         // there.

@@ -153,4 +153,12 @@ BEGIN
             AND CASE WHEN prosecdef AND prokind <> 'a' THEN pg_get_functiondef(p.oid) END
                 ~* '\mledger"?\."?(put|delete|cas|transact|forget|propose|accept|reject)\M'
             AND p.oid NOT IN (SELECT function FROM consortium.grants());
+
+    -- A trigger runs its function without checking the privilege EXECUTE.
+    RETURN QUERY SELECT false, format('every role that may change %s writes to the ledger, because '
+            'its trigger %I runs with the rights of the owner of %s', tgrelid::regclass, tgname,
+            p.oid::regprocedure)
+        FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+        WHERE prosecdef AND tgenabled <> 'D' AND tgrelid NOT IN (SELECT consortium.own_relations())
+            AND prosrc ~* '\mledger"?\."?(put|delete|cas|transact|forget|propose|accept|reject)\M';
 END $$;

@@ -6,6 +6,7 @@ ALTER TABLE consortium.outbox
     -- Whether a write outside them is an error, instead of a warning.
     ADD is_strict boolean NOT NULL DEFAULT false;
 CREATE INDEX ON consortium.requests (number) WHERE code = 'waiting';
+CREATE INDEX ON consortium.requests (number) WHERE code = 'lost';
 
 -- `number` is the order of the requests. Heights are not, because a restore starts them again.
 CREATE OR REPLACE VIEW ledger.outbox AS

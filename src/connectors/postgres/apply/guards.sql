@@ -4,6 +4,15 @@
 CREATE OR REPLACE FUNCTION consortium.refuse_others() RETURNS trigger LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    -- The copies refuse a restore of their data, so their positions must not be restored either.
+    IF TG_OP = 'INSERT' AND TG_TABLE_NAME IN ('position', 'spaces')
+        AND current_setting('consortium.applies', true) IS DISTINCT FROM 'on'
+    THEN
+        RAISE '%.% is read-only, because it is maintained by consortium apply',
+            TG_TABLE_SCHEMA, TG_TABLE_NAME USING ERRCODE = 'insufficient_privilege',
+            HINT = 'To restore only data, use pg_restore --disable-triggers.';
+    END IF;
+
     IF (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = TG_RELID) THEN
         RETURN NULL;
     END IF;
@@ -35,11 +44,7 @@ DECLARE
 BEGIN
     FOR guard IN
         SELECT c.oid::regclass AS relation, c.relkind, g.name, g.definition
-        FROM unnest(ARRAY['consortium.outbox', 'consortium.requests', 'consortium.known_writers',
-                'consortium.spaces', 'consortium.agreements', 'consortium.agreement_changes',
-                'ledger.outbox', 'ledger.spaces', 'ledger.agreements', 'ledger.agreement_changes'
-            ]) guarded
-            JOIN pg_class c ON c.oid = to_regclass(guarded)
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
             -- A view runs its statement trigger only if it has an INSTEAD OF trigger too.
             JOIN (VALUES
                 ('r', 'consortium_guard', 'BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s '
@@ -49,8 +54,12 @@ BEGIN
                 ('v', 'consortium_guard_rows', 'INSTEAD OF INSERT OR UPDATE OR DELETE ON %s '
                     'FOR EACH ROW EXECUTE FUNCTION consortium.refuse_edit()')
             ) g(kind, name, definition) ON g.kind = c.relkind::text
-        WHERE NOT EXISTS (SELECT FROM pg_trigger t WHERE tgrelid = c.oid AND tgname = g.name
-            AND tgenabled = CASE c.relkind WHEN 'r' THEN 'A' ELSE 'O' END)
+        WHERE CASE c.relkind WHEN 'r' THEN nspname = 'consortium'
+                ELSE nspname = 'ledger' AND to_regclass('consortium.spaces') IS NOT NULL
+                    AND relname IN ('outbox', 'spaces', 'agreements', 'agreement_changes') END
+            AND pg_has_role(relowner, 'USAGE')
+            AND NOT EXISTS (SELECT FROM pg_trigger t WHERE tgrelid = c.oid AND tgname = g.name
+                AND tgenabled = CASE c.relkind WHEN 'r' THEN 'A' ELSE 'O' END)
     LOOP
         EXECUTE format('DROP TRIGGER IF EXISTS %I ON %s', guard.name, guard.relation);
         EXECUTE format('CREATE TRIGGER %I ' || guard.definition, guard.name, guard.relation);
