@@ -50,7 +50,7 @@ impl<'a> Amount<'a> {
             if word.is_empty() {
                 continue;
             }
-            if currency.is_some() || !crate::words::is_listed(CURRENCIES, word) {
+            if currency.is_some() || !is_currency(word) {
                 return None;
             }
             currency = Some(word);
@@ -80,6 +80,10 @@ impl<'a> Amount<'a> {
         let sign = if self.is_negative { "-" } else { "" };
         Some([sign, &number?.json].concat())
     }
+}
+
+pub(crate) fn is_currency(word: &str) -> bool {
+    crate::words::is_listed(CURRENCIES, word)
 }
 
 /// Returns whether `cell` is an amount in some locale.

@@ -72,6 +72,8 @@ pub(crate) struct Column {
     offset: UtcOffset,
     /// Whether some of its dates have a time.
     has_times: bool,
+    /// Whether its amounts have different currencies, which its text must then include.
+    has_currencies: bool,
 }
 
 impl Column {
@@ -89,6 +91,7 @@ impl Column {
             },
             offset: options.utc_offset.unwrap_or_default(),
             has_times: false,
+            has_currencies: false,
         }
     }
 
@@ -110,6 +113,7 @@ impl Column {
     ) -> Result<(), Error> {
         let column = self.name.clone();
         let locale = self.form.locale;
+        self.has_currencies = survey.other_currency.is_some();
 
         if matches!(self.kind, Kind::Number | Kind::Integer) {
             if let Some((line, cell)) = survey.other_currency.clone() {
@@ -159,6 +163,12 @@ impl Column {
             let cell = cell.into_owned();
             let column = column();
             return Err(Problem::Rounded { column, cell });
+        }
+
+        if self.has_currencies
+            && let Some(currency) = row.currencies.get(&self.index)
+        {
+            return Ok(format!("{cell} {currency}").into());
         }
         Ok(cell)
     }

@@ -94,30 +94,49 @@ impl Columns {
 
     fn named(header: &Header, options: &Options) -> Result<Self, Error> {
         let headings = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
-        let index_of = |name: &str| {
+        let all_named = |name: &str| {
             let wanted = field_name(name);
-            headings.iter().position(|heading| *heading == wanted)
+            Vec::from_iter((0..headings.len()).filter(|index| headings[*index] == wanted))
         };
 
         // A column without a name of its own can be given by its number.
-        let mut numbered = Vec::new();
-        let mut find = |name: &str| {
-            if let Some(index) = index_of(name) {
-                return Ok(index);
-            }
-            let Ok(number @ 1..=COLUMNS_MAX) = name.parse() else {
-                return Err(header.lacks(name));
-            };
-            numbered.push(number - 1);
-            Ok(number - 1)
+        let by_number = |name: &str| match name.parse::<usize>() {
+            Ok(number @ 1..=COLUMNS_MAX) if all_named(name).is_empty() => Some(number - 1),
+            Ok(_) | Err(_) => None,
         };
+        let old_names = options.renamed.iter().map(|(name, _)| name);
+        let given = old_names.chain(&options.omitted);
+        let numbered = Vec::from_iter(given.filter_map(|name| by_number(name)));
+
+        // A name that several columns share means those that are not given by their number.
+        let meant_by = |name: &str| {
+            let mut indices = all_named(name);
+            if indices.iter().any(|index| !numbered.contains(index)) {
+                indices.retain(|index| !numbered.contains(index));
+            }
+            indices
+        };
+        let index_of = |name: &str| match meant_by(name)[..] {
+            [] => Err(Error::from(header.lacks(name))),
+            [index] => Ok(index),
+            _ => {
+                let name = field_name(name);
+                Err(Problem::RepeatedColumn { name }.at(header.line))
+            }
+        };
+
         let mut renamed = Vec::new();
         for (name, new_name) in &options.renamed {
-            renamed.push((find(name)?, new_name));
+            let index = by_number(name).map_or_else(|| index_of(name), Ok)?;
+            renamed.push((index, new_name));
         }
         let mut omitted = Vec::new();
         for name in &options.omitted {
-            omitted.push(find(name)?);
+            let indices = by_number(name).map_or_else(|| meant_by(name), |index| vec![index]);
+            if indices.is_empty() {
+                return Err(header.lacks(name).into());
+            }
+            omitted.extend(indices);
         }
 
         let numbers = numbered.iter().map(|index| index + 1);
@@ -130,8 +149,11 @@ impl Columns {
         // The note about the types shows the new names, so `--types` accepts those first.
         for (name, kind) in &options.types {
             let by_new_name = renamed.iter().find(|(_, new_name)| *new_name == name);
-            let index = by_new_name.map(|(index, _)| *index).or(index_of(name));
-            let column = &mut all[index.ok_or_else(|| header.lacks(name))?];
+            let index = match by_new_name {
+                Some((index, _)) => *index,
+                None => index_of(name)?,
+            };
+            let column = &mut all[index];
             column.name = name.clone();
             column.state(*kind);
         }
@@ -151,8 +173,8 @@ impl Columns {
         }
 
         let mut keys = Vec::new();
-        for name in options.key_names(|name| index_of(name).is_some()) {
-            keys.push(index_of(name).ok_or_else(|| header.lacks(name))?);
+        for name in options.key_names(|name| !all_named(name).is_empty()) {
+            keys.push(index_of(name)?);
         }
 
         Ok(Self {
@@ -199,6 +221,9 @@ impl Columns {
                 let cell = tidy(row.cell(index));
                 if !cell.is_empty() {
                     survey.add(row.line, &cell, row.origin(index));
+                }
+                if let Some(currency) = row.currencies.get(&index) {
+                    survey.add_currency(row.line, &format!("{cell} {currency}"), currency);
                 }
             }
         }

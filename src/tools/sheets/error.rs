@@ -77,7 +77,11 @@ pub enum Problem {
     #[error("the column {} is not part of an export", shown(name))]
     ForeignColumn { name: String },
     #[error("{} is in column {number}, which has no name", shown(cell))]
-    UnnamedColumn { number: usize, cell: String },
+    UnnamedColumn {
+        number: usize,
+        cell: String,
+        is_in_workbook: bool,
+    },
     #[error("the row has {cells} of the header's {columns} cells")]
     ShortRow { cells: usize, columns: usize },
     #[error("the row has no key in the column {}", shown(column))]
@@ -215,6 +219,11 @@ impl Problem {
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
             }
+            Self::UnnamedColumn {
+                number,
+                is_in_workbook: true,
+                ..
+            } => format!("name the column, or add --omit {number}"),
             Self::UnnamedColumn { number, .. } => format!(
                 "put quotes around a cell that contains the separator, or else name the column, or \
                  add --omit {number}"

@@ -49,6 +49,12 @@ fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'
     wanted.find(|name| !exists(name))
 }
 
+/// Returns whether `row` is like `--,----`, which database clients print below the header.
+fn is_dashes(row: &Row) -> bool {
+    let is_dash = |c: char| matches!(c, '-' | '+' | ' ');
+    row.cells().all(|cell| cell.chars().all(is_dash)) && row.cells().any(|cell| cell.contains("--"))
+}
+
 impl Candidate {
     /// Returns the first of the widest rows that name the key's columns, or of all if none does.
     fn find(rows: &mut impl Rows, separator: Option<u8>, options: &Options) -> Option<Self> {
@@ -158,7 +164,7 @@ impl Header {
         candidate.ok_or(Problem::Empty)?.into_header(options)
     }
 
-    /// Reads the next row, and skips the header, the rows above it and its repetitions.
+    /// Reads the next row, and skips the header, its underline, its repetitions and the rows above.
     pub(crate) fn advance_below(&self, rows: &mut impl Rows, row: &mut Row) -> Result<bool, Error> {
         while rows.advance(row)? {
             if let Some((first_line, last_line)) = row.misplaced_quotes
@@ -169,7 +175,8 @@ impl Header {
 
             let width = self.cells.len();
             let is_header = width > 1 && row.cells().take(width).eq(&self.cells);
-            if row.line > self.line && !is_header {
+            let is_underline = row.line == self.line + 1 && is_dashes(row);
+            if row.line > self.line && !is_header && !is_underline {
                 return Ok(true);
             }
         }
@@ -198,7 +205,12 @@ impl Header {
             if !is_named(index) && !cell.trim().is_empty() && !numbered.contains(&index) {
                 let number = index + 1;
                 let cell = cell.to_owned();
-                return Err(Problem::UnnamedColumn { number, cell });
+                let is_in_workbook = self.separator.is_none();
+                return Err(Problem::UnnamedColumn {
+                    number,
+                    cell,
+                    is_in_workbook,
+                });
             }
         }
 

@@ -1,6 +1,6 @@
 //! Reads JSON Lines, which keep their own names and types.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read};
 
 use serde_json::value::RawValue;
 
@@ -11,7 +11,7 @@ use crate::number;
 use crate::options::Options;
 use crate::reader::{Entry, Outcome, joined_name};
 use crate::row::field_name;
-use crate::text::Text;
+use crate::text::{MARK, Text, read_line};
 
 /// Returns whether a file that starts with `sample` has JSON Lines.
 ///
@@ -59,12 +59,15 @@ impl<R: Read> Lines<R> {
             row.clear();
             self.line += 1;
             self.text.get_mut().begin_row();
-            let length = self.text.read_line(&mut row).map_err(|error| Error {
+            let length = read_line(&mut self.text, &mut row).map_err(|error| Error {
                 line: Some(self.line),
                 ..error.into()
             })?;
             if length == 0 {
                 return Ok(None);
+            }
+            if row.starts_with(MARK) {
+                row.remove(0);
             }
         }
         Ok(Some(row))
@@ -119,6 +122,12 @@ fn find<'a>(object: &Object<'a>, name: &str) -> Option<&'a RawValue> {
 fn name(object: &Object<'_>, options: &Options) -> Result<Vec<u8>, Problem> {
     let mut parts = Vec::new();
     for column in options.key_names(|name| find(object, name).is_some()) {
+        let similar = object.keys().filter(|name| is_same_name(name, column));
+        if !object.contains_key(column) && similar.count() > 1 {
+            let name = column.to_owned();
+            return Err(Problem::RepeatedColumn { name });
+        }
+
         let field = find(object, column).map_or("", RawValue::get);
         if !field.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
             parts.push((column, serde_json::from_str(field).unwrap_or_default()));

@@ -1,6 +1,7 @@
 //! One row of a table, whether it comes from CSV text or from a workbook.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use unicode_normalization::UnicodeNormalization;
@@ -16,7 +17,7 @@ pub(crate) enum Origin {
     Bare,
     /// Like `Bare`, but it was in quotes.
     Quoted,
-    /// The workbook stores it as text.
+    /// The workbook stores it as text, or CSV has it in the form `="007"`.
     Text,
     /// A number of a workbook, written with a decimal point.
     Number,
@@ -73,6 +74,8 @@ pub(crate) struct Row {
     pub(crate) line: u64,
     /// The lines of the first pair of quotes that does not enclose a whole cell.
     pub(crate) misplaced_quotes: Option<(u64, u64)>,
+    /// The currencies with which a workbook shows numbers, by the index of the cell.
+    pub(crate) currencies: BTreeMap<usize, String>,
     /// The text of all cells, without separators.
     text: String,
     /// Where each cell ends in `text`.
@@ -83,6 +86,7 @@ impl Row {
     pub(crate) fn begin(&mut self, line: u64) {
         self.line = line;
         self.misplaced_quotes = None;
+        self.currencies.clear();
         self.text.clear();
         self.cells.clear();
     }
@@ -94,6 +98,21 @@ impl Row {
 
     pub(crate) fn end_cell(&mut self, origin: Origin) {
         self.cells.push((self.text.len(), origin));
+    }
+
+    /// Like [`Row::end_cell`], but reads `="007"` as the text `007`. Programs write this formula
+    /// so that a spreadsheet keeps the zeros.
+    pub(crate) fn end_csv_cell(&mut self, origin: Origin) {
+        let start = self.cells.last().map_or(0, |(end, _)| *end);
+        if let Some(rest) = self.text[start..].trim().strip_prefix("=\"")
+            && let Some(inside) = rest.strip_suffix('"')
+            && !inside.replace("\"\"", "").contains('"')
+        {
+            let text = inside.replace("\"\"", "\"");
+            self.text.replace_range(start.., &text);
+            return self.end_cell(Origin::Text);
+        }
+        self.end_cell(origin);
     }
 
     pub(crate) fn cell_count(&self) -> usize {
@@ -143,7 +162,9 @@ impl Row {
         output.write_all(&self.line.to_le_bytes())?;
         write_part(self.text.as_bytes(), output)?;
         write_part(&cells, output)?;
-        Ok(3 * size_of::<u64>() + self.text.len() + cells.len())
+        let currencies = serde_json::to_vec(&self.currencies)?;
+        write_part(&currencies, output)?;
+        Ok(4 * size_of::<u64>() + self.text.len() + cells.len() + currencies.len())
     }
 
     /// Reads what [`Row::save`] has written.
@@ -154,6 +175,7 @@ impl Row {
             let end = u32::from_le_bytes(*end) as usize;
             self.cells.push((end, Origin::ALL[usize::from(*origin)]));
         }
+        self.currencies = serde_json::from_slice(&read_part(input)?)?;
         Ok(())
     }
 }

@@ -4,11 +4,11 @@
 //! forgot to close then ends at the next quote in the file, and all rows up to there become one
 //! cell. A quote inside a cell that does not start with one, as in `27" screen`, is harmless.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read};
 
 use crate::error::{Error, Problem};
 use crate::row::{Origin, Row, Rows};
-use crate::text::Text;
+use crate::text::{MARK, Text, read_line};
 
 /// The rows of a CSV file.
 pub(crate) struct Splitter<R> {
@@ -33,7 +33,7 @@ impl<R: Read> Splitter<R> {
     fn next_line(&mut self, row: &Row) -> Result<bool, Error> {
         self.buffer.clear();
         self.line += 1;
-        let length = self.text.read_line(&mut self.buffer).map_err(|error| {
+        let length = read_line(&mut self.text, &mut self.buffer).map_err(|error| {
             let mut error = Error::from(error);
             error.line.get_or_insert(row.line);
             error
@@ -73,7 +73,7 @@ impl<R: Read> Rows for Splitter<R> {
             return Ok(false);
         }
 
-        let mut position = 0;
+        let mut position = self.buffer.len() - self.buffer.trim_start_matches(MARK).len();
         loop {
             let first_line = self.line;
             let mut origin = Origin::Bare;
@@ -98,7 +98,7 @@ impl<R: Read> Rows for Splitter<R> {
             if is_misplaced || origin == Origin::Bare {
                 row.push(text);
             }
-            row.end_cell(origin);
+            row.end_csv_cell(origin);
 
             match end {
                 Some(end) => position += end + 1,

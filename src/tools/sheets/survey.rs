@@ -121,14 +121,7 @@ impl Survey {
 
         let example = || (line, cell.to_owned());
         if let Some(currency) = amount.currency {
-            let code = match currency {
-                "€" => "EUR",
-                "£" => "GBP",
-                other => other,
-            };
-            if self.currency.get_or_insert_with(|| code.into()) != code {
-                self.other_currency.get_or_insert_with(example);
-            }
+            self.add_currency(line, cell, currency);
         }
 
         match ['.', ','].map(|decimal| number::parse(amount.digits, decimal)) {
@@ -141,6 +134,18 @@ impl Survey {
                 self.unclear_groups.get_or_insert_with(example);
             }
             _ => {}
+        }
+    }
+
+    pub(crate) fn add_currency(&mut self, line: u64, cell: &str, currency: &str) {
+        let code = match currency {
+            "€" => "EUR",
+            "£" => "GBP",
+            other => other,
+        };
+        if self.currency.get_or_insert_with(|| code.into()) != code {
+            self.other_currency
+                .get_or_insert_with(|| (line, cell.into()));
         }
     }
 

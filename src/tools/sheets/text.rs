@@ -4,7 +4,7 @@
 //! guess that we accept is Windows-1252, in which Excel saves CSV in Western countries. Any other
 //! guess is only suggested to the user.
 
-use std::io::{self, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::str::FromStr;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
@@ -12,6 +12,8 @@ use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_125
 
 use crate::error::{Error, Problem, shown};
 
+/// The byte order mark. It also starts later rows if several files were joined.
+pub(crate) const MARK: char = '\u{feff}';
 const CHUNK_BYTES: usize = 8 << 10;
 /// Bounds the memory for one row. The longest value that a ledger accepts is much shorter.
 pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
@@ -220,6 +222,18 @@ impl<R: Read> Text<R> {
         self.position = 0;
         Ok(())
     }
+}
+
+/// Appends the next line to `line`, without the Ctrl-Z with which DOS programs end a file.
+pub(crate) fn read_line(
+    text: &mut BufReader<Text<impl Read>>,
+    line: &mut String,
+) -> io::Result<usize> {
+    let length = text.read_line(line)?;
+    if line.ends_with("\x1a\n") && text.fill_buf()?.is_empty() {
+        line.remove(line.len() - 2);
+    }
+    Ok(length)
 }
 
 impl<R: Read> Read for Text<R> {

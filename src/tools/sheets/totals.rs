@@ -12,7 +12,14 @@ const WORDS: &str = "total totals subtotal subtotals sum summe gesamt gesamtsumm
                      gesamtergebnis ergebnis insgesamt zwischensumme endsumme totaal subtotaal \
                      eindtotaal totale totali subtotale totales totaux somme somma suma soma summa \
                      totalt yhteensä razem celkem spolu összesen toplam ukupno skupaj kokku σύνολο \
-                     итого всего разом общо 合計 合计 总计 總計 総計 小計 小计 합계";
+                     итого всего разом общо 合計 合计 总计 總計 総計 小計 小计 합계 \
+                     balance saldo solde kontostand";
+/// The names of the last row of a statement. Its amount includes an opening balance, which need not
+/// be in the table, so the name alone decides.
+const CLOSING_BALANCES: &str = "closing balance,ending balance,final balance,\
+                                balance carried forward,endsaldo,schlusssaldo,neuer saldo,\
+                                neuer kontostand,endbestand,eindsaldo,slutsaldo,solde final,\
+                                nouveau solde,saldo final,saldo finale,saldo końcowe";
 /// No label is longer.
 const LABEL_BYTES_MAX: usize = 64;
 /// A total can differ from the sum by this part, because the numbers above it were rounded.
@@ -42,6 +49,8 @@ impl Sum {
 struct Above {
     all: [Sum; 2],
     since_subtotal: [Sum; 2],
+    /// A total can leave out the first row, if that is an opening balance.
+    after_first: [Sum; 2],
     has_gap: bool,
 }
 
@@ -83,6 +92,9 @@ impl Detector {
             above.has_gap |= row.cell(index).trim().is_empty();
             for (reading, value) in values[index].into_iter().enumerate() {
                 if let Some(value) = value {
+                    if self.row_count > 1 {
+                        above.after_first[reading].add(value);
+                    }
                     above.all[reading].add(value);
                     above.since_subtotal[reading].add(value);
                 }
@@ -100,6 +112,9 @@ impl Detector {
         if lacks_key && row.cells().any(is_label) {
             return true;
         }
+        if is_last && self.row_count > 0 && row.cells().any(is_closing_balance) {
+            return true;
+        }
         if !self.is_key_stated {
             let is_odd = self.row_count > 0 && !self.has_key_without_digit;
             if (is_last || is_odd) && keys().any(is_label) {
@@ -111,9 +126,12 @@ impl Detector {
         }
 
         let has_sum = self.columns.iter().zip(values).any(|(above, values)| {
-            let sums = above.all.iter().zip(&above.since_subtotal);
-            sums.zip(values).any(|((all, recent), value)| {
-                value.is_some_and(|value| all.is(value) || recent.is(value))
+            values.iter().enumerate().any(|(reading, value)| {
+                value.is_some_and(|value| {
+                    above.all[reading].is(value)
+                        || above.since_subtotal[reading].is(value)
+                        || (above.after_first[reading].is(value) && has_label())
+                })
             })
         });
         if !has_sum {
@@ -159,6 +177,12 @@ fn is_label(cell: &str) -> bool {
     let cell = cell.to_lowercase();
     let word = cell.trim_matches(|c: char| !c.is_alphanumeric());
     is_listed(WORDS, word.trim_start_matches("grand "))
+}
+
+fn is_closing_balance(cell: &str) -> bool {
+    let cell = cell.to_lowercase();
+    let name = cell.trim_matches(|c: char| !c.is_alphanumeric());
+    CLOSING_BALANCES.split(',').any(|listed| listed == name)
 }
 
 /// Returns whether `cell` has such a word, as `Total EUR` and `North Total` do.

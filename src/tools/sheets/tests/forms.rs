@@ -264,3 +264,55 @@ fn an_import_of_an_earlier_release_is_recognised() {
     assert_eq!(entry.former_value, Some(former.into()));
     assert_eq!(first("locale=de offset=UTC").former_value, None);
 }
+
+#[test]
+fn a_shared_name_omits_all_its_columns_and_is_ambiguous_in_other_options() {
+    let file = "id,Notes,notes\n1,a,b";
+    assert_eq!(read(file, "omit=notes"), [r#"c/1 {"id":"1"}"#]);
+    let second = read(file, "omit=2 rename=notes>memo");
+    assert_eq!(second, [r#"c/1 {"id":"1","memo":"b"}"#]);
+
+    for words in [
+        "rename=notes>memo",
+        "omit=notes notes:text",
+        "omit=notes key=notes",
+    ] {
+        assert_fails(&read(file, words), "two columns are named \"notes\"*number");
+    }
+    assert_fails(&read(r#"{"ID":1,"Id":2}"#, ""), "two columns");
+}
+
+#[test]
+fn a_closing_balance_and_a_total_without_the_opening_balance_are_not_entries() {
+    let file = |row: &str| format!("id,text,sum\n1,Opening balance,100\n2,a,10\n3,b,20\n{row}");
+    for row in [
+        "Endsaldo,,7",
+        "Saldo,,7",
+        "4,Closing balance,7",
+        "4,Total,30",
+    ] {
+        assert_fails(&read(file(row), ""), "line 5: *totals");
+    }
+    for row in ["4,c,30", "4,New Balance,7"] {
+        assert!(read(file(row), "")[3].starts_with("c/4"), "{row}");
+    }
+}
+
+#[test]
+fn the_marks_of_other_programs_are_not_data() {
+    for file in [
+        "id,x\n--,-\n007,12",
+        "id,x\n=\"007\",=\"12\"",
+        "id,x\n\"=\"\"007\"\"\",12",
+        "id,x\n\u{feff}id,x\n\u{feff}\"007\",12",
+        "id,x\r\n007,12\r\n\x1a",
+        "id,x\n007,12\x1a",
+        "\n\u{feff}\u{feff}id,x\n007,12",
+    ] {
+        assert_eq!(read(file, "x:text"), [r#"c/007 {"id":"007","x":"12"}"#]);
+    }
+
+    assert_eq!(read("id,x\n1,=\"12\"", ""), [r#"c/1 {"id":"1","x":"12"}"#]);
+    let lines = read("{\"id\":1}\n\u{feff}{\"id\":2}\n\x1a", "");
+    assert_eq!(lines, [r#"c/1 {"id":1}"#, r#"c/2 {"id":2}"#]);
+}

@@ -16,6 +16,8 @@ const COPY_BYTES: u64 = 512;
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) has_hidden_cells: bool,
+    /// Whether the workbook asks to be calculated when it is opened.
+    pub(super) wants_calculation: bool,
     /// The number of styles and sheets. Each gets a copy of a font, a number format or a path.
     copies: u64,
     /// The length of the longest element that has such text.
@@ -76,6 +78,7 @@ impl Contents {
             "numFmt" | "name" | "rFont" | "family" | "Relationship" => {
                 self.copied_bytes = self.copied_bytes.max(element.len() as u64);
             }
+            "calcPr" => self.wants_calculation |= has("fullCalcOnLoad", ["1", "true"]),
             "row" | "col" => self.has_hidden_cells |= has("hidden", ["1", "true"]),
             "table-row" | "table-column" => {
                 self.has_hidden_cells |= has("table:visibility", ["collapse", "filter"]);

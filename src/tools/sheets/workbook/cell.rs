@@ -16,12 +16,18 @@ const LONG_MIN: f64 = 1e15;
 pub(super) struct Cell {
     pub(super) text: String,
     pub(super) origin: Origin,
+    /// The currency with which a number is shown.
+    pub(super) currency: Option<String>,
 }
 
 impl Cell {
     pub(super) fn new(text: impl Into<String>, origin: Origin) -> Self {
         let text = text.into();
-        Self { text, origin }
+        Self {
+            text,
+            origin,
+            currency: None,
+        }
     }
 
     pub(super) fn uncalculated() -> Self {

@@ -11,6 +11,7 @@
 
 mod archive;
 mod cell;
+mod format;
 mod ods;
 mod outline;
 mod sheet;
@@ -79,13 +80,14 @@ pub(crate) fn read(
     notes: &mut Vec<String>,
 ) -> Result<Sheet, Error> {
     let mut zip = ZipArchive::new(&mut input).map_err(damaged)?;
-    if archive::measure(&mut zip)?.has_hidden_cells {
+    let contents = archive::measure(&mut zip)?;
+    if contents.has_hidden_cells {
         notes.push(HIDDEN_NOTE.into());
     }
 
     if zip.index_for_name(outline::PART).is_none() {
         input.rewind()?;
-        return xlsx::read(input, wanted, notes);
+        return xlsx::read(input, wanted, contents.wants_calculation, notes);
     }
 
     let outlines = outline::read(zip.by_name(outline::PART).map_err(damaged)?)?;

@@ -38,6 +38,7 @@ pub(super) fn read(
         for column in 0..outline.column_count {
             let position = (row, column);
             let cell = match outline.corrections.get(&position) {
+                Some(cell) if cell.text.is_empty() => None,
                 Some(cell) => Some(cell.clone()),
                 None => range.get_value(position).cloned().and_then(Cell::of),
             };

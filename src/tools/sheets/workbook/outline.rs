@@ -1,20 +1,23 @@
 //! Finds what `calamine` does not report about the sheets of an `.ods` workbook.
 //!
 //! One element can stand for a million equal rows, and `calamine` expands all sheets when it opens
-//! the file, so their size must be known before. It also passes over merged cells, and over the
-//! leading zeros with which a number is shown.
+//! the file, so their size must be known before. It also passes over merged cells, text without
+//! a type, and the leading zeros or the currency with which a number is shown. And it takes the
+//! text of a drawing for a part of the cell to which the drawing is anchored.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
-use calamine::Dimensions;
+use calamine::{Data, Dimensions};
+use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 
 use super::cell::Cell;
 use super::{Budget, damaged};
-use crate::amount::is_amount;
+use crate::amount::{Amount, is_amount};
 use crate::error::Problem;
 use crate::row::Origin;
+use crate::text::ROW_BYTES_MAX;
 use crate::words;
 
 /// The part of the archive that has the sheets.
@@ -44,8 +47,17 @@ struct CellElement {
     has_value: bool,
     has_formula: bool,
     has_paragraph: bool,
-    /// The number that it stores, and the start of the text that it shows.
+    /// Whether an attribute has its value. Otherwise its paragraphs do.
+    has_stored_value: bool,
+    is_string: bool,
+    is_error: bool,
+    has_drawing: bool,
+    /// How many drawings and comments, and how many of its own paragraphs, are open.
+    open_attachments: u32,
+    open_paragraphs: u32,
+    /// The number that it stores, and the text that it shows.
     number: Option<String>,
+    currency: Option<String>,
     shown: String,
     text_bytes: u64,
 }
@@ -92,8 +104,13 @@ pub(super) fn read(content: impl Read) -> Result<Vec<Outline>, Problem> {
             break;
         } else if let Some(cell) = &mut scanner.cell {
             cell.text_bytes += event.len() as u64;
-            if cell.has_paragraph && cell.shown.len() <= SHOWN_BYTES_MAX {
-                cell.shown.push_str(&event);
+            if let Event::GeneralRef(reference) = &event {
+                match reference.resolve_char_ref().map_err(damaged)? {
+                    Some(c) => cell.show(&c.to_string(), 1),
+                    None => cell.show(resolve_xml_entity(reference).unwrap_or_default(), 1),
+                }
+            } else if matches!(event, Event::Text(_) | Event::CData(_)) {
+                cell.show(&event, 1);
             }
         }
     }
@@ -106,6 +123,18 @@ pub(super) fn read(content: impl Read) -> Result<Vec<Outline>, Problem> {
 
 fn is_cell(name: &str) -> bool {
     matches!(name, "table:table-cell" | "table:covered-table-cell")
+}
+
+fn is_drawing(name: &str) -> bool {
+    name.starts_with("draw:") || name.starts_with("dr3d:")
+}
+
+fn is_attachment(name: &str) -> bool {
+    is_drawing(name) || name == "office:annotation"
+}
+
+fn is_paragraph(name: &str) -> bool {
+    matches!(name, "text:p" | "text:h")
 }
 
 /// Returns the number in the attribute `name`, which is 1 by default.
@@ -138,15 +167,7 @@ impl Scanner {
         } else if is_cell(name) || matches!(name, "table:table" | "table:table-row") {
             return Err(damaged("a table is inside another one"));
         } else if let Some(cell) = &mut self.cell {
-            // A comment comes before the cell's own paragraph.
-            if name == "text:p" {
-                cell.has_paragraph = true;
-                cell.shown.clear();
-            }
-            cell.text_bytes += match name {
-                "text:s" => u64::from(count(element, "text:c")?),
-                _ => 1,
-            };
+            cell.start(name, element)?;
         }
         Ok(())
     }
@@ -156,6 +177,8 @@ impl Scanner {
             && let Some(cell) = self.cell.take()
         {
             self.add(&cell)?;
+        } else if let Some(cell) = &mut self.cell {
+            cell.end(name);
         } else if name == "table:table-row"
             && let Some(repeats) = self.row_repeats.take()
         {
@@ -184,7 +207,7 @@ impl Scanner {
         self.column = columns.end;
 
         // Empty cells cost nothing if they are the last of their row.
-        if !cell.has_value && !cell.has_formula {
+        if !cell.has_value && !cell.has_formula && cell.shown.is_empty() {
             self.stored_cells = columns.start;
             return Ok(());
         }
@@ -233,22 +256,87 @@ impl CellElement {
             cell.text_bytes += attribute.value.len() as u64;
             cell.has_value |= name.starts_with("office:") || name == "calcext:value-type";
             cell.has_formula |= name == "table:formula";
+            cell.has_stored_value |= name.starts_with("office:") && name.ends_with("value");
+            cell.is_string |= name == "office:value-type" && attribute.value == "string";
+            cell.is_error |= name.ends_with(":value-type") && attribute.value == "error";
             if name == "office:value" {
                 cell.number = Some(attribute.value.into_owned());
+            } else if name == "office:currency" {
+                cell.currency = Some(attribute.value.into_owned());
             }
         }
         Ok(cell)
     }
 
-    /// Returns what the cell really is, if it is a formula without a result, or a number that is
-    /// shown as a truth value or as an id such as `007` or `R-123`.
+    /// Follows the start of an element inside the cell.
+    fn start(&mut self, name: &str, element: &BytesStart<'_>) -> Result<(), Problem> {
+        self.text_bytes += 1;
+        self.has_drawing |= is_drawing(name);
+
+        if is_attachment(name) {
+            self.open_attachments += 1;
+        } else if is_paragraph(name) && self.open_attachments == 0 {
+            self.open_paragraphs += 1;
+            self.show("\n", usize::from(self.has_paragraph));
+            self.has_paragraph = true;
+        } else if name == "text:s" {
+            let spaces = count(element, "text:c")?;
+            self.text_bytes += u64::from(spaces);
+            self.show(" ", spaces as usize);
+        } else if name == "text:tab" {
+            self.show("\t", 1);
+        } else if name == "text:line-break" {
+            self.show("\n", 1);
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, name: &str) {
+        if is_attachment(name) {
+            self.open_attachments = self.open_attachments.saturating_sub(1);
+        } else if is_paragraph(name) && self.open_attachments == 0 {
+            self.open_paragraphs = self.open_paragraphs.saturating_sub(1);
+        }
+    }
+
+    /// Adds copies of `text`, if it is the cell's own. A row that is too long is refused later.
+    fn show(&mut self, text: &str, copies: usize) {
+        let is_own = self.open_paragraphs > 0 && self.open_attachments == 0;
+        if is_own && self.shown.len() <= ROW_BYTES_MAX {
+            self.shown += &text.repeat(copies.min(ROW_BYTES_MAX + 1));
+        }
+    }
+
+    /// Returns what the cell really is, if `calamine` reports something else.
     fn correction(&self) -> Option<Cell> {
         if !self.has_value && !self.has_paragraph {
             return Some(Cell::uncalculated());
         }
 
+        if !self.has_stored_value && !self.is_error && (self.has_drawing || !self.is_string) {
+            return Some(Cell::new(&self.shown, Origin::Text));
+        }
+        self.shown_as_other().or_else(|| self.amount())
+    }
+
+    /// Returns the cell, if it is a number with a currency.
+    fn amount(&self) -> Option<Cell> {
+        let shown_currency = || Amount::split(&self.shown)?.currency;
+        let currency = self.currency.as_deref().or_else(shown_currency)?;
+        let mut cell = Cell::of(Data::Float(self.number.as_deref()?.parse().ok()?))?;
+        cell.currency = Some(currency.to_owned());
+        Some(cell)
+    }
+
+    /// Returns the cell, if it is a number that is shown as a truth value, or as an id such as
+    /// `007` or `R-123`.
+    fn shown_as_other(&self) -> Option<Cell> {
         let number = self.number.as_deref()?;
         let shown = self.shown.trim();
+        if shown.len() > SHOWN_BYTES_MAX {
+            return None;
+        }
+
         if matches!(number, "0" | "1")
             && let Some(word) = words::local_boolean(shown)
         {

@@ -114,6 +114,9 @@ impl Builder {
             }
             row.push(&cell.text);
             row.end_cell(cell.origin);
+            if let Some(currency) = cell.currency {
+                row.currencies.insert(column as usize, currency);
+            }
         }
         self.text_bytes = 0;
 

@@ -294,3 +294,102 @@ fn a_damaged_workbook_is_an_error_and_never_a_panic() {
     }
     assert_fails(&read(b"\xd0\xcf\x11\xe0", ""), ".xls*password");
 }
+
+/// Returns a workbook whose styles 3 and 4 have the two `formats`.
+fn with_formats(formats: [&str; 2], cells: &[&str]) -> Vec<u8> {
+    let [first, second] = formats.map(|format| format.replace('<', "&lt;").replace('"', "&quot;"));
+    let styles = STYLES
+        .replace("00000", &first)
+        .replace(r"&quot;R&quot;\-000", &second);
+    let sheet = rows(cells);
+    xlsx("", &[("name='a'", &sheet)], &[("xl/styles.xml", &styles)])
+}
+
+#[test]
+fn a_column_of_a_workbook_can_have_only_one_currency() {
+    let cells = ["id|x", "1|s='3'><v>5</v>", "2|s='4'><v>6</v>"];
+    let amount = |id: &str, code: &str| {
+        let cell = format!("<cell office:currency='{code}' office:value='6'/>");
+        format!("<row>{}{cell}</row>", text(id))
+    };
+    let header = format!("<row>{}{}</row>", text("id"), text("x"));
+
+    for file in [
+        with_formats(["[$€-407]#,##0.00", "[$USD] #,##0.00"], &cells),
+        with_formats([r#"_("$"* #,##0.00_)"#, r#"0.00\ "USD";\-0.00"#], &cells),
+        ods(&[header, amount("1", "EUR"), amount("2", "USD")].concat()),
+    ] {
+        assert_fails(&read(&file, ""), "line 3*6 USD*another currency");
+        assert_eq!(read(&file, "x:text")[1], r#"c/2 {"id":"2","x":"6 USD"}"#);
+    }
+
+    for other in [r#"0.00 "EUR""#, "[$-409]0.00"] {
+        let file = with_formats(["[$€-407]0.00", other], &cells);
+        assert_eq!(read(file, "")[1], r#"c/2 {"id":"2","x":6}"#);
+    }
+}
+
+#[test]
+fn a_format_keeps_its_zeros_with_padding_colours_and_conditions() {
+    let zip = r"[<=99999]00000;00000\-0000";
+    for (format, number, want) in [
+        ("00000_)", 1234, r#""01234""#),
+        ("[Red]00000", 1234, r#""01234""#),
+        (zip, 1234, r#""01234""#),
+        (zip, 12_345_678, r#""01234-5678""#),
+        ("#,##0_)", 1234, "1234"),
+    ] {
+        let row = format!("k|s='3'><v>{number}</v>");
+        let entries = read(with_formats([format, "0"], &["id|x", &row]), "");
+        assert_eq!(entries, [format!(r#"c/k {{"id":"k","x":{want}}}"#)]);
+    }
+}
+
+#[test]
+fn zeros_that_stand_in_for_the_results_of_all_formulas_are_refused() {
+    let entries = |flag: u8, result: u8| {
+        let last = format!("2|<f>A1</f><v>{result}</v>");
+        let sheet = rows(&["id|x", "1|<f>A1</f><v>0</v>", &last]);
+        let workbook = format!(
+            "<workbook><sheets><sheet name='a' r:id='r0'/></sheets>\
+             <calcPr fullCalcOnLoad='{flag}'/></workbook>"
+        );
+        let parts = [("xl/workbook.xml", workbook.as_str())];
+        read(xlsx("", &[("name='a'", &sheet)], &parts), "")
+    };
+
+    assert_fails(&entries(1, 0), "line 3*not been calculated");
+    for (flag, result) in [(0, 0), (1, 5)] {
+        assert_eq!(entries(flag, result)[0], r#"c/1 {"id":"1","x":0}"#);
+    }
+}
+
+#[test]
+fn an_open_document_cell_has_its_own_text_only() {
+    let header = ["id", "x"].map(text).concat();
+    let frame = "<draw:frame><draw:text-box><text:p>box</text:p></draw:text-box></draw:frame>";
+    let comment = "<office:annotation><text:p>note</text:p></office:annotation>";
+    let own = "<text:p>a<text:s/>&amp;</text:p><text:p>&#98;</text:p>";
+    let string = "office:value-type='string'";
+
+    for (attributes, content, want) in [
+        (string, [frame, own], r#","x":"a &\nb""#),
+        (string, [own, frame], r#","x":"a &\nb""#),
+        ("", [comment, own], r#","x":"a &\nb""#),
+        (string, [frame, ""], ""),
+        ("", [frame, comment], ""),
+    ] {
+        let cell = format!("<cell {attributes}>{}</cell>", content.concat());
+        let file = ods(&format!(
+            "<row>{header}</row><row>{}{cell}</row>",
+            text("k")
+        ));
+        assert_eq!(read(file, ""), [format!(r#"c/k {{"id":"k"{want}}}"#)]);
+    }
+}
+
+#[test]
+fn the_advice_for_an_unnamed_column_of_a_workbook_does_not_mention_quotes() {
+    let entries = read(one_sheet(&rows(&["id|x", "1|a|b"])), "");
+    assert_fails(&entries, "-> name the column, or add --omit 3");
+}

@@ -6,17 +6,14 @@ use calamine::{DataRef, Reader, Xlsx};
 
 use super::cell::Cell;
 use super::sheet::{Builder, Sheet};
-use super::{choose, damaged};
+use super::{choose, damaged, format};
 use crate::error::{Error, Problem};
-use crate::number::is_digits;
 use crate::row::Origin;
-
-/// No format for an id is longer.
-const FORMAT_BYTES_MAX: usize = 64;
 
 pub(super) fn read(
     input: impl Read + Seek,
     wanted: Option<&str>,
+    wants_calculation: bool,
     notes: &mut Vec<String>,
 ) -> Result<Sheet, Error> {
     let mut workbook = Xlsx::new(input).map_err(damaged)?;
@@ -24,25 +21,28 @@ pub(super) fn read(
     let name = choose(&sheets, wanted, |name| has_data(&mut workbook, name), notes)?;
 
     let merged = workbook.merge_cells_by_sheet_name(&name).map_err(damaged)?;
-    let uncalculated = uncalculated(&mut workbook, &name)?;
+    let uncalculated = uncalculated(&mut workbook, &name, wants_calculation)?;
     let mut builder = Builder::new(merged)?;
 
     let mut cells = workbook.worksheet_cells_reader(&name).map_err(damaged)?;
     while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
         let position = found.get_position();
+        if uncalculated.binary_search(&position).is_ok() {
+            builder.push(position, Cell::uncalculated())?;
+            continue;
+        }
         let Some(mut cell) = Cell::of(found.get_value().clone().into()) else {
-            if uncalculated.binary_search(&position).is_ok() {
-                builder.push(position, Cell::uncalculated())?;
-            }
             continue;
         };
 
         if cell.origin == Origin::Number
             && let Some(style) = cells.styles().get(style)
-            && let Some(format) = &style.number_format
-            && let Some(id) = padded(&cell.text, &format.format_code)
+            && let Some(shown) = &style.number_format
         {
-            cell = Cell::new(id, Origin::Text);
+            match format::padded(&cell.text, &shown.format_code) {
+                Some(id) => cell = Cell::new(id, Origin::Text),
+                None => cell.currency = format::currency(&shown.format_code),
+            }
         }
         builder.push(position, cell)?;
     }
@@ -60,59 +60,34 @@ fn has_data(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<bool, P
 }
 
 /// Returns the sorted positions of the formulas without a result, which some libraries write.
+///
+/// XlsxWriter instead gives every formula the result 0, and marks the workbook for calculation.
 fn uncalculated(
     workbook: &mut Xlsx<impl Read + Seek>,
     name: &str,
+    wants_calculation: bool,
 ) -> Result<Vec<(u32, u32)>, Problem> {
     let mut positions = Vec::new();
+    let mut zeros = Vec::new();
+    let mut has_results = !wants_calculation;
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
-        if cell.formula.is_some() && cell.value == DataRef::Empty {
+        if cell.formula.is_none() {
+            continue;
+        }
+
+        if cell.value == DataRef::Empty {
             positions.push(cell.pos);
+        } else if !matches!(cell.value, DataRef::Int(0) | DataRef::Float(0.0)) {
+            has_results = true;
+        } else if !has_results {
+            zeros.push(cell.pos);
         }
     }
 
+    if !has_results {
+        positions.append(&mut zeros);
+    }
     positions.sort_unstable();
     Ok(positions)
-}
-
-/// Returns `digits` as they are shown, if `format` pads them with zeros like `00000` or `"R-"0000`.
-fn padded(digits: &str, format: &str) -> Option<String> {
-    if !is_digits(digits) || format.len() > FORMAT_BYTES_MAX {
-        return None;
-    }
-
-    // `None` is the place of a digit. The later sections of a format are for other values.
-    let mut pattern = Vec::new();
-    let mut chars = format.split(';').next()?.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '0' => pattern.push(None),
-            '-' | ' ' => pattern.push(Some(c)),
-            '\\' => pattern.push(Some(chars.next()?)),
-            '"' => pattern.extend(chars.by_ref().take_while(|c| *c != '"').map(Some)),
-            _ => return None,
-        }
-    }
-
-    let places = pattern.iter().filter(|place| place.is_none()).count();
-    if places < 2 {
-        return None;
-    }
-
-    // The first place takes all digits for which the others have no room.
-    let digits = format!("{digits:0>places$}");
-    let mut rest = digits.as_str();
-    let mut count = digits.len() - places + 1;
-    let mut text = String::new();
-    for place in pattern {
-        if let Some(literal) = place {
-            text.push(literal);
-        } else {
-            text.push_str(&rest[..count]);
-            rest = &rest[count..];
-            count = 1;
-        }
-    }
-    Some(text)
 }
