@@ -345,6 +345,7 @@ impl Input {
 
         while let Some(piece) = pipe.next().await.map_err(unreadable_input)? {
             *number += 1;
+            check_not_utf_16(&piece).map_err(|error| at_line(*number, error))?;
             let text = match *number {
                 1 => saved_text(&piece).map_err(|error| error.to_string()),
                 _ => String::from_utf8(piece).map_err(|_| "the line is not valid UTF-8".to_owned()),
@@ -359,6 +360,18 @@ impl Input {
         }
         Ok(None)
     }
+}
+
+/// Rejects UTF-16 in a pipe, by its byte order mark or the zero byte of an ASCII character. We
+/// split piped input at the byte 0x0A, which in UTF-16 is also half of characters such as `上`.
+fn check_not_utf_16(line: &[u8]) -> Result<(), Failure> {
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] = line {
+        return Err(Failure::usage(
+            "the input is UTF-16, which cannot be read from a pipe",
+            "pipe it through `iconv -f utf-16 -t utf-8`, or redirect standard input from a file",
+        ));
+    }
+    Ok(())
 }
 
 /// Rejects input whose lines end with a bare carriage return. We split piped input at line feeds,
@@ -383,6 +396,19 @@ mod tests {
         match source {
             Input::Whole(lines) => lines.into_iter().map(|(number, _)| number).collect(),
             Input::Pipe(..) => panic!("a file"),
+        }
+    }
+
+    #[test]
+    fn the_first_line_of_piped_utf_16_is_refused() {
+        for text in ["\u{feff}put b1 Büro上海\r\n", "put b1 Büro上海\r\n"] {
+            for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes = Vec::from_iter(text.encode_utf16().flat_map(unit));
+                let first = bytes.split(|byte| *byte == b'\n').next().expect("a line");
+                let refused = check_not_utf_16(first).expect_err("UTF-16").what;
+                assert!(refused.contains("UTF-16"), "{refused}");
+            }
+            assert!(check_not_utf_16(text.as_bytes()).is_ok());
         }
     }
 
