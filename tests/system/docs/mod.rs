@@ -134,6 +134,7 @@ pages! {
     operate_overlay: "docs/operate/overlay.md",
     operate_checkpoints: "docs/operate/checkpoints.md",
     operate_archive: "docs/operate/archive.md",
+    operate_books: "docs/operate/books.md",
     operate_time_stamps: "docs/operate/time-stamps.md",
     operate_backup: "docs/operate/backup.md",
     operate_recover: "docs/operate/recover.md",

@@ -475,7 +475,7 @@ fn an_erasure_notes_only_a_version_that_may_remain() {
 #[test]
 fn a_denied_deletion_names_the_erasure_and_the_permission() {
     let server = Server::start(|asked| {
-        let body = "<DeleteResult><Error><Key>value</Key><Code>AccessDenied</Code>\
+        let body = "<DeleteResult><Error><Key>of/value</Key><Code>AccessDenied</Code>\
             <Message>Access Denied</Message></Error></DeleteResult>";
         match asked.method.as_str() {
             "POST" => Reply::Says(200, String::new(), body.into()),

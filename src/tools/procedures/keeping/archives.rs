@@ -92,8 +92,10 @@ impl Archive {
 
     /// Returns the archive's real location, if its bucket did not exist at the last failure.
     pub(super) fn missing_bucket(&self) -> Option<String> {
-        let books = self.books.as_ref().filter(|_| self.has_no_bucket)?;
-        Some(books.location())
+        if !self.has_no_bucket {
+            return None;
+        }
+        Some(self.books.as_ref()?.location())
     }
 
     fn is_down(&mut self, reason: String) -> String {

@@ -229,7 +229,7 @@ fn a_forgettable_retry_succeeds_after_its_prefix_is_closed(scene: &mut Scene<'_>
     scene.move_to_home("later");
     is_recognised(scene, &call);
 
-    scene.run(&format!("forget {space}1"));
+    scene.run(&format!("forget {space}1 --as member-0"));
     is_recognised(scene, &call);
 }
 
