@@ -153,12 +153,7 @@ impl Keeping {
             self.earlier = None;
         }
 
-        let mut warnings = Vec::from_iter(
-            problems
-                .iter()
-                .take(PRINTED_MAX)
-                .map(|problem| warning(problem)),
-        );
+        let mut warnings = Vec::from_iter(problems.iter().take(PRINTED_MAX).map(warning));
         if problems.len() > PRINTED_MAX {
             warnings.push("there are more problems with the closed books".into());
         }
