@@ -140,7 +140,7 @@ fn members_are_called_as_asked_or_nothing_is_made() {
         ("--names everybody", "not a valid member name"),
         ("--names genesis.json", "not a valid member name"),
         ("--names alice,bob --members 3", "--names has 2"),
-        ("--names alice --format 5", "--format"),
+        ("--names alice --format 200", "--format"),
     ] {
         refused(&place, &format!("init --dir ledger {flags}"), says);
         assert!(!place.path("ledger").exists(), "{flags}");

@@ -48,7 +48,7 @@ fn closings_and_requests_of_joint_owners_wait_until_their_command_is_run() {
 
     let pending = until_pending(place, "bob", &["closing_request", "closing"]);
     for (entry, prefix) in pending.iter().zip(["packs/2026/", "packs/2025/"]) {
-        let command = format!("consortium space close {prefix} --archive URL");
+        let command = format!("`consortium space close {prefix}`");
         assert!(entry["next_step"].to_string().contains(&command), "{entry}");
         assert!(entry["effect"].to_string().contains("1 entry"), "{entry}");
     }
