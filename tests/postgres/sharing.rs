@@ -260,15 +260,15 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
         panic!("{events:?}")
     };
     let (due, paid) = (
-        json!({"id": "17", "state": "due"}),
-        json!({"id": "17", "state": "paid"}),
+        json!({"id": "17", "state": "due", "body": null}),
+        json!({"id": "17", "state": "paid", "body": null}),
     );
     assert_eq!(told(update), [json!("u"), due, paid]);
     assert_eq!(
         told(delete),
         [
             json!("d"),
-            json!({"id": "12", "state": "again"}),
+            json!({"id": "12", "state": "again", "body": null}),
             json!(null)
         ]
     );

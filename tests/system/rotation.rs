@@ -88,7 +88,9 @@ fn no_write_fails_while_the_keys_rotate() {
 
     // The rotation waits for the last member, so it begins while the clients are writing.
     start(&mut members, &[0, 1, 2], 1, 61);
-    await_view(&members, 0, 0.0);
+    for number in 0..3 {
+        members.until("a status", |members| members.status(number));
+    }
     let load = Load::start("rotation", &members.genesis(), &members.apis()[..3], size);
     load.wait_for(20);
     start(&mut members, &[3], 1, 61);
