@@ -44,7 +44,8 @@ def with_psycopg(url: str) -> None:
             cas = [name, f"t/{name}", None, wrappers.Json(VALUE)]
             connection.execute("select ledger.cas(%s, %s, %s, %s)", cas)
         for name in ids(121):
-            terms = wrappers.Json(transaction("t/agreed"))
+            # The ledger rejects equal proposals in one block, so each has its own key.
+            terms = wrappers.Json(transaction(f"t/{name}"))
             proposal = [name, ["bob/shop"], terms, timedelta(hours=1)]
             connection.execute("select ledger.propose(%s, %s, %s, %s)", proposal)
 
