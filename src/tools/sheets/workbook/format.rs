@@ -67,11 +67,24 @@ pub(super) fn padded(digits: &str, format: &str) -> Option<String> {
 
     // `None` is the place of a digit.
     let mut pattern = Vec::new();
+    let mut has_zero_place = false;
     let mut chars = section.chars();
     while let Some(c) = chars.next() {
         match c {
-            '0' => pattern.push(None),
+            '0' => {
+                pattern.push(None);
+                has_zero_place = true;
+            }
             '#' if pattern.is_empty() => {}
+            // Phone numbers have formats such as `0#########` and `"0"#`.
+            '#' if has_zero_place => pattern.push(None),
+            '#' if pattern[0] == Some('0') => {
+                // The first run of these takes as many digits as there are, so it is one place.
+                let first_place = pattern.iter().position(Option::is_none);
+                if first_place != Some(pattern.len() - 1) {
+                    pattern.push(None);
+                }
+            }
             '-' | ' ' | '(' | ')' => pattern.push(Some(c)),
             '_' | '*' => _ = chars.next(),
             '[' => _ = chars.find(|c| *c == ']'),
@@ -82,7 +95,8 @@ pub(super) fn padded(digits: &str, format: &str) -> Option<String> {
     }
 
     let places = pattern.iter().filter(|place| place.is_none()).count();
-    if places < 2 {
+    let has_literal_zero = pattern.first() == Some(&Some('0'));
+    if places == 0 || (places == 1 && !has_literal_zero) {
         return None;
     }
 

@@ -338,6 +338,9 @@ fn a_format_keeps_its_zeros_with_padding_colours_and_conditions() {
         (zip, 1234, r#""01234""#),
         (zip, 12_345_678, r#""01234-5678""#),
         ("#,##0_)", 1234, "1234"),
+        ("0#########", 301_234_567, r#""0301234567""#),
+        (r"\0#########", 30_123_456, r#""030123456""#),
+        (r"\0##\ #######", 301_234_567, r#""030 1234567""#),
     ] {
         let row = format!("k|s='3'><v>{number}</v>");
         let entries = read(with_formats([format, "0"], &["id|x", &row]), "");
