@@ -72,9 +72,9 @@ pub struct Finding {
     pub kind: String,
     /// How urgently the operator must act.
     pub level: HealthLevel,
-    /// What is wrong, in one sentence.
+    /// A description of the problem, in one sentence.
     pub summary: String,
-    /// What the operator should do. `MEMBER_DIR` stands for the member's directory.
+    /// The operator's next step. `MEMBER_DIR` is a placeholder for the member's directory.
     pub next_step: String,
     /// The check of `/readyz` that fails because of this problem, if it makes the member unready.
     pub failed_check: Option<String>,

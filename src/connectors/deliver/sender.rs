@@ -50,7 +50,7 @@ pub(crate) struct SendFailure {
     pub(crate) retry: Retry,
 }
 
-/// What the receiver has said about another attempt.
+/// The receiver's instruction about another attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
     /// The attempt must wait for at least this long.

@@ -15,7 +15,7 @@ use crate::{number, words};
 /// A cell and its line, for a message.
 type Example = Option<(u64, String)>;
 
-/// What the cells of one column look like.
+/// The forms of one column's cells.
 #[derive(Default)]
 pub(crate) struct Survey {
     stated: Option<Kind>,

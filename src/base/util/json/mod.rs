@@ -34,7 +34,7 @@ pub enum Problem {
 /// A problem with its place in the document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// What is wrong.
+    /// The reason for the error.
     pub problem: Problem,
     /// The number of bytes that had been read when the problem was found.
     pub offset: usize,

@@ -33,7 +33,7 @@ struct Verdict {
 struct NoReport {
     level: HealthLevel,
     problem: String,
-    /// What the member's directory shows, such as a full disk.
+    /// The problems that the member's directory shows, such as a full disk.
     findings: Vec<Finding>,
 }
 

@@ -17,7 +17,7 @@ use crate::storage::{Access, Objects};
 /// The number of books that are kept elsewhere and get a warning of their own.
 const WARNINGS_MAX: usize = 10;
 
-/// What was found in the books that an archive has.
+/// The results of verifying an archive's books.
 #[derive(Default)]
 pub(super) struct VerifiedBooks {
     pub(super) count: u64,

@@ -1,6 +1,6 @@
 //! Notices that the database has been restored, and repairs or reports what a restore leaves.
 //!
-//! The writer keeps its state in memory. If it went on after `pg_restore --clean`, it would save
+//! The writer keeps its state in memory. If it continued after `pg_restore --clean`, it would save
 //! its own position beside the older rows, and the events in between would never be applied.
 
 use std::convert::Infallible;

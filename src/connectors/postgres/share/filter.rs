@@ -58,7 +58,7 @@ pub(super) struct Filter {
     /// The role's settings when the condition was first read. Earlier releases did not store them.
     #[serde(default)]
     settings: Settings,
-    /// What the condition's names and constants stood for. Earlier releases did not store this.
+    /// The meaning of the condition's names and constants. Earlier releases did not store this.
     #[serde(default)]
     meaning: Option<Meaning>,
     #[serde(skip)]

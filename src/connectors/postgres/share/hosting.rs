@@ -34,7 +34,7 @@ const SERVICES: [(&str, &str, &str); 4] = [
 ];
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
 
-/// Where the server's settings are changed.
+/// The place in which the server's settings are changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hosting {
     /// With `ALTER SYSTEM`, as far as we can tell.

@@ -17,13 +17,13 @@ pub struct State {
     pub(super) owner: Option<Who>,
     /// Whether the ledger's format asks the other writers, and can cancel a closing.
     pub(super) has_agreed_closings: bool,
-    /// What the review has found to be unsafe.
+    /// The hazards that the review has found.
     pub(super) hazards: Vec<Hazard>,
     /// Whether this run's vote has left its ballot open.
     pub(super) is_ballot_open: bool,
     /// The joint owners that had not asked for the closing when this run last did.
     pub(super) awaited_owners: Vec<String>,
-    /// Where the archive really is.
+    /// The real location of the archive.
     pub(super) location: Option<String>,
     /// Whether the members' last response was older than a block that this run knows.
     pub(super) is_behind: bool,

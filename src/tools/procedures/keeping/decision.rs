@@ -58,7 +58,7 @@ pub(super) enum Sighting {
     },
 }
 
-/// Where the member's copy belongs.
+/// The archive in which the member's copy belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Home {
     At(usize),

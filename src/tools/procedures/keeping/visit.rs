@@ -37,7 +37,7 @@ pub(super) struct Visit<'a> {
 /// What a thorough check has found out so far. It is still needed if the check fails.
 #[derive(Default)]
 struct Findings {
-    /// What was missing or damaged.
+    /// A description of the missing or damaged part.
     damage: Option<String>,
     /// Whether that is still so.
     is_damaged: bool,

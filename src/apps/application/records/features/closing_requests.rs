@@ -1,7 +1,7 @@
 //! Asks the other writers before a closing freezes their entries, and cancels closings.
 //!
 //! From format 5, an owner's `close` only stores a request if other members have written under the
-//! prefix. Writing goes on while the request waits, so the affected writers are determined again
+//! prefix. Writes continue while the request waits, so the affected writers are determined again
 //! with each agreement. Like a closing, a request needs no room. The texts and constants are part
 //! of certified results, so they must not change.
 //!

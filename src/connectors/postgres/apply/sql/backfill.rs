@@ -47,7 +47,7 @@ pub(super) struct Step<'a> {
 
 /// The result of a step.
 pub(super) struct Progress {
-    /// Where the next step starts, or `None` if the backfill is complete.
+    /// The position of the next step, or `None` if the backfill is complete.
     pub(super) next: Option<Backfill>,
     pub(super) has_recorded: bool,
 }
