@@ -59,6 +59,10 @@ pub enum Feature {
     LastingWriteTimes,
     /// An id protects a retry after a change of keys, a restore, or a block with a slow clock.
     StableIds,
+    /// An automatic checkpoint of a large state waits until the log has grown by as much.
+    ProportionalCheckpoints,
+    /// The default limits on keys and stored bytes allow a state that is far larger than memory.
+    LargeStates,
 }
 
 impl Feature {
@@ -87,7 +91,11 @@ impl Feature {
             | Self::ErasableSecrets
             | Self::SignedReaders
             | Self::ExtendedRules => 4,
-            Self::AgreedClosings | Self::LastingWriteTimes | Self::StableIds => 5,
+            Self::AgreedClosings
+            | Self::LastingWriteTimes
+            | Self::StableIds
+            | Self::ProportionalCheckpoints
+            | Self::LargeStates => 5,
         }
     }
 }
