@@ -545,6 +545,7 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
         assert!(number("/flooded/flood_per_second") > 0.0, "{report}");
         // The relays never deliver early, however fast the members are.
         assert!(number("/delay/p50_round_trips") >= 1.0, "{report}");
+        assert!(number("/delay/p50_message_delays") >= 2.0, "{report}");
     }
     assert!(ours["baseline"]["ratios"]["latency_p50"].is_f64(), "{ours}");
 

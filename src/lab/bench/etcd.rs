@@ -25,7 +25,7 @@ use crate::load::{Service, fill, measure};
 use crate::report::Figures;
 use crate::resource_usage::Gauge;
 use crate::workload::Workload;
-use crate::{BenchError, Load, Progress, SubmitTo, TempDir};
+use crate::{BenchError, Load, Progress, Relay, SubmitTo, TempDir};
 
 /// Three etcd members tolerate one failure, as four members of the ledger do.
 pub const MEMBERS: usize = 3;
@@ -42,6 +42,7 @@ pub struct Etcd {
     clients: Vec<SocketAddr>,
     workload: Workload,
     load: Load,
+    _relays: Vec<Relay>,
     // Declared last, so that the directory is removed after the processes are killed.
     dir: TempDir,
 }
@@ -65,15 +66,32 @@ pub fn version(program: &Path) -> Result<String, BenchError> {
 }
 
 impl Etcd {
-    /// Starts the cluster that will receive `load`.
-    pub fn start(program: &Path, load: Load) -> Result<Self, BenchError> {
+    /// Starts the cluster that will receive `load`, with `round_trip` between its members.
+    pub fn start(
+        program: &Path,
+        load: Load,
+        round_trip: Option<Duration>,
+    ) -> Result<Self, BenchError> {
         let workload = Workload::new(&load)?;
         let dir = TempDir::create("bench-etcd")?;
         let addresses = ports::free_pairs(MEMBERS, &Default::default())?;
 
-        let names = addresses.iter().enumerate();
+        // Members know each other only by the advertised addresses, so nothing bypasses a relay.
+        let mut advertised: Vec<SocketAddr> = addresses.iter().map(|(peers, _)| *peers).collect();
+        let mut relays = Vec::new();
+        if let Some(round_trip) = round_trip {
+            for address in &mut advertised {
+                let relay = Relay::bind().map_err(BenchError::System)?;
+                let started = relay.forward_to(address.to_string(), round_trip);
+                started.map_err(BenchError::System)?;
+                *address = relay.address();
+                relays.push(relay);
+            }
+        }
+
+        let names = advertised.iter().enumerate();
         let cluster: Vec<String> = names
-            .map(|(number, (peers, _))| format!("m{number}=http://{peers}"))
+            .map(|(number, peers)| format!("m{number}=http://{peers}"))
             .collect();
         let cluster = cluster.join(",");
 
@@ -84,6 +102,7 @@ impl Etcd {
             let log = log_file(&data);
             let log = File::create(&log).map_err(FileError::at(&log))?;
             let peers = format!("http://{peers}");
+            let advertised = format!("http://{}", advertised[number]);
             let clients = format!("http://{clients}");
 
             let mut command = dying_with_parent(program);
@@ -91,7 +110,7 @@ impl Etcd {
                 .args(["--name", &name, "--data-dir"])
                 .arg(&data)
                 .args(["--listen-peer-urls", &peers])
-                .args(["--initial-advertise-peer-urls", &peers])
+                .args(["--initial-advertise-peer-urls", &advertised])
                 .args(["--listen-client-urls", &clients])
                 .args(["--advertise-client-urls", &clients])
                 .args(["--initial-cluster", &cluster])
@@ -124,6 +143,7 @@ impl Etcd {
             clients: addresses.into_iter().map(|(_, clients)| clients).collect(),
             workload,
             load,
+            _relays: relays,
             dir,
         })
     }
@@ -312,7 +332,7 @@ mod tests {
             fill_keys: 300,
             ..Load::for_tests()
         };
-        let started = Etcd::start(program, load);
+        let started = Etcd::start(program, load, Some(Duration::from_millis(10)));
         let mut etcd = started.expect("it starts");
         let (pids, dir) = (etcd.pids(), etcd.dir.path().to_owned());
         let writers = Arc::new(etcd.ready().await.expect("it is ready"));
@@ -325,6 +345,8 @@ mod tests {
         let outcome = outcome.expect("it is loaded");
         assert_eq!(outcome.first_failure, None);
         assert!(outcome.committed.len() >= 4);
+        // The relays never deliver early, however fast the members are.
+        assert!(outcome.latencies_us.iter().all(|us| *us >= 10_000));
         etcd.stop().await;
         assert_eq!(pids.len(), MEMBERS);
         for path in pids.iter().map(|pid| format!("/proc/{pid}")) {

@@ -8,6 +8,10 @@ use super::load::Measured;
 use super::resource_usage::Reading;
 use super::{Keys, Load, threads};
 
+/// A longer run compares its rate with that of this many seconds at its start, before an overload
+/// has filled the queues.
+const FIRST_SECONDS: usize = 15;
+
 /// The results for one ledger.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
@@ -52,6 +56,20 @@ pub struct Delay {
     pub round_trip_ms: u32,
     /// The median latency divided by the round trip.
     pub p50_round_trips: f64,
+    /// The latencies divided by the one-way delay. This is the number of messages that a write
+    /// waits for in series, plus its local work.
+    pub p50_message_delays: f64,
+    pub p99_message_delays: f64,
+}
+
+/// How well a run kept up the rate of its first seconds.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Sustained {
+    pub first_seconds: usize,
+    pub first_per_second: f64,
+    /// The rate for as long as load was offered, and its ratio to that of the first seconds.
+    pub per_second: f64,
+    pub ratio: f64,
 }
 
 /// The results of the same load while other clients flood the ledger.
@@ -87,6 +105,8 @@ pub struct Figures {
     pub committed_by_second: Vec<u64>,
     pub worst_second: Option<u64>,
     pub worst_second_ratio: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sustained: Option<Sustained>,
     pub latency_ms: Latency,
     pub cpu_us_per_tx: Cpu,
     /// The bytes that all servers together write to and read from disk for one transaction.
@@ -128,9 +148,12 @@ pub struct PerTransaction {
     pub table_bytes: Option<f64>,
     /// The usage by thread name, sorted by processor time with the highest first.
     pub threads: Vec<ThreadUsage>,
+    /// The single thread that used the most processor time. It limits the rate on a machine with
+    /// enough cores.
+    pub busiest_thread: Option<ThreadUsage>,
 }
 
-/// The usage of all threads that have the same name.
+/// The usage of one thread, or of all threads that have the same name.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ThreadUsage {
     pub name: String,
@@ -146,6 +169,8 @@ pub struct Beside {
     pub members: usize,
     #[serde(flatten)]
     pub figures: Figures,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay: Option<Delay>,
     pub ratios: Ratios,
 }
 
@@ -206,7 +231,7 @@ impl Figures {
         let committed = outcome.committed.len() as u64;
         let per_tx = |from, to| per_tx(committed, from, to);
         let worst_second = by_second.iter().min().copied();
-        let mean = by_second.iter().sum::<u64>() as f64 / by_second.len().max(1) as f64;
+        let mean = mean(by_second);
 
         Self {
             seconds: took.as_secs_f64(),
@@ -216,6 +241,7 @@ impl Figures {
             committed_by_second: by_second.clone(),
             worst_second,
             worst_second_ratio: ratio(worst_second.map(|count| count as f64), Some(mean)),
+            sustained: Sustained::of(by_second),
             latency_ms: Latency::of(&outcome.latencies_us),
             cpu_us_per_tx: Cpu {
                 members: per_tx(before.members_us, after.members_us),
@@ -228,6 +254,39 @@ impl Figures {
             first_failure: outcome.first_failure.clone(),
         }
     }
+}
+
+impl Delay {
+    pub fn of(round_trip_ms: u32, latency_ms: &Latency) -> Self {
+        let one_way_ms = f64::from(round_trip_ms) / 2.0;
+        Self {
+            round_trip_ms,
+            p50_round_trips: latency_ms.p50 / f64::from(round_trip_ms),
+            p50_message_delays: latency_ms.p50 / one_way_ms,
+            p99_message_delays: latency_ms.p99 / one_way_ms,
+        }
+    }
+}
+
+impl Sustained {
+    fn of(by_second: &[u64]) -> Option<Self> {
+        if by_second.len() <= FIRST_SECONDS {
+            return None;
+        }
+
+        let first_per_second = mean(&by_second[..FIRST_SECONDS]);
+        let per_second = mean(by_second);
+        Some(Self {
+            first_seconds: FIRST_SECONDS,
+            first_per_second,
+            per_second,
+            ratio: ratio(Some(per_second), Some(first_per_second))?,
+        })
+    }
+}
+
+fn mean(counts: &[u64]) -> f64 {
+    counts.iter().sum::<u64>() as f64 / counts.len().max(1) as f64
 }
 
 impl Latency {
@@ -263,15 +322,23 @@ impl PerTransaction {
     fn of(committed: u64, before: &Reading, after: &Reading) -> Self {
         let used = threads::used(&before.threads, &after.threads);
         let share = |sum: f64| sum / committed.max(1) as f64;
-        let usages = used.into_iter().map(|(name, used)| ThreadUsage {
+        let usage = |(name, used): (String, threads::Used)| ThreadUsage {
             name,
             cpu_us: share(used.processor_us),
             wake_ups: share(used.wake_ups),
-        });
-        let mut threads: Vec<ThreadUsage> = usages
+        };
+        let mut threads: Vec<ThreadUsage> = used
+            .into_iter()
+            .map(usage)
             .filter(|usage| committed > 0 && usage.cpu_us + usage.wake_ups > 0.0)
             .collect();
         threads.sort_by(|a, b| b.cpu_us.total_cmp(&a.cpu_us));
+
+        let busiest_thread = if committed > 0 {
+            threads::busiest(&before.threads, &after.threads).map(usage)
+        } else {
+            None
+        };
 
         let per_tx = |of: fn(&Reading) -> Option<f64>| per_tx(committed, of(before), of(after));
         Self {
@@ -286,6 +353,7 @@ impl PerTransaction {
             log_bytes: per_tx(|reading| reading.log_bytes),
             table_bytes: per_tx(|reading| reading.table_bytes),
             threads,
+            busiest_thread,
         }
     }
 }
@@ -330,6 +398,14 @@ pub fn ratio(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_run_is_compared_with_its_first_seconds() {
+        let by_second = [[100; FIRST_SECONDS], [50; FIRST_SECONDS]].concat();
+        let ratio = |counts| Sustained::of(counts).map(|sustained| sustained.ratio);
+        assert_eq!(ratio(&by_second), Some(0.75));
+        assert_eq!(ratio(&by_second[..FIRST_SECONDS]), None);
+    }
 
     #[test]
     fn percentiles_are_values_that_were_there() {

@@ -52,15 +52,31 @@ pub(crate) fn read(pids: &[u32]) -> Threads {
 pub(crate) fn used(before: &Threads, after: &Threads) -> BTreeMap<String, Used> {
     let mut by_name: BTreeMap<String, Used> = BTreeMap::new();
     for (id, now) in after {
-        let used = by_name.entry(now.name.clone()).or_default();
-        let then = before.get(id);
-        used.processor_us += now.processor_us - then.map_or(0.0, |thread| thread.processor_us);
-        used.wake_ups += now.wake_ups - then.map_or(0.0, |thread| thread.wake_ups);
+        let sum = by_name.entry(now.name.clone()).or_default();
+        let used = now.since(before.get(id));
+        sum.processor_us += used.processor_us;
+        sum.wake_ups += used.wake_ups;
     }
     by_name
 }
 
+/// Returns the name and usage of the single thread that was busiest between two readings.
+pub(crate) fn busiest(before: &Threads, after: &Threads) -> Option<(String, Used)> {
+    after
+        .iter()
+        .map(|(id, now)| (now.name.clone(), now.since(before.get(id))))
+        .max_by(|(_, one), (_, other)| one.processor_us.total_cmp(&other.processor_us))
+}
+
 impl Thread {
+    /// Returns the usage since the reading `then`, which is `None` if the thread is newer.
+    fn since(&self, then: Option<&Self>) -> Used {
+        Used {
+            processor_us: self.processor_us - then.map_or(0.0, |thread| thread.processor_us),
+            wake_ups: self.wake_ups - then.map_or(0.0, |thread| thread.wake_ups),
+        }
+    }
+
     fn of(stat: &str, status: &str) -> Option<Self> {
         let line = |head| status.lines().find_map(|line| line.strip_prefix(head));
         let name = line("Name:")?.trim();
@@ -104,5 +120,9 @@ mod tests {
         assert_eq!(used["verify-votes"], of(30_000.0, 8.0));
         assert_eq!(used["core"], of(30_000.0, 1.0));
         assert_eq!(used.len(), 2);
+        assert_eq!(
+            busiest(&before, &after),
+            Some(("core".into(), used["core"]))
+        );
     }
 }

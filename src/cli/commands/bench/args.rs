@@ -76,12 +76,7 @@ pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(crate) engines: EngineArgs,
     /// Afterwards, start this system on the same machine and measure the same load.
-    #[arg(
-        long,
-        value_enum,
-        value_name = "STORE",
-        conflicts_with = "round_trip_ms"
-    )]
+    #[arg(long, value_enum, value_name = "STORE")]
     pub(crate) beside: Option<Store>,
     /// Compare the processor time of TLS with a token to plain HTTP, in this many rounds.
     #[arg(

@@ -152,6 +152,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
                     version: version.clone(),
                     members: etcd::MEMBERS,
                     ratios: Ratios::of(&report.figures, &figures),
+                    delay: bench.delay(&figures),
                     figures: figures.clone(),
                 });
             }
@@ -275,7 +276,7 @@ impl Bench<'_> {
 
         let dir = TempDir::create("bench")?;
         let cluster = Cluster::create(dir.path(), &options)?;
-        let round_trip = Duration::from_millis(self.args.round_trip_ms.unwrap_or(0).into());
+        let round_trip = self.round_trip().unwrap_or_default();
         for (relay, member) in relays.iter().zip(cluster.all()) {
             let started = relay.forward_to(member.p2p.clone(), round_trip);
             started.map_err(BenchError::System)?;
@@ -314,11 +315,17 @@ impl Bench<'_> {
         processes.stop().await;
 
         let mut report = measured?;
-        report.delay = self.args.round_trip_ms.map(|round_trip_ms| Delay {
-            round_trip_ms,
-            p50_round_trips: report.figures.latency_ms.p50 / f64::from(round_trip_ms),
-        });
+        report.delay = self.delay(&report.figures);
         Ok(report)
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.args.round_trip_ms?.into()))
+    }
+
+    /// Expresses the latency in `figures` in message delays, if the traffic is delayed.
+    fn delay(&self, figures: &Figures) -> Option<Delay> {
+        Some(Delay::of(self.args.round_trip_ms?, &figures.latency_ms))
     }
 
     /// Measures a running ledger. Each call of `connect` returns new connections to its members.
@@ -368,7 +375,7 @@ impl Bench<'_> {
 
     /// Starts a temporary etcd cluster and measures it.
     async fn etcd(&self, signals: &mut Signals) -> Result<Figures, Failure> {
-        let mut etcd = Etcd::start(&self.args.etcd, self.load)?;
+        let mut etcd = Etcd::start(&self.args.etcd, self.load, self.round_trip())?;
         let measuring = etcd.measure(self.submit_to(), Box::new(progress(self.common, "etcd")));
 
         let figures = until_signal(signals, async { Ok(measuring.await?) }).await;

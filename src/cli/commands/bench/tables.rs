@@ -1,7 +1,7 @@
 //! Formats the results of `bench` as text.
 
 use consortium_bench::report::{
-    COMPARED, Compared, Figures, Latency, PerTransaction, Report, ThreadUsage, ratio,
+    COMPARED, Compared, Delay, Figures, Latency, PerTransaction, Report, ThreadUsage, ratio,
 };
 
 use crate::cli::shell::output::{pairs, table};
@@ -32,6 +32,9 @@ pub(crate) fn text(report: &Report) -> String {
     if let Some(beside) = &report.beside {
         let name = format!("{} of {}", beside.name, beside.members);
         text += &comparison(report, &name, &beside.figures);
+        if let Some(delay) = &beside.delay {
+            text += &format!("\n{} message_delays: {}", beside.name, delays(delay));
+        }
         if let Some(failure) = &beside.figures.first_failure {
             let failed = beside.figures.failed;
             text += &format!("\n{} failed: {failed}, the first: {failure}", beside.name);
@@ -56,6 +59,12 @@ fn comparison(report: &Report, name: &str, theirs: &Figures) -> String {
 
     let ours = format!("ledger of {}", report.members);
     format!("\n\n{}", table(&["beside", &ours, name, "ratio"], &rows))
+}
+
+fn delays(delay: &Delay) -> String {
+    let p50 = delay.p50_message_delays;
+    let p99 = delay.p99_message_delays;
+    format!("p50 {p50:.1}  p99 {p99:.1}")
 }
 
 fn summary(report: &Report) -> String {
@@ -127,6 +136,18 @@ fn summary(report: &Report) -> String {
         let trips = delay.p50_round_trips;
         let ms = delay.round_trip_ms;
         rows.push(("p50_round_trips", format!("{trips:.2} of {ms} ms")));
+        rows.push(("message_delays", delays(delay)));
+    }
+    if let Some(sustained) = &figures.sustained {
+        let text = format!(
+            "{:.2} of the {:.0} per second in the first {} s",
+            sustained.ratio, sustained.first_per_second, sustained.first_seconds
+        );
+        rows.push(("sustained", text));
+    }
+    if let Some(thread) = &report.per_tx.busiest_thread {
+        let text = format!("{}, {:.1} us per transaction", thread.name, thread.cpu_us);
+        rows.push(("busiest_thread", text));
     }
     if let Some(flooded) = &report.flooded {
         let clients = flooded.flood_clients;
@@ -287,6 +308,7 @@ mod tests {
                 version: "3".into(),
                 members: 3,
                 ratios: Ratios::of(&ours, &theirs),
+                delay: None,
                 figures: theirs,
             }),
             figures: ours,
