@@ -40,6 +40,8 @@ pub(crate) struct Arguments {
 const SIZE: usize = 512;
 /// The offered load in the overload test, as a multiple of the best measured throughput.
 const OVERLOAD_FACTOR: f64 = 3.0;
+/// The duration of the overload test, which is long enough for writes to time out and be resent.
+const OVERLOAD_SECONDS: f64 = 60.0;
 
 /// One measurement from one round.
 struct Row {
@@ -113,6 +115,8 @@ fn one_round(runner: &mut Runner<'_>, arguments: &Arguments) -> Vec<Row> {
     });
     let polite = runner.bench(long, "--clients 1 --flood 256");
     let far = runner.bench(seconds, "--clients 1 --round-trip-ms 40");
+    let some_far = "--clients 32 --batch-signature 1 --round-trip-ms 40 --beside etcd";
+    let some_far = runner.bench(seconds, some_far);
 
     let groups = "1,024 clients, 32 per signature";
     let overwrites = "the same with overwrites";
@@ -120,6 +124,7 @@ fn one_round(runner: &mut Runner<'_>, arguments: &Arguments) -> Vec<Row> {
     let (at_leader, at_follower) = ("1 client at the leader", "1 client at a follower");
     let flooded = "1 client beside a flood of 256";
     let distant = "1 client, members 40 ms apart";
+    let few_distant = "32 clients, members 40 ms apart";
     let alone = |report: &Value, place| (number(report, place), None);
     let p99_alone = ("alone", number(&polite, "/latency_ms/p99"));
     let p99 = (number(&polite, "/flooded/latency_ms/p99"), Some(p99_alone));
@@ -149,6 +154,12 @@ fn one_round(runner: &mut Runner<'_>, arguments: &Arguments) -> Vec<Row> {
             Goal::None,
         ),
         row(distant, "p50, ms", trips, AtMost(3.0)),
+        row(
+            few_distant,
+            RATE_LABEL,
+            beside(&some_far, SPEED),
+            Goal::None,
+        ),
     ];
     if arguments.all {
         rows.extend(further_rows(runner, seconds, number(&many, SPEED)));
@@ -157,26 +168,34 @@ fn one_round(runner: &mut Runner<'_>, arguments: &Arguments) -> Vec<Row> {
 }
 
 /// Measures the loads that only `--all` asks for. `best` is the highest throughput so far.
-fn further_rows(runner: &mut Runner<'_>, seconds: f64, best: f64) -> [Row; 5] {
+fn further_rows(runner: &mut Runner<'_>, seconds: f64, best: f64) -> [Row; 6] {
     use Goal::{AtLeast, AtMost};
     let plan = runner.plan;
     let each = runner.bench(seconds, "--clients 1024 --batch-signature 1");
     let rate = (best * OVERLOAD_FACTOR).round();
     // Writes are expected to fail under overload.
-    let over =
-        runner.bench_allowing_failures(seconds, &format!("--rate {rate} --batch-signature 32"));
+    let over = runner.bench_allowing_failures(
+        OVERLOAD_SECONDS,
+        &format!("--rate {rate} --batch-signature 32"),
+    );
     let idle = idle(plan, Duration::from_secs_f64(seconds));
 
     let singles = "1,024 clients, 1 per signature";
     let flood = "three times the peak load";
     let checks_us = pieces::check_us() * plan.members as f64;
     let checks = (number(&each, CPU), Some(("signatures alone", checks_us)));
-    let flooded = (number(&over, SPEED), Some(("peak", best)));
+    let first_rate = number(&over, "/sustained/first_per_second");
+    let flooded = (first_rate, Some(("peak", best)));
+    let sustained = (
+        number(&over, "/sustained/per_second"),
+        Some(("at first", first_rate)),
+    );
     let refusals = (number(&over, "/refusals"), None);
     let changes = (number(&over, "/leader_changes"), None);
     [
         row(singles, CPU_LABEL, checks, AtMost(0.9)),
         row(flood, RATE_LABEL, flooded, AtLeast(0.8)),
+        row(flood, "the same for a minute", sustained, AtLeast(0.8)),
         row(flood, "busy responses", refusals, Goal::None),
         row(flood, "leader changes", changes, AtMost(0.0)),
         row("idle", "% of a core per member", (idle, None), AtMost(1.0)),
@@ -268,10 +287,11 @@ fn markdown(members: usize, arguments: &Arguments, rounds: &[Vec<Row>]) -> Strin
     let mut text = format!(
         "`campaign bench --seconds {} --rounds {}`: {members} members with `records`, operations \
          of {SIZE} bytes under random keys, `--wait durable`.\netcd has three members and gets \
-         the same keys. In the rows that compare them, both hold {} keys of 100 bytes beforehand. \
+         the same keys. In the rows that compare them without a delay, both hold {} keys of 100 \
+         bytes beforehand. \
          The other rows start empty.\nEach write sets one key, which is new except in the rows \
-         for overwrites. There are no reads or deletions.\nA member caches 128 MiB of its state, \
-         so a smaller state is never read from disk.\nValues are medians of the rounds. Processor \
+         for overwrites. There are no reads or deletions.\nA state that fits a member's cache \
+         is never read from disk.\nValues are medians of the rounds. Processor \
          time is the total of all servers per transaction, up to the last response.\n\n\
          | load | figure | ledger | baseline | ratio | goal |\n|---|---|---|---|---|---|\n",
         arguments.seconds, arguments.rounds, arguments.fill

@@ -3,7 +3,8 @@
 //! It reports memory use, startup time and the latency of a single put, first after each entry has
 //! been written once, and again after many more puts. The entries are the same both times, so only
 //! the history differs. The member is started once after it was killed at the end of the load, and
-//! once after a clean stop.
+//! once after a clean stop. With several numbers of entries, it measures at each of them, and
+//! reports the memory that each further entry took.
 //!
 //! With `records`, many puts can share a transaction, which builds a large state much faster:
 //!
@@ -28,14 +29,15 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::members::Members;
-use super::{Lacking, Plan, temporary_dir};
+use super::{Lacking, Plan, snapshot_cost, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Number of entries in the state, of 100 bytes each
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
-    entries: u64,
-    /// Total number of puts before the second measurement
+    /// Number of entries in the state, of 100 bytes each (or several, separated by commas)
+    #[arg(long, default_value = "1000000", value_delimiter = ',')]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    entries: Vec<u64>,
+    /// Total number of puts before the last measurement
     #[arg(long, default_value_t = 10_000_000)]
     transactions: u64,
     /// Number of puts in each transaction (more than 1 requires `--application records`)
@@ -47,8 +49,14 @@ pub(crate) struct Words {
     /// Format of the ledger (default: the program's default)
     #[arg(long)]
     format: Option<u8>,
+    /// Use this checkpoint period, and finally measure what a snapshot writes for a byte of log
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(8..))]
+    checkpoint_blocks: Option<u32>,
 }
 
+/// Runs a member with a fixed cache, so that a cache which is still filling up does not look like
+/// memory that the entries need.
+const WITH_FIXED_CACHE: [&str; 2] = ["env", "CONSORTIUM_STATE_CACHE_MIB=128"];
 /// The number of concurrent transactions, unless they would have more than [`PUTS_MAX`] puts.
 const UNDER_WAY: u64 = 1024;
 const PUTS_MAX: u64 = 16_384;
@@ -68,12 +76,34 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let mut plan = plan.clone();
     let format = words.format.map(|format| format!("--format={format}"));
     plan.init.extend(format);
+    if let Some(blocks) = words.checkpoint_blocks {
+        plan.init.push(format!("--checkpoint-blocks={blocks}"));
+    }
     let mut members = plan.members(&folder.path().join("ledger"));
-    members.start_all();
+    for number in 0..members.count() {
+        members.start_under(number, &WITH_FIXED_CACHE);
+    }
     members.leader();
+    if plan.application == "records" && words.format.is_none_or(|format| format >= 3) {
+        // Clients without a name may otherwise use less than half of the room for keys.
+        let dir = folder.path().join("ledger").display().to_string();
+        members.json(&[
+            "quota",
+            "share",
+            "--unnamed",
+            "--key-bytes",
+            "64GiB",
+            "--dir",
+            &dir,
+        ]);
+    }
     let writers = Writers::new(&members, words);
-    let (mut ages, mut violations) = (Vec::new(), Vec::new());
-    for (from, to) in [(0, words.entries), (words.entries, words.transactions)] {
+    let entries = writers.keys.entries;
+
+    let mut ages = Vec::new();
+    let mut violations = Vec::new();
+    let mut from = 0;
+    for &to in words.entries.iter().chain([&words.transactions]) {
         if from >= to {
             continue;
         }
@@ -89,6 +119,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         members.end_one(0);
         let start_seconds = start(&mut members);
         let age = json!({
+            "entries": to.min(entries),
             "transactions": to,
             "seconds": seconds,
             "per_second": (to - from) as f64 / seconds,
@@ -100,16 +131,51 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         });
         eprintln!("{age}");
         ages.push(age);
+        from = to;
+    }
+
+    let mut facts = json!({ "entries": entries, "ages": ages });
+    if let Some(largest) = ages.iter().position(|age| age["entries"] == entries)
+        && largest > 0
+    {
+        facts["growth"] = growth(&ages[0], &ages[largest]);
+    }
+    if words.checkpoint_blocks.is_some() {
+        let mut scattered = 0_u64;
+        facts["snapshot"] = snapshot_cost::measure(&members, || {
+            scattered = scattered.wrapping_add(SCATTER);
+            writers.put(scattered >> 1);
+        });
     }
     members.end();
-    let facts = json!({ "entries": words.entries, "ages": ages });
     Ok(json!({ "campaign": "growth", "facts": facts, "violations": violations }))
+}
+
+/// Compares the measurements of a small and a large state.
+fn growth(small: &Value, large: &Value) -> Value {
+    let number = |age: &Value, place: &str| {
+        age.pointer(place)
+            .and_then(Value::as_f64)
+            .unwrap_or(f64::NAN)
+    };
+    let added = |place| number(large, place) - number(small, place);
+    let per_entry = |place| added(place) * f64::from(1 << 20) / added("/entries");
+    let ratio = |place| number(large, place) / number(small, place);
+
+    json!({
+        "bytes_per_entry": {
+            "written": per_entry("/resident_mib/written"),
+            "started": per_entry("/resident_mib/started"),
+        },
+        "start_ratio": ratio("/start_seconds"),
+        "crash_start_ratio": ratio("/crash_start_seconds"),
+    })
 }
 
 /// Starts member 0, and returns the seconds until it is ready.
 fn start(members: &mut Members) -> f64 {
     let begun = Instant::now();
-    members.start(0);
+    members.start_under(0, &WITH_FIXED_CACHE);
     members.until("a member that is ready", |members| {
         std::thread::park_timeout(POLL); // leaves the processor to the member
         members.is_ready(0).then_some(())
@@ -178,12 +244,13 @@ impl Writers {
             )
         });
         let clients = clients.collect();
+        let entries = *words.entries.iter().max().expect("at least one size");
         Self {
             runtime,
             clients,
             keys: Keys {
-                entries: words.entries,
-                puts_per_transaction: words.puts_per_transaction.min(words.entries),
+                entries,
+                puts_per_transaction: words.puts_per_transaction.min(entries),
                 is_random: words.random,
             },
         }
@@ -221,13 +288,17 @@ impl Writers {
         ended.into_iter().find_map(Result::err)
     }
 
+    /// Submits the put with this number alone, and waits until it is durable.
+    fn put(&self, number: u64) {
+        let operation = self.keys.operation(number..number + 1);
+        let done = self.runtime.block_on(submit(&self.clients[0], operation));
+        done.expect("it is committed");
+    }
+
     fn lone_put(&self) -> Duration {
         let mut times = [(); LONE_PUTS].map(|()| {
             let begun = Instant::now();
-            let done = self
-                .runtime
-                .block_on(submit(&self.clients[0], self.keys.operation(0..1)));
-            done.expect("it is committed");
+            self.put(0);
             begun.elapsed()
         });
         times.sort_unstable();

@@ -68,9 +68,11 @@ mod pieces;
 mod power;
 mod python;
 mod records;
+mod relay;
 mod restart;
 mod restore;
 mod rules;
+mod snapshot_cost;
 mod steady;
 mod syncs;
 mod table_changes;
@@ -152,8 +154,10 @@ enum Campaign {
     Upgrade(upgrade::Arguments),
     /// Take a production ledger through the manual's procedures in random order
     Life(python::Arguments),
-    /// Measure the puts and events of the Python and JavaScript clients
+    /// Measure the real clients, also with distant members and beside a flood
     Clients(python::Arguments),
+    #[command(hide = true)]
+    Relay(relay::Arguments),
     /// Check that requests from SQL execute once through faults, or measure them and the copies
     Outbox(python::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
@@ -218,6 +222,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
         Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
+        Campaign::Relay(arguments) => return relay::run(&arguments),
         Campaign::Outbox(arguments) => return python::run("outbox", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),

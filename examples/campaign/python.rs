@@ -26,7 +26,9 @@ pub(crate) fn run(package: &str, plan: &Plan, arguments: &Arguments) -> ExitCode
     } else {
         "python3".into()
     };
+    let campaign = std::env::current_exe().expect("the path of this program");
     let error = Command::new(python)
+        .env("CAMPAIGN_PROGRAM", campaign)
         .env("PYTHONPATH", packages)
         .args(["-B", "-m", package, "--program"])
         .arg(&plan.program)

@@ -360,6 +360,13 @@ impl Members {
         self.runtime.block_on(request)
     }
 
+    /// Returns whether a member reports a snapshot that is due and not yet certified.
+    pub(crate) fn has_open_snapshot(&self, number: usize) -> bool {
+        let request = self.all[number].client.checkpoints(LIMIT);
+        let list = self.runtime.block_on(request);
+        list.is_ok_and(|list| list.next.open.is_some())
+    }
+
     /// Returns the sum of all series of a metric.
     pub(crate) fn metric(&self, number: usize, name: &str) -> Option<f64> {
         self.metric_of(number, name, &[])
