@@ -6,6 +6,7 @@
 import { AccessError, isWithheld } from "./access.js";
 import { agreed, closedValue, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
+import { AttachedRecords } from "./attached-records.js";
 import { Tally } from "./attestations.js";
 import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./bytes.js";
 import { startsWith } from "./bytes.js";
@@ -69,8 +70,6 @@ export class Client {
   #hasWarnedOfUpgrade = false;
   /** Whether the members have said that the credentials may not read every key. */
   #isScoped = false;
-  /** Whether members have proved the height, which they do not for a narrow token. */
-  #hasProvedHeight = false;
   #connection;
   #keyring;
   #opener;
@@ -99,7 +98,11 @@ export class Client {
       agreed: (question) => this.#agreed(question),
       newestBlock: async () => (await this.get("\0")).certified,
       events: (following) => this.#events(following),
-      guard: () => new Guard(ledger, this.#keyring, settings),
+      guard: (id) => {
+        // A failure is reported by the step that needs the list.
+        if (id !== undefined) formerKeys.listed().catch(() => {});
+        return new Guard(ledger, this.#keyring, settings);
+      },
       warn: (warning) => {
         if (warned.has(warning)) return;
         remember(warned, warning, true);
@@ -118,7 +121,8 @@ export class Client {
       formerAttempt: (id) => formerKeys.attempt(id),
       formerKeys: () => formerKeys.listed(),
       send: (signed) => this.#send(signed),
-      submit: (operation, once) => this.submit(operation, once),
+      submit: (operation, once, guard) =>
+        guard ? this.#submit(operation, once?.id, guard) : this.submit(operation, once),
       submitUnchecked: async (key, operation) =>
         this.#send(await this.#sign(key, operation, await this.#present())),
     });
@@ -283,7 +287,7 @@ export class Client {
     // Before the digest is in the ledger, where it would stand for nothing.
     operations.checkForgettable(key, value);
     const signer = this.#ownKey();
-    const guard = this.#connection.guard();
+    const guard = this.#connection.guard(id);
     const [space] = await guard.inspect([{ key: bytes(key), value: bytes("") }]);
     if (!space) {
       throw new LedgerError("no_space", "this key is not in a forgettable space", "Use put.");
@@ -303,7 +307,7 @@ export class Client {
       ? operations.sizedPut(key, digest, given.value.length)
       : operations.put(key, digest);
     // `put` would seal the digest if the key is confidential after all, and succeed.
-    let first = { outcome: await outcomeOf(this.submit(operation, { id })), salt };
+    let first = { outcome: await outcomeOf(this.#submit(operation, id, guard)), salt };
     if (id !== undefined && first.outcome.code === "conflict") {
       first = await recogniseSalted(this.#connection, id, isOnce ? "" : id, given);
     }
@@ -345,7 +349,11 @@ export class Client {
    */
   async submit(operation, once, ...surplus) {
     checkCall("submit(operation", ["id"], once, surplus);
-    const signed = await this.#signUnlessExecuted(operation, once?.id);
+    return this.#submit(operation, once?.id);
+  }
+
+  async #submit(operation, id, guard) {
+    const signed = await this.#signUnlessExecuted(operation, id, guard);
     return signed instanceof Uint8Array ? this.#send(signed) : unlessRejected(signed);
   }
 
@@ -369,12 +377,12 @@ export class Client {
    * Returns the signed transaction, or its result if it must not be signed again.
    * @param {Uint8Array} operation @param {string} [id]
    */
-  async #signUnlessExecuted(operation, id) {
+  async #signUnlessExecuted(operation, id, guard) {
     if (!(operation instanceof Uint8Array)) throw new TypeError("an operation is a Uint8Array");
     const key = this.#ownKey();
     this.#checkSize(operation);
     const sequence = id === undefined ? undefined : sequenceOf(unhex(key.public), id);
-    const guard = this.#connection.guard();
+    guard ??= this.#connection.guard(id);
     await guard.check(operation);
     const height = await guard.height();
     if (id === undefined) return this.#sign(key, operation, height, sequence);
@@ -496,9 +504,11 @@ export class Client {
   async #storedValue(key) {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const verify = verifyingOnce((proof) => this.verifier.__unconfirmedValue(proof, key));
-    const prove = async (/** @type {Ask} */ ask) =>
-      verify(await fetchProof(ask, this.verifier, path));
-    const inTree = () => this.#page({ name: "record", key: bytes(key), at: null }).then(valueIn);
+    const records = new AttachedRecords(this.verifier);
+    const prove = async (/** @type {Ask} */ ask) => verify(await records.fetchProof(ask, path));
+    const query = { name: "record", key: bytes(key), at: null };
+    const inTree = async (absence) =>
+      valueIn((absence && records.confirming(absence, query)) ?? (await this.#page(query)));
     const hasTree = this.verifier.genesis.application === "records";
     const deadline = performance.now() + this.#members.timeoutMs;
     // If the members say that the key is present after all, it will have a proof in a moment.
@@ -508,7 +518,8 @@ export class Client {
         // The map also proves a closed key absent, but the ordered tree cannot.
         if (found.value !== null || !hasTree) return found;
         // Older verifiers expect the map's proof of an absence.
-        return inTree().then((it) => (it.value === null && this.verifier.format < 4 ? found : it));
+        const isOlder = this.verifier.format < 4;
+        return inTree(found).then((it) => (it.value === null && isOlder ? found : it));
       } catch (error) {
         if (isClosed(error)) {
           return inTree().catch((other) => {
@@ -646,9 +657,13 @@ export class Client {
     if (id === undefined) return undefined;
     const { public: client } = this.#ownKey();
     const clientSequence = sequenceOf(unhex(client), id);
-    return this.transaction({ client, clientSequence }).catch((error) => {
-      if (!isRefusal(error)) throw error;
-    });
+    const lookUp = (ask) =>
+      this.#transaction(ask, client, clientSequence).catch((error) => {
+        if (!isRefusal(error)) throw error;
+      });
+    // The id is normally new, and any member may lag, so all of them are asked at once.
+    const found = await this.#members.several(this.#members.urls.length, lookUp, undefined, 1);
+    return found.find(Boolean);
   }
 
   /** @param {Ask} ask @param {string} client @param {bigint} sequence */
@@ -728,7 +743,8 @@ export class Client {
 
   /** Returns a page whose height may stand for `#present`, or null. @param {Query} query */
   async #presentPage(query) {
-    if (this.#isScoped || !this.#hasProvedHeight) return null;
+    if (this.#isScoped) return null;
+    this.#members.nearest.measure(this.#members.urls, this.verifier.genesis.chain);
     try {
       return await this.#newest(this.#prover(query), false, this.#convincing());
     } catch (error) {
@@ -791,6 +807,7 @@ export class Client {
   async #present() {
     const { chain, application } = this.verifier.genesis;
     const convincing = this.#convincing();
+    this.#members.nearest.measure(this.#members.urls, chain);
     if (operations.hasKeys(application) && !this.#isScoped) {
       const path = "v1/kv?certified=true&encoding=hex&key=00";
       const key = Uint8Array.of(0);
@@ -801,7 +818,6 @@ export class Client {
       const read = (least) => this.#newest(prove, false, least, { ...this.#seen, height: 0 });
       try {
         await read(convincing);
-        this.#hasProvedHeight = true;
         return this.#seen.height;
       } catch (error) {
         if (!(error instanceof AccessError && error.code === "forbidden")) throw error;

@@ -3,6 +3,7 @@
 
 /** @import { Question } from "./agreement.js" */
 /** @import { Event, Following } from "./events.js" */
+/** @import { Guard } from "./guard.js" */
 /** @import { Key } from "./key.js" */
 /** @import { Ask } from "./members.js" */
 /** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
@@ -23,7 +24,8 @@
  * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed
  * @property {() => Promise<{sequence: number, height: number, time: string} | null>} newestBlock
  * @property {(following: Following) => AsyncGenerator<Event>} events
- * @property {() => import("./guard.js").Guard} guard Returns the check for one call.
+ * @property {(id?: string) => Guard} guard Returns the check for one call. With an id, it also
+ *   begins to list the former keys, so that both share a round trip.
  * @property {(warning: string) => void} warn Emits a `SigningWarning`, unless it is a repeat.
  * @property {() => Promise<number>} present Returns the current height.
  * @property {(query: Query) => Promise<ProvedPage | null>} presentPage Returns a page whose height
@@ -41,7 +43,8 @@
  *   former key of the client's name has executed with this id.
  * @property {() => Promise<string[]>} formerKeys Returns the keys that may have had that name.
  * @property {(signed: Uint8Array<ArrayBuffer>) => Promise<ProvedTransaction>} send
- * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
+ * @property {(operation: Uint8Array, once?: {id?: string}, guard?: Guard) =>
+ *   Promise<ProvedTransaction>} submit `guard` may already have read the spaces for the same call.
  * @property {(key: Key, operation: Uint8Array) => Promise<ProvedTransaction>} submitUnchecked
  */
 

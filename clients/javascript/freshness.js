@@ -208,6 +208,7 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   for (const url of [...(read.isCurrent ? useless : []), ...(hedges > 0 ? silent.reverse() : [])]) {
     passedOver.set(url, performance.now());
   }
+  for (const url of hedges > 0 ? silent : []) members.nearest.distrust(url);
   if (read.answers.length > 0) members.prefer(order.find(hasAnswered));
 }
 

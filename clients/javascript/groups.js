@@ -132,7 +132,7 @@ export class Submission {
       const [key, { chain }] = [ledger.ownKey(), ledger.verifier.genesis];
       const together = isBundle ? some.map((it) => [it]) : [some];
       const groups = await Promise.all(together.map((it) => signGroup(key, chain, it)));
-      return await ledger.members.any((ask) => this.#attempt(ask, groups), ledger.convincing());
+      return await ledger.members.submit((ask) => this.#attempt(ask, groups), ledger.convincing());
     } catch (error) {
       const rest = some.filter(({ sequence }) => this.#pending.has(sequence));
       if (error instanceof LedgerError && error.code === "timed_out") this.timeout = error;

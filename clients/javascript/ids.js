@@ -74,7 +74,7 @@ export function adjustExpiry(expiry, expiryBlocksMax, hasId) {
  * @param {(ask: Ask) => Promise<ProvedTransaction>} submit
  */
 export async function submitUntilRemembered(members, needed, expiry, submit) {
-  const proved = await members.any(submit, needed);
+  const proved = await members.submit(submit, needed);
   if (needed === 1 || proved.expiry >= expiry) return proved;
   const results = await members.several(needed, submit, needed);
   // A faulty member can still prove a use of the id that the ledger has forgotten.

@@ -7,6 +7,7 @@ import { AccessError, checkAccess, denial, denialIn, tlsFailureIn } from "./acce
 import { join, parseExactly } from "./bytes.js";
 import { fetchFrom, isBare, memberUrls, redact } from "./credentials.js";
 import { LedgerError, ProofError } from "./errors.js";
+import { Nearest } from "./nearest.js";
 
 /** A proof file of 64 MiB, and the rest. */
 const ANSWER_BYTES_MAX = 80 << 20;
@@ -232,6 +233,7 @@ export async function attemptWith(attempt, ask) {
 export class Members {
   /** Who answered last, and is asked first. @type {URL | undefined} */
   #first;
+  nearest = new Nearest((url, signal) => request(url, "v1/status", { signal }));
 
   /**
    * @param {string | string[] | undefined} addresses @param {number} timeoutMs
@@ -265,6 +267,15 @@ export class Members {
   }
 
   /**
+   * Like `any`, for a write, which goes to the nearest member first.
+   * @template T
+   * @param {(ask: Ask) => Promise<T>} attempt @param {number} refusalsNeeded
+   */
+  async submit(attempt, refusalsNeeded) {
+    return (await this.several(1, attempt, refusalsNeeded, 1, true))[0];
+  }
+
+  /**
    * As `any`, of `wanted` different members: fewer are no answer.
    * @template T
    * @param {number} wanted
@@ -272,7 +283,7 @@ export class Members {
    * @param {number} [refusalsNeeded]
    * @param {number} [least] So many are enough once every member has been asked.
    */
-  async several(wanted, attempt, refusalsNeeded, least = wanted) {
+  async several(wanted, attempt, refusalsNeeded, least = wanted, isWrite = false) {
     /** By place, in the order in which they came. @type {Map<number, T>} */
     const answers = new Map();
     const deadline = performance.now() + this.timeoutMs;
@@ -284,19 +295,31 @@ export class Members {
     for (let round = 0; leftMs() > 0; round++) {
       urls.push(...this.urls.filter((url) => !urls.includes(url)));
       const first = Math.max(urls.indexOf(this.inOrder()[0]), 0);
-      for (let step = 0; step < urls.length && leftMs() > 0; step++) {
-        const place = (first + step) % urls.length;
-        if (answers.has(place) || failures[place] instanceof AccessError) continue;
-        /** @type {Ask} */
-        const ask = (path, init) => {
+      const rotated = [...urls.slice(first), ...urls.slice(0, first)];
+      const places = (isWrite ? this.nearest.sort(rotated) : rotated)
+        .map((url) => urls.indexOf(url))
+        .filter((place) => !answers.has(place) && !(failures[place] instanceof AccessError));
+      const start = (place) => {
+        const attempted = attemptWith(attempt, (path, init) => {
           const ms = Math.max(1, Math.min(PATIENCE_MS * 2 ** round, leftMs()));
           return request(urls[place], path, { ...init, signal: AbortSignal.timeout(ms) });
-        };
+        });
+        // It can fail before its turn, or after the call has ended.
+        attempted.catch(() => {});
+        return attempted;
+      };
+      const attempts = [];
+      for (const [step, place] of places.entries()) {
+        // As many members are asked at once as answers are missing.
+        const next = places.slice(attempts.length, step + wanted - answers.size);
+        if (leftMs() > 0) attempts.push(...next.map(start));
+        if (step === attempts.length) break;
         try {
-          answers.set(place, await attemptWith(attempt, ask));
+          answers.set(place, await attempts[step]);
           delete failures[place];
           if (answers.size === 1) this.#first = urls[place];
           if (answers.size < wanted) continue;
+          if (isWrite) failures.forEach((_, failed) => this.nearest.distrust(urls[failed]));
           return [...answers.values()];
         } catch (error) {
           if (!(error instanceof LedgerError || error instanceof ProofError)) throw error;

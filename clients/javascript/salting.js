@@ -97,9 +97,9 @@ export class Salter {
   /** Submits a put, a deletion or a transaction. @param {Uint8Array} plain @param {string} [id] */
   async submit(plain, id) {
     const steps = /** @type {Steps} */ (stepsOf(plain));
-    const guard = this.#ledger.guard();
+    const guard = this.#ledger.guard(id);
     const secrets = await this.#secretsOf(steps, guard);
-    if (secrets.length === 0) return this.#sealer.submit(plain, { id });
+    if (secrets.length === 0) return this.#sealer.submit(plain, { id }, undefined, guard);
 
     // A digest under `_private/` must never be sealed, because its value is uploaded as it is.
     const hasPrivateKey = [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
@@ -188,7 +188,7 @@ export class Salter {
     const sizeBytes = hasClasses ? longestBytesOf(salted) : 0;
     const submitted = isSealed
       ? this.#sealer.submit(bare, { id }, { unsalted: write.plain, sizeBytes })
-      : this.#ledger.submit(hasClasses ? sized : bare, { id });
+      : this.#ledger.submit(hasClasses ? sized : bare, { id }, guard);
     const outcome = await outcomeOf(submitted);
     if (outcome.code === "conflict" || isClosed(outcome)) throw outcome;
     return { outcome, salted };

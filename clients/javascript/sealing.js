@@ -49,6 +49,7 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 /** @import { Connection } from "./connection.js" */
 /** @import { FirstAttempt, Outcome } from "./first-attempt.js" */
 /** @import { Step, Steps } from "./format3.js" */
+/** @import { Guard } from "./guard.js" */
 /** @import { Keyring, View } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
 /**
@@ -108,9 +109,10 @@ export class Sealer {
   /**
    * Submits a put, a deletion, a compare-and-set, a transaction or a proposal.
    * @param {Uint8Array} plain @param {{id?: string}} [once] @param {Salting} [salting]
+   * @param {Guard} [guard] A check that has already read the spaces for the same call.
    */
-  async submit(plain, { id } = {}, salting) {
-    if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id });
+  async submit(plain, { id } = {}, salting, guard) {
+    if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id }, guard);
     const result = await this.#submitUnreserved(plain, id);
     if (result) return result;
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
@@ -142,13 +144,19 @@ export class Sealer {
   /** Seals and submits one attempt. @param {Write} write */
   async #send(write) {
     const { plain, id } = write;
+    // The guard reads while the values are sealed. If sealing fails, that error counts.
+    const guard = this.#ledger.guard(id);
+    const prepared = guard.prepare();
+    prepared.catch(() => {});
+
     let sealed;
     try {
       const earlier = await this.#ledger.lookUp(id);
       const attempt = await this.#begin(write, earlier?.operation);
       sealed = await this.#seal(plain, attempt);
       if (earlier && !same(sealed, earlier.operation)) throw conflict();
-      const outcome = await outcomeOf(this.#ledger.submit(sealed, { id }));
+      await prepared;
+      const outcome = await outcomeOf(this.#ledger.submit(sealed, { id }, guard));
       return await this.#finish(write, attempt, outcome);
     } catch (error) {
       // A condition cannot read the value of a closed key any more.

@@ -53,14 +53,14 @@ from .first_attempt import (
     recall,
     settle,
 )
-from .former_keys import attempt_of_former_key
+from .former_keys import attempt_of_former_key, listing_former_keys
 from .guard import Guard
 from .keyring import Cache
 from .keys import Key
 from .listing import Listing as Listing
 from .many_puts import put_many
 from .member import Member
-from .members import PAUSE, Members
+from .members import FAILURES, PAUSE, Members
 from .opening import Opener
 from .operations import FORGETTABLE_BYTES_MAX as FORGETTABLE_BYTES_MAX
 from .operations import STAND_IN, encode_put, encode_sized_put
@@ -163,8 +163,6 @@ class Client:
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
         self._is_scoped = False
-        # Whether members have proved the height, which they do not for a narrow token.
-        self._has_proved_height = False
         self._allows_near_misses = allow_near_miss
         self._grouping: str | None = check_grouping(grouping)
         self._puts = PutQueue(self)
@@ -327,12 +325,15 @@ class Client:
         If the call is interrupted, repeat it. With the same `id`, it executes only once. In a
         `once` space, a repeat without an id raises `Rejected`, but still delivers the value.
         """
-        key, value, signer = raw(key), raw(value), self._own_key()
+        return self._put_forgettable(raw(key), raw(value), id, Guard(self))
+
+    def _put_forgettable(self, key: bytes, value: bytes, id: str | None, guard: Guard) -> Result:
+        signer = self._own_key()
         if len(value) > FORGETTABLE_BYTES_MAX:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
-        guard = Guard(self)
-        spaces = guard.inspect((terms.Step(key, b""),))
+        with listing_former_keys(self, id):
+            spaces = guard.inspect((terms.Step(key, b""),))
         if not spaces:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
@@ -344,7 +345,7 @@ class Client:
         plain = encode_put(key, held)
         sized = encode_sized_put(key, held, len(value)) if guard.has_format_4() else plain
         # `put` would seal the stand-in if the key is confidential after all, and succeed.
-        outcome = outcome_of(lambda: self.submit(sized, id=id))
+        outcome = outcome_of(lambda: self._submit(sized, id, guard))
         if id is not None and has_code(outcome, "conflict"):
             outcome, first_salt = salted_retry.recognise(self, id, salt_id or "", key, value)
             if not first_salt:
@@ -411,7 +412,11 @@ class Client:
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
         """Signs and sends an operation in the binary encoding of the ledger's application."""
-        signed = self._sign(operation, id)
+        return self._submit(operation, id, Guard(self))
+
+    def _submit(self, operation: bytes, id: str | None, guard: Guard) -> Result:
+        """Like `submit`, with a guard that may already have read the spaces for the same call."""
+        signed = self._sign(operation, id, guard)
         return settle(signed) if isinstance(signed, Result) else self._send(signed)
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
@@ -419,21 +424,21 @@ class Client:
 
         Raises `already_executed` or `already_rejected` if a former key has sent it with `id`.
         """
-        signed = self._sign(operation, id)
+        signed = self._sign(operation, id, Guard(self))
         if isinstance(signed, Result):
             code = "already_rejected" if signed.code else "already_executed"
             message = f"the write with this id has executed in block {signed.height}"
             raise Refused(410, code, message)
         return signed
 
-    def _sign(self, operation: bytes, id: str | None) -> bytes | Result:
+    def _sign(self, operation: bytes, id: str | None, guard: Guard) -> bytes | Result:
         """Returns the signed transaction, or its result if it must not be signed again."""
         operation = raw(operation)
         key = self._own_key()
         self._check_size(operation)
-        guard = Guard(self)
-        guard.check(operation)
-        present = guard.height
+        with listing_former_keys(self, id):
+            guard.check(operation)
+            present = guard.height
         ahead = self._expiry(present, has_id=id is not None) - present
         if id is None:
             return key.sign(self.genesis.chain, operation, present, ahead, None)
@@ -482,6 +487,7 @@ class Client:
         """
         members, named = self._members, len(self._members.order)
         faulty = members.faults(self.genesis.seats)
+        members.nearest.measure(members.order, self.genesis.chain)
 
         def prove(least: int) -> int:
             # Only the height is used, and `_saw` raises that to the floor.
@@ -496,9 +502,7 @@ class Client:
         if has_keys and not self._is_scoped:
             wanted = min(faulty + 1, named)
             try:
-                height = prove(wanted)
-                self._has_proved_height = True
-                return height
+                return prove(wanted)
             except AccessError as error:
                 if error.code != "forbidden" or not any(it.has_credentials for it in members.order):
                     raise
@@ -517,8 +521,9 @@ class Client:
 
     def _present_page(self, query: Query) -> Page[Any] | None:
         """Returns a page whose height may stand for `_present`, or None if there is none."""
-        if self._is_scoped or not self._has_proved_height:
+        if self._is_scoped:
             return None
+        self._members.nearest.measure(self._members.order, self.genesis.chain)
         read = self._reading(*asking(query, None))
         try:
             page = read.for_signing(self._members.convincing(self.genesis.seats))
@@ -560,7 +565,7 @@ class Client:
 
         try:
             needed = self._members.convincing(self.genesis.seats)
-            [result] = self._members.ask(submit, rejections=needed)
+            result = self._members.submit(submit, needed)
             if needed > 1 and ids.remembered_until(result) < expiry:
                 # An earlier attempt executed, so a correct member must have this one ordered too.
                 results = self._members.ask(submit, needed, needed, rejections=needed)
@@ -603,10 +608,10 @@ class Client:
         members, deadline = self._members, time.monotonic() + self._members.timeout
         while True:
             try:
-                found = self._read(*asking_value(key), None, may_be_absent=True)
+                found, record = self._value_and_record(key)
                 # The map also proves a closed key absent, but the ordered tree cannot.
                 if found.value is None and self.genesis.parameters["application"] == "records":
-                    confirmed = value_in(self.page(Query("record", key)))
+                    confirmed = value_in(record or self.page(Query("record", key)))
                     # Older verifiers expect the map's proof of an absence.
                     if confirmed.value is not None or self.genesis.format >= 4:
                         return confirmed
@@ -632,6 +637,32 @@ class Client:
                 return Value(key, None, height, datetime.now(UTC), {})
             # The key has just been written, so it will have a proof in a moment.
             sleep(PAUSE)
+
+    def _value_and_record(self, key: bytes) -> tuple[Value, Page[Any] | None]:
+        """Reads `key` from the map. For an absence, members also send the ordered tree's page."""
+        path, check = asking_value(key)
+        verify_value = self._verifier(check)
+        record_maps: builtins.list[tuple[int, object]] = []
+
+        def verify(member: Member, seconds: float, response: Json) -> Value:
+            value = verify_value(member, seconds, response)
+            if value.value is None and "record_map" in response:
+                record_maps.append((value.height, response["record_map"]))
+            return value
+
+        read = Read(self._members, self.genesis, path, verify, self._seen, may_be_absent=True)
+        found = read.newest()
+        self._saw(found.height)
+
+        # A page of the same state is just as current.
+        for height, record_map in record_maps:
+            if height == found.height:
+                _, check_page = asking(Query("record", key), height)
+                proof = found.proof | {"key": "", "map": record_map}
+                proof.pop("views", None)
+                with suppress(*FAILURES):
+                    return found, check_page(self.genesis._check_without_steps(proof))
+        return found, None
 
     def entry(self, key: Text, at: Moment | None = None) -> Entry | None:
         """Returns the version of `key` at the moment `at`, or now, with its time and signer.
@@ -764,21 +795,12 @@ class Client:
 
         return prove
 
-    def _reading(
-        self, path: str, check: Callable[[object], Proved], may_be_absent: bool = False
-    ) -> Read[Proved]:
-        verify = self._verifier(check)
-        return Read(self._members, self.genesis, path, verify, self._seen, may_be_absent)
+    def _reading(self, path: str, check: Callable[[object], Proved]) -> Read[Proved]:
+        return Read(self._members, self.genesis, path, self._verifier(check), self._seen)
 
-    def _read(
-        self,
-        path: str,
-        check: Callable[[object], Proved],
-        state: int | None,
-        may_be_absent: bool = False,
-    ) -> Proved:
+    def _read(self, path: str, check: Callable[[object], Proved], state: int | None) -> Proved:
         if state is None:
-            newest = self._reading(path, check, may_be_absent).newest()
+            newest = self._reading(path, check).newest()
         else:
             # The height is fixed, so one valid proof is enough.
             [newest] = self._members.ask(self._prover(path, check), is_read=True)

@@ -15,6 +15,7 @@ from .entry_lookup import read
 from .entry_reader import EntryReader
 from .errors import AccessError, Error, Refused
 from .failed_key import naming_the_key
+from .former_keys import listing_former_keys
 from .guard import Guard, NeedsSalt, quoted
 from .interface import ClientInterface
 from .opening import Opener, may_hide
@@ -30,20 +31,24 @@ SALTED_PREFIXES_MAX = 1024
 
 def write(client: ClientInterface, key: bytes, value: bytes, id: str | None) -> Written:
     steps = (Step(key, value),)
+    guard = Guard(client)
     if is_lookalike(client, steps[0]):
-        forgettable_spaces(client, steps)
+        forgettable_spaces(client, steps, guard)
 
     def put() -> Result:
         # The ordinary put would publish the value if its forgettable space has been removed.
-        if key.startswith(client._salted_prefixes) and forgettable_spaces(client, steps):
-            return client.put_forgettable(key, value, id=id)
+        if key.startswith(client._salted_prefixes):
+            with listing_former_keys(client, id):
+                spaces = forgettable_spaces(client, steps, guard)
+            if spaces:
+                return client._put_forgettable(key, value, id, guard)
 
         # Trying the ordinary put first lets concurrent writes share their requests.
         try:
             return client.put(key, value, id=id)
         except NeedsSalt as error:
             remember_salted(client, error.prefix)
-        return client.put_forgettable(key, value, id=id)
+        return client._put_forgettable(key, value, id, Guard(client))
 
     return once(client, put, steps, id)
 
@@ -54,9 +59,11 @@ def delete(client: ClientInterface, key: bytes, id: str | None) -> Written:
 
 def transact(client: ClientInterface, transaction: Transaction, id: str | None) -> Written:
     def submit() -> Result:
-        spaces = forgettable_spaces(client, transaction.steps)
+        guard = Guard(client)
+        with listing_former_keys(client, id):
+            spaces = forgettable_spaces(client, transaction.steps, guard)
         with naming_the_key(client._members, transaction):
-            return sealing.submit(client, transaction.to_bytes(), id, spaces)
+            return sealing.submit(client, transaction.to_bytes(), id, spaces, guard)
 
     return once(client, submit, transaction.changes, id)
 
@@ -83,7 +90,7 @@ def once(
             raise
 
     # That attempt may have left a digest without a value.
-    reader, spaces = EntryReader(client, True), forgettable_spaces(client, changes)
+    reader, spaces = EntryReader(client, True), forgettable_spaces(client, changes, Guard(client))
     for step in changes:
         if step.value is not None and (step.key in spaces or reader.opener.is_needed(step.key)):
             entry = read(reader, step.key, None)
@@ -99,9 +106,11 @@ def is_lookalike(client: ClientInterface, step: Step) -> bool:
     return Opener(client).is_needed(step.key) and sealed_epoch(step.value) is not None
 
 
-def forgettable_spaces(client: ClientInterface, steps: tuple[Step, ...]) -> dict[bytes, Found]:
+def forgettable_spaces(
+    client: ClientInterface, steps: tuple[Step, ...], guard: Guard
+) -> dict[bytes, Found]:
     """Returns the spaces of the keys whose values must be salted, but not encrypted."""
-    guard, opener, spaces = Guard(client), Opener(client), {}
+    opener, spaces = Opener(client), {}
     for step in steps:
         if step.value is None or opener.is_confidential(step.key):
             continue

@@ -11,8 +11,8 @@ f + 1 others could still list one.
 """
 
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple, TypeVar
 
 from . import ids
@@ -22,6 +22,7 @@ from .interface import ClientInterface
 from .keys import sequence_of
 from .member import Member, read
 from .members import stays
+from .parallel import alongside
 from .results import Result
 
 T = TypeVar("T")
@@ -60,6 +61,19 @@ def attempt_of_former_key(client: ClientInterface, id: str) -> Result | None:
                 raise ids.id_in_use()
             return attempt
     return None
+
+
+@contextmanager
+def listing_former_keys(client: ClientInterface, id: str | None) -> Iterator[None]:
+    """Fills the cache of former keys during the body, if the write with `id` will need that."""
+    expires_at, _ = client._former_keys.get(client._own_key().public, (0.0, {}))
+    if id is None or time.monotonic() < expires_at:
+        yield
+        return
+
+    with alongside(lambda: former_keys(client)) as [listed]:
+        yield
+        listed.result()
 
 
 def listed_keys(client: ClientInterface) -> list[str]:

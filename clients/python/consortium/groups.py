@@ -73,7 +73,7 @@ class Submission:
         together = [[it] for it in transactions] if is_bundle else [transactions]
         groups = [self._key._signed(client.genesis.chain, it) for it in together]
         try:
-            client._members.ask(
+            client._members.submit(
                 lambda member, seconds: self._attempt(member, seconds, groups),
                 rejections=client._members.convincing(client.genesis.seats),
             )

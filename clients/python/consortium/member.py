@@ -50,6 +50,8 @@ class Member:
     """Until this time, the member is not asked for proofs without their view chain."""
     cannot_attest_until = 0.0
     """Until this time, the member is not asked for attestations, which its release lacks."""
+    distrusted_until = 0.0
+    """Until this time, the member gets a write only after the others, however near it is."""
 
     def __init__(
         self, url: str, tls: ssl.SSLContext | None, credentials: Credentials | None

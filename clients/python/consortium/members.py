@@ -10,7 +10,9 @@ import ssl
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
+from functools import partial
 from http.client import HTTPException
 from typing import TypeVar
 
@@ -18,6 +20,8 @@ from .cancellation import sleep
 from .credentials import Address, Credentials
 from .errors import AccessError, Error, ProofError, Refused, Unreachable
 from .member import Member
+from .nearest import Nearest, distrust
+from .parallel import alongside
 from .proofs import MALFORMED, faults
 
 T = TypeVar("T")
@@ -69,6 +73,20 @@ def stays(error: Exception) -> bool:
     return error.status not in (408, 429) and error.code not in ("absent", "not_found")
 
 
+def ask_together(
+    members: list[Member], question: Callable[[Member, float], T], seconds: float
+) -> Generator[tuple[Member, Callable[[], T]], None, None]:
+    """Yields each member with a function that waits for its answer. Only the first needs no thread.
+
+    Closing the generator cancels the remaining requests.
+    """
+    first, *others = members
+    with alongside(*(partial(question, member, seconds) for member in others)) as futures:
+        yield first, partial(question, first, seconds)
+        for member, future in zip(others, futures, strict=True):
+            yield member, future.result
+
+
 class Members:
     """The members of one ledger, ordered so that the one that failed last is asked last."""
 
@@ -90,6 +108,7 @@ class Members:
             distinct.setdefault(Address.parse(url), url)
         self.order = [Member(url, tls, known.get(it)) for it, url in distinct.items()]
         self.timeout, self._lock = timeout, threading.RLock()
+        self.nearest = Nearest()
         if not self.order:
             raise ValueError("give the address of at least one member")
 
@@ -118,6 +137,19 @@ class Members:
         with self._lock:
             self.order = [it for it in dict.fromkeys(self.order + members) if it in members]
 
+    def submit(self, send: Callable[[Member, float], T], rejections: int) -> T:
+        """Like `ask` for one response, but begins with the nearest member."""
+        asked: list[Member] = []
+
+        def attempt(member: Member, seconds: float) -> T:
+            asked.append(member)
+            return send(member, seconds)
+
+        [result] = self.ask(attempt, rejections=rejections, sort=self.nearest.sort)
+        for member in set(asked) - {asked[-1]}:
+            distrust(member)
+        return result
+
     def ask(
         self,
         question: Callable[[Member, float], T],
@@ -127,8 +159,9 @@ class Members:
         is_read: bool = False,
         rejections: int = 0,
         denied: dict[Member, AccessError] | None = None,
+        sort: Callable[[list[Member]], list[Member]] = list,
     ) -> list[T]:
-        """Asks the members in turn and returns their responses.
+        """Asks `wanted` members at once, and others if they fail, and returns their responses.
 
         Returns as soon as `wanted` members have responded, or after a round in which at least
         `least` have. It takes at least `rejections` members to reject the request, except for a
@@ -143,19 +176,23 @@ class Members:
             for gone in errors.keys() - self.order:
                 del errors[gone]
                 denied.pop(gone, None)
-            for member in [it for it in self.order if it not in found and it not in denied]:
-                if (left := until - time.monotonic()) <= 0:
-                    break
-                try:
-                    found[member] = question(member, min(patience, left))
-                    errors.pop(member, None)
-                except FAILURES as error:
-                    errors[member] = error
-                    self.pass_over(member)
-                    if isinstance(error, AccessError):
-                        denied[member] = error
-                        if len(self.order) - len(denied) < least:
-                            break
+            unasked = sort([it for it in self.order if it not in found and it not in denied])
+            while unasked and (left := until - time.monotonic()) > 0:
+                missing = wanted - len(found)
+                asked, unasked = unasked[:missing], unasked[missing:]
+                with closing(ask_together(asked, question, min(patience, left))) as answers:
+                    for member, answer in answers:
+                        try:
+                            found[member] = answer()
+                            errors.pop(member, None)
+                        except FAILURES as error:
+                            errors[member] = error
+                            self.pass_over(member)
+                            if isinstance(error, AccessError):
+                                denied[member] = error
+                                if len(self.order) - len(denied) < least:
+                                    unasked.clear()
+                                    break
                 if len(found) >= wanted:
                     return list(found.values())
             if len(found) >= least:

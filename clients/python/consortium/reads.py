@@ -24,6 +24,7 @@ from .cancellation import Cancelled
 from .errors import AccessError, Refused, StaleWarning, Unreachable, warn_caller
 from .member import Member
 from .members import FAILURES, PATIENCE, Members, denial
+from .nearest import distrust
 from .proofs import Genesis, Json, Page, Value
 from .view_chain import ask_current, learn_views
 
@@ -319,6 +320,7 @@ class Read(Generic[T]):
             self._members.pass_over(member)
         for member in reversed(silent) if hedges else ():
             self._members.pass_over(member)
+            distrust(member)
 
     def _fetch(self, member: Member, seconds: float, tally: Tally, relay: bool) -> Answer[T]:
         response = ask_current(member, seconds, self._path, tally.nonce, relay=relay)

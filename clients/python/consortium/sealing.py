@@ -27,13 +27,14 @@ from .disclosure import (
 from .encoding import part, u
 from .errors import AccessError, EpochWarning, Refused, Rejected
 from .first_attempt import FirstAttempt, Outcome, has_executed, has_succeeded, outcome_of, settle
-from .former_keys import listed_keys
+from .former_keys import listed_keys, listing_former_keys
 from .guard import Guard
 from .ids import conflict
 from .interface import ClientInterface
 from .keyring import View
 from .opening import Opener
 from .operations import CAS, DELETE, GET, PUT
+from .parallel import alongside
 from .proofs import Result
 from .records import Query, stand_in
 from .reservation import is_unreserved, may_be_unreserved
@@ -59,20 +60,22 @@ def submit(
     plain: bytes,
     id: str | None,
     forgettable: Mapping[bytes, Found] | None = None,
+    guard: Guard | None = None,
 ) -> Result:
     """Submits a put, a deletion, a compare-and-set, a transaction or a proposal.
 
-    `forgettable` has the spaces of the keys whose values are salted instead of encrypted.
+    `forgettable` has the spaces of the keys whose values are salted instead of encrypted, and
+    `guard` is the check that has found them.
     """
     if not forgettable:
         if not is_confidential(client, plain):
-            return client.submit(plain, id=id)
+            return client._submit(plain, id, guard or Guard(client))
         if result := submit_unreserved(client, plain, id):
             return result
     write = Write(client, plain, id, forgettable)
     for attempt in count(1):
         try:
-            return write.send(attempt)
+            return write.send(attempt, guard if guard and attempt == 1 else Guard(client))
         except Rejected as error:
             if plain[0] == CAS and error.code == "unmet":
                 error.code, error.args = "mismatch", ("mismatch",)
@@ -108,14 +111,16 @@ class Write:
         self._full_nonce = name and name + hashlib.sha256(plain).digest()
         self._nonce = name if self._is_erasable or forgettable else self._full_nonce
 
-    def send(self, attempt: int) -> Result:
+    def send(self, attempt: int, guard: Guard) -> Result:
         client = self._client
         id = None if self._id is None else ids.id_of_attempt(self._id, attempt)
         sealed = b""
         try:
-            sealer = self._sealer(id, client._saved_operation(id))
-            sealed = sealer.seal(self._plain)
-            return self._finish(sealer, outcome_of(lambda: client.submit(sealed, id=id)))
+            with listing_former_keys(client, id), alongside(guard.prepare) as [prepared]:
+                sealer = self._sealer(id, client._saved_operation(id))
+                sealed = sealer.seal(self._plain)
+                prepared.result()
+            return self._finish(sealer, outcome_of(lambda: client._submit(sealed, id, guard)))
         except Refused as error:
             # A condition cannot read the value of a closed key any more.
             if id is None or error.code not in ("conflict", "closed"):

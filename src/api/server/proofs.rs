@@ -6,6 +6,7 @@ use axum::{Extension, Json};
 use bytes::Bytes;
 use consortium_application::map::MapProof;
 use consortium_application::records::Query;
+use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, WithChance};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, Signature};
@@ -223,6 +224,27 @@ pub(super) async fn records(
         })),
         Err(problem) if problem.status == 422 => Err(problem.with_help(help)),
         Err(problem) => Err(problem),
+    }
+}
+
+/// Returns the field `map` of the proof that `/v1/record` gives for `key` in the state at `height`,
+/// if there is one. A client needs it to confirm an absence. It shows the neighbouring entries.
+pub(super) async fn record_map(member: &Member, key: &[u8], height: Height) -> Option<String> {
+    let page = member.host.records(RecordsQuery {
+        name: "record",
+        parameters: BTreeMap::from([
+            ("key".into(), hex::encode(key)),
+            ("encoding".into(), "hex".into()),
+        ]),
+        state: Some(height),
+        is_certified: true,
+        with_views: false,
+        scopes: None,
+    });
+
+    match member.state.read(page).await.ok()?.proof? {
+        Proof::State(proof) => Some(hex::encode(&proof.map)),
+        Proof::Transaction(_) => None,
     }
 }
 

@@ -15,7 +15,7 @@ use super::access::{Need, Pass};
 use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, on, switch};
-use super::proofs::{ABSENCE, OTHER_APPLICATION};
+use super::proofs::{ABSENCE, OTHER_APPLICATION, record_map};
 use super::slots::Caller;
 use super::state::Member;
 use crate::{
@@ -95,6 +95,8 @@ struct Absent<'a> {
     problem: &'a Problem,
     #[serde(flatten)]
     value: &'a Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    record_map: Option<String>,
 }
 
 pub(super) async fn block(
@@ -262,11 +264,18 @@ async fn value(
     if is_limited_proof {
         return Err(Problem::proof_withheld(ABSENCE));
     }
+    let record_map = if query.certified && query.nonce.is_some() {
+        record_map(member, &key, value.height).await
+    } else {
+        None
+    };
+
     let help = "The key was never written, or it was deleted.";
     let problem = Problem::new(404, "absent", "this key is absent", help);
     let absent = Absent {
         problem: &problem,
         value: &value,
+        record_map,
     };
     let absent = WithAttestations {
         fields: member.with_chance(absent),

@@ -133,8 +133,7 @@ async fn of_members(
     let targets = Targets::find(common)?;
     let mut printed = if args.needs_proof() {
         let genesis = targets.need_genesis()?;
-        let progress = Progress::ask(&targets).await?;
-        certified(&targets, &progress, genesis, key, args).await?
+        certified(&targets, genesis, key, args).await?
     } else {
         plain(&targets, key, args).await?
     };
@@ -229,19 +228,9 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
             targets.first(ask).await?;
         }
 
-        let progress = Progress::ask(targets).await?;
-        if !progress.is_at_genesis {
-            let mut printed = certified(targets, &progress, genesis, key, args).await?;
-            printed.value.key = Encoding::write(key).0;
-            return Ok(printed);
-        }
-
-        // The ledger has no blocks yet, so every key is absent. Do not ask for a proof of that,
-        // because the member would have to create a block for it.
-        if let Ok(value @ Value { value: None, .. }) = targets.first(ask).await {
-            return Ok(unproved(key, value));
-        }
-        return certified(targets, &progress, genesis, key, args).await;
+        let mut printed = certified(targets, genesis, key, args).await?;
+        printed.value.key = Encoding::write(key).0;
+        return Ok(printed);
     }
 
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
@@ -274,7 +263,6 @@ fn is_provable(genesis: &Genesis) -> bool {
 
 async fn certified(
     targets: &Targets,
-    progress: &Progress,
     genesis: &Genesis,
     key: &[u8],
     args: &GetArgs,
@@ -282,7 +270,21 @@ async fn certified(
     let trust = targets.trust()?;
     let members = targets.asks();
     let read = || members.certified_by(key, trust);
-    let mut found = progress.read(read).await;
+    let (progress, found) = Progress::ask_and_read(targets, read).await?;
+
+    // If the ledger has no blocks yet, every key is absent. Do not ask for a proof of that, because
+    // the member would have to create a block for it.
+    let ask = async |api: Api, limit| api.value(key, false, limit).await;
+    if found.is_none()
+        && !args.needs_proof()
+        && let Ok(value @ Value { value: None, .. }) = targets.first(ask).await
+    {
+        return Ok(unproved(key, value));
+    }
+    let mut found = match found {
+        Some(found) => found,
+        None => progress.read(read).await,
+    };
 
     // A token that may read only a prefix gets no proof that a key is absent.
     if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {

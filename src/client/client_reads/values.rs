@@ -200,10 +200,17 @@ impl Client {
     async fn confirmed(
         &self,
         key: &[u8],
-        found: Result<CertifiedValue, ClientError>,
+        mut found: Result<CertifiedValue, ClientError>,
     ) -> Result<CertifiedValue, ClientError> {
+        let rules = &self.shared.rules;
+        if let Ok(absence) = &mut found
+            && let Some(page) = absence.take_confirmation(key, rules)
+        {
+            return Ok(CertifiedValue::of_page(page, found.ok(), rules));
+        }
+
         let is_unsure = match &found {
-            Ok(value) => value.may_be_closed(&self.shared.rules),
+            Ok(value) => value.may_be_closed(rules),
             Err(error) => error.is_closed_key(),
         };
         if !is_unsure {
@@ -212,11 +219,7 @@ impl Client {
 
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         match self.query(query).await {
-            Ok(page) => Ok(CertifiedValue::of_page(
-                page,
-                found.ok(),
-                &self.shared.rules,
-            )),
+            Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
             Err(error) if error.is_closed_key() => Err(error),
             // A custom transport need not support queries.
             Err(_) if self.shared.link().transport.doors().is_empty() => found,

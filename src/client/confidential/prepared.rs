@@ -7,19 +7,24 @@
 //!
 //! This module only carries out a [`Storage`]. `entries` chooses it, as it does for other writes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::records::Operation;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::sha256;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::erasable::Deliveries;
 use super::sealing::Earlier;
 use super::{ConfidentialError, Keyring};
 use crate::write::salting::Salted;
 use crate::{ClientError, ForgettableSpace};
+
+/// How long a group waits for the members' distances, which is more than any round trip takes.
+const SURVEY_LIMIT: Duration = Duration::from_millis(500);
 
 /// An operation with plain keys and values, and what must happen to them before it is signed.
 pub(crate) struct Storage {
@@ -56,6 +61,11 @@ impl Keyring {
         transactions: &[Transaction],
     ) -> Vec<Result<Box<Submitted>, ClientError>> {
         let shared = &self.client().shared;
+        if shared.link().stats.member_order().needs_distances() {
+            // The survey only finds the nearest member here, so the group can do without it.
+            let _surveyed = timeout(SURVEY_LIMIT, shared.refresh_height()).await;
+        }
+
         let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, transactions);
         let submission = shared.submission(group, Wait::Durable, Instant::now());
         let sequences = transactions.iter().map(|transaction| transaction.sequence);

@@ -175,6 +175,16 @@ impl Keyring {
         named: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, ConfidentialError> {
+        let write = Box::pin(self.seal_and_send(operation, named, wait));
+        self.client().preparing(named.is_some(), write).await
+    }
+
+    async fn seal_and_send(
+        &self,
+        operation: Bytes,
+        named: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, ConfidentialError> {
         let client = self.client().without_lookups();
         // Sealing finds and checks the spaces of confidential keys.
         let forgettable = if forms::is_private_write(&operation) {

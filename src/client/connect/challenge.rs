@@ -31,11 +31,14 @@ pub(crate) struct Attested<T> {
     pub(crate) answer: T,
     /// `None` if the member was not challenged, or runs a release that cannot attest.
     pub(crate) attestations: Option<Vec<String>>,
+    /// For an absent key, the ordered tree's pages in hex, which have not been verified either.
+    pub(crate) record_map: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct AttestationsField {
+struct AddedFields {
     attestations: Option<Vec<String>>,
+    record_map: Option<String>,
 }
 
 impl<T> Attested<T> {
@@ -43,6 +46,7 @@ impl<T> Attested<T> {
         Self {
             answer,
             attestations: None,
+            record_map: None,
         }
     }
 
@@ -54,6 +58,7 @@ impl<T> Attested<T> {
         Ok(Attested {
             answer: convert(self.answer)?,
             attestations: self.attestations,
+            record_map: self.record_map,
         })
     }
 }
@@ -62,8 +67,10 @@ impl<T: DeserializeOwned> Attested<T> {
     /// Decodes the response to a challenge.
     pub(super) fn parse(status: u16, body: &[u8]) -> Result<Self, AskError> {
         let answer = parse_proved(status, body)?;
-        let AttestationsField { mut attestations } =
-            serde_json::from_slice(body).map_err(malformed)?;
+        let AddedFields {
+            mut attestations,
+            record_map,
+        } = serde_json::from_slice(body).map_err(malformed)?;
         if let Some(attestations) = &mut attestations {
             attestations.truncate(SEATS_MAX);
         }
@@ -71,6 +78,7 @@ impl<T: DeserializeOwned> Attested<T> {
         Ok(Self {
             answer,
             attestations,
+            record_map,
         })
     }
 }

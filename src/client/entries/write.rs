@@ -285,7 +285,14 @@ impl IntoFuture for PendingWrite {
             action,
             id,
         } = self;
-        Box::pin(async move { entries.execute(action?, id.as_deref()).await })
+        Box::pin(async move {
+            let write = Box::pin(entries.execute(action?, id.as_deref()));
+            entries
+                .writer()?
+                .client
+                .preparing(id.is_some(), write)
+                .await
+        })
     }
 }
 

@@ -38,6 +38,8 @@ pub struct CertifiedValue {
     pub stale_for: Option<Duration>,
     /// Why the value may be out of date. It is set together with `stale_for`.
     pub stale_reason: Option<StaleReason>,
+    /// What the member has sent to confirm an absence, until `take_confirmation` verifies it.
+    pub(super) record_map: Option<String>,
 }
 
 /// How long a member may take to say whether it is in contact with a quorum.
@@ -82,6 +84,7 @@ impl CertifiedValue {
                 proof,
                 stale_for: None,
                 stale_reason: None,
+                record_map: None,
             }),
             Shown::State { .. } | Shown::Transaction(_) => Err(malformed(
                 "the member responded, but its proof does not match the request",
@@ -99,7 +102,11 @@ impl Prover {
     ) -> Result<Attested<CertifiedValue>, AskError> {
         let check = |proof: &Proof| self.rules.check_proof(proof);
         let found = self.value(request, key).await?;
-        found.try_map(|proof| CertifiedValue::of(proof, key, check))
+        let mut found = found.try_map(|proof| CertifiedValue::of(proof, key, check))?;
+        if found.answer.may_be_closed(&self.rules) {
+            found.answer.record_map = found.record_map.take();
+        }
+        Ok(found)
     }
 }
 

@@ -120,6 +120,25 @@ impl CertifiedValue {
         self.value.is_none() && application.is_some_and(|name| offers(name, Service::Queries))
     }
 
+    /// Returns the ordered tree's page for `key`, if a valid one came with this absence. It is from
+    /// the same state, so it is just as current.
+    pub(crate) fn take_confirmation(&mut self, key: &[u8], rules: &TrustRoot) -> Option<Page> {
+        let map = const_hex::decode(self.record_map.take()?).ok()?;
+        let Proof::State(mut proof) = self.proof.clone() else {
+            return None;
+        };
+        proof.key = Bytes::new();
+        proof.map = map.into();
+
+        let mut page = Page::of(Proof::State(proof), rules).ok()?;
+        if page.query != Query::Get(Bytes::copy_from_slice(key), None) {
+            return None;
+        }
+        page.stale_for = self.stale_for;
+        page.stale_reason = self.stale_reason;
+        Some(page)
+    }
+
     /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
     /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
     pub(crate) fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
@@ -147,6 +166,7 @@ impl CertifiedValue {
             stale_for: page.stale_for,
             stale_reason: page.stale_reason,
             proof: page.proof,
+            record_map: None,
         }
     }
 }
@@ -174,9 +194,15 @@ impl Members {
     pub(crate) async fn confirmed(
         &self,
         key: &[u8],
-        found: Result<CertifiedValue, AskError>,
+        mut found: Result<CertifiedValue, AskError>,
         rules: &TrustRoot,
     ) -> Result<CertifiedValue, AskError> {
+        if let Ok(absence) = &mut found
+            && let Some(page) = absence.take_confirmation(key, rules)
+        {
+            return Ok(CertifiedValue::of_page(page, found.ok(), rules));
+        }
+
         let height = match &found {
             Ok(value) if value.may_be_closed(rules) => value.height,
             Err(error) if error.has_code(CLOSED_CODE) => Height(0),

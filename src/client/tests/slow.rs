@@ -131,3 +131,42 @@ async fn everything_ends_by_its_own_timeout() {
         assert!(start.elapsed() <= limit + Duration::from_millis(10));
     }
 }
+
+/// Returns a ledger in which only the member `near` is beside the client.
+fn world_beside(near: usize) -> Arc<World> {
+    World::rotated([Acts::After(WELL); 4], 0, |world| {
+        world.heights = [(7, 40); 4];
+        world.heights[near] = (7, 1);
+    })
+}
+
+fn copies_at(world: &World, member: usize) -> usize {
+    let sent = world.sent();
+    sent.iter().filter(|(to, ..)| *to == member).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_nearest_member_gets_every_write_even_if_another_responded_last() {
+    for near in 0..4 {
+        let world = world_beside(near);
+        let client = world.client(Options::default());
+        for wait in [Wait::Durable, Wait::Executed, Wait::Durable] {
+            took(&client, wait).await;
+        }
+        assert_eq!(copies_at(&world, near), 3);
+        assert_eq!(world.sent().len(), 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_near_member_that_swallows_a_write_is_avoided_for_a_minute() {
+    let world = world_beside(2);
+    world.acts.lock().expect("no test panics here")[2] = Acts::Silent;
+    let client = world.client(Options::default());
+
+    for (pause_ms, copies) in [(0, 1), (0, 1), (30_000, 1), (31_000, 2), (0, 2)] {
+        later(pause_ms).await;
+        took(&client, Wait::Durable).await;
+        assert_eq!(copies_at(&world, 2), copies, "after {pause_ms} ms");
+    }
+}

@@ -12,10 +12,11 @@ use consortium_api::{Submitted, Wait};
 use consortium_blocks::{Bounds, Genesis, Parameters, SignedGroup, codec};
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::block_pace::BlockPace;
+use super::ledger_height::LastSurvey;
 use super::link::Link;
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::route::{Submission, route};
@@ -35,7 +36,7 @@ pub const EXPIRY_BLOCKS: u64 = 5_000;
 /// The capacity of a client's submission queue. When it is full, further submissions wait for room.
 pub const QUEUE_MAX: usize = 16_384;
 /// How long the known height is used before the members are asked again.
-const HEIGHT_AGE: Duration = Duration::from_secs(2);
+pub(super) const HEIGHT_AGE: Duration = Duration::from_secs(2);
 
 /// The settings of a [`Client`].
 #[derive(Clone, Debug)]
@@ -76,8 +77,10 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) height: AtomicU64,
     height_at: Mutex<Option<Instant>>,
-    /// When [`Shared::ask_current_height`] last began to ask. It is locked until the answer.
-    pub(super) surveyed_at: tokio::sync::Mutex<Option<Instant>>,
+    /// It is locked while the members are asked for the height.
+    pub(super) last_survey: tokio::sync::Mutex<Option<LastSurvey>>,
+    /// Whether any member has reported a block after genesis.
+    pub(super) has_blocks: watch::Sender<bool>,
     /// The expiry of a transaction with an id is a multiple of this.
     pub(super) expiry_step_blocks: u64,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
@@ -129,7 +132,8 @@ impl Client {
             options,
             height: AtomicU64::new(0),
             height_at: Mutex::new(None),
-            surveyed_at: Default::default(),
+            last_survey: Default::default(),
+            has_blocks: watch::Sender::new(false),
             expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
             pace,
             last_probe: Default::default(),
@@ -238,11 +242,14 @@ impl Client {
         let shared = &self.shared;
         let start = Instant::now();
         shared.check_length(&operation)?;
-        self.check(&operation).await?;
 
-        shared
-            .send_with_id(keystore, id, operation, wait, start)
-            .await
+        let write = async {
+            self.check(&operation).await?;
+            shared
+                .send_with_id(keystore, id, operation, wait, start)
+                .await
+        };
+        self.preparing(true, Box::pin(write)).await
     }
 
     pub(crate) fn members(&self) -> Result<Members, ClientError> {
@@ -298,14 +305,11 @@ impl Shared {
             .map_or(most, |pace| lock(pace).expiry_blocks(most))
     }
 
-    /// Asks the members for the height, unless the known height is recent.
-    pub(crate) async fn refresh_height(&self) -> Result<(), ClientError> {
+    /// Returns whether the known height or the members' distances are too old for a write.
+    pub(super) fn needs_survey(&self) -> bool {
         let seen = *lock(&self.height_at);
-        if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
-            self.ask_height(Instant::now()).await
-        } else {
-            Ok(())
-        }
+        seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE)
+            || self.link().stats.member_order().needs_distances()
     }
 
     /// Returns the time that remains for a call that began at `start`.

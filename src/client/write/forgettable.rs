@@ -16,6 +16,7 @@ use consortium_application::kv;
 use consortium_application::records::{Operation, digest_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
+use futures_util::future::try_join_all;
 use hyper::Method;
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
@@ -100,16 +101,19 @@ impl Client {
         let plain = put(value).map_err(invalid)?;
         let client = self.for_plain_values(&plain).await?;
 
-        self.expire_spaces();
-        // The empty value counts as plain even if `value` has the form of a salted digest.
-        let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
-        if spaces.is_empty() {
-            return Err(invalid(NO_SPACE));
-        }
+        let write = async {
+            self.expire_spaces();
+            // The empty value counts as plain even if `value` has the form of a salted digest.
+            let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
+            if spaces.is_empty() {
+                return Err(invalid(NO_SPACE));
+            }
 
-        let mut salting = Salting::new(&client, &spaces, named.map(|(_, id)| id));
-        salting.salts_digests = true;
-        salting.submit(named, &plain).await
+            let mut salting = Salting::new(&client, &spaces, named.map(|(_, id)| id));
+            salting.salts_digests = true;
+            salting.submit(named, &plain).await
+        };
+        self.preparing(named.is_some(), Box::pin(write)).await
     }
 
     /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
@@ -134,14 +138,15 @@ impl Client {
             return Ok(());
         };
 
+        let mut uploads = Vec::new();
         for salted in values {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
             if is_done || salted.is_once && self.is_wanted(salted, height).await? {
-                self.upload(salted, height, false).await?;
+                uploads.push(self.upload(salted, height, false));
             }
         }
-        Ok(())
+        try_join_all(uploads).await.map(drop)
     }
 
     /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough

@@ -30,6 +30,7 @@ use futures_util::future::try_join;
 use tokio::time::Instant;
 
 use super::first_attempt::{ID_IN_USE, Recalled};
+use super::preparation::height_needed_since;
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
 use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
@@ -107,7 +108,7 @@ impl Shared {
             if is_repeated {
                 return Ok(());
             }
-            self.ask_current_height().await
+            self.ask_height_since(height_needed_since()).await
         };
         let former = match try_join(height, self.attempt_of_former_key(id, start)).await {
             Ok(((), former)) => former,

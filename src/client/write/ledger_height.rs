@@ -3,18 +3,20 @@
 //! A false height in either direction makes the ledger reject the transaction, and a member's
 //! status has no proof. The client therefore takes the median of 2f + 1 heights, which lies between
 //! the heights of two correct members. If it gets fewer heights and they differ, it asks for
-//! proofs, which cost the members more. The statuses also show which members are alive, so that the
-//! first submission does not go to one that hangs.
+//! proofs, which cost the members more. The statuses also show which members are alive and near, so
+//! that the first submission goes to one of those.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::Status;
-use consortium_committee::{Height, Sizes};
+use consortium_committee::{Height, Sizes, ViewId};
 use tokio::time::{Instant, sleep};
 
 use super::link::Link;
 use super::liveness::is_healthy;
+use super::member_order::is_clearly_farther;
 use crate::connect::challenge::Attested;
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
@@ -31,6 +33,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The key that is read for the certified header in its proof. Any key would do.
 const ANY_KEY: &[u8] = &[0];
 
+/// The last attempt to learn the height, whose result concurrent writes share.
+pub(super) struct LastSurvey {
+    began_at: Instant,
+    result: Result<(), ClientError>,
+}
+
 /// The members' responses to one round of status requests.
 #[derive(Default)]
 struct Survey {
@@ -38,8 +46,8 @@ struct Survey {
     faults: usize,
     /// Each reported height with its member, in ascending order.
     heights: Vec<(Height, usize)>,
-    /// The members that responded and can reach a quorum.
-    responsive: Vec<usize>,
+    /// The members that responded and can reach a quorum, with their round trips.
+    responsive: BTreeMap<usize, Duration>,
     last: Option<ClientError>,
     denials: Denials,
 }
@@ -80,31 +88,67 @@ impl Survey {
 }
 
 impl Shared {
-    /// Updates the known height from requests that are sent after this call has begun. Concurrent
-    /// calls share these requests.
-    pub(crate) async fn ask_current_height(self: &Arc<Self>) -> Result<(), ClientError> {
+    /// Asks the members for the height, unless the known height is recent.
+    pub(crate) async fn refresh_height(self: &Arc<Self>) -> Result<(), ClientError> {
+        if !self.needs_survey() {
+            return Ok(());
+        }
+        self.share_survey(None).await
+    }
+
+    /// Updates the known height from requests that are sent after `since`.
+    pub(crate) async fn ask_height_since(
+        self: &Arc<Self>,
+        since: Instant,
+    ) -> Result<(), ClientError> {
+        self.share_survey(Some(since)).await
+    }
+
+    /// Waits until the ledger seems to have a block, so that a request for a proof creates none.
+    pub(super) async fn until_not_empty(&self) {
+        let has_changed_view = self.rules.is_checked() && !self.rules.is_behind(ViewId(1));
+        if self.known_height() == Height(0) && !has_changed_view {
+            let mut has_blocks = self.has_blocks.subscribe();
+            has_blocks.wait_for(|has_blocks| *has_blocks).await.ok();
+        }
+    }
+
+    /// Asks for the height, unless a concurrent call does so. Without `since`, any recent height
+    /// is enough.
+    async fn share_survey(self: &Arc<Self>, since: Option<Instant>) -> Result<(), ClientError> {
         let shared = Arc::clone(self);
         let start = Instant::now();
 
         // A separate task holds the lock, so that a caller that is not polled cannot block others.
         let task = tokio::spawn(async move {
-            let mut surveyed_at = shared.surveyed_at.lock().await;
-            if surveyed_at.is_none_or(|at| at <= start) {
-                let now = Instant::now();
-                shared.ask_height(start).await?;
-                *surveyed_at = Some(now);
+            let mut last = shared.last_survey.lock().await;
+            if since.is_none() && !shared.needs_survey() {
+                return Ok(());
             }
-            Ok(())
+            if let Some(LastSurvey { began_at, result }) = &*last {
+                // A call that has spent most of its time behind a failing survey fails with it.
+                let has_waited = start.elapsed() > shared.time_left(start);
+                let is_new = *began_at > since.unwrap_or(start);
+                if result.is_ok() && is_new || result.is_err() && has_waited {
+                    return result.clone();
+                }
+            }
+
+            let began_at = Instant::now();
+            let result = shared.ask_height(start).await;
+            last.insert(LastSurvey { began_at, result }).result.clone()
         });
         task.await.unwrap_or(Err(ClientError::Closed))
     }
 
     /// Updates the known height. The timeout counts from `start`.
-    pub(crate) async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
+    async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
         loop {
             let link = self.link();
             let survey = self.survey(&link, start).await;
-            link.stats.member_order().prefer_among(&survey.responsive);
+            link.stats
+                .member_order()
+                .set_distances(survey.responsive.clone());
             if survey.heights.is_empty() {
                 return Err(survey.into_error());
             }
@@ -164,12 +208,13 @@ impl Shared {
     }
 
     /// Asks all members for their status, until 2f + 1 have responded and the member that the
-    /// client tries first is known to be alive.
+    /// client tries first is known to be alive, or to be far away.
     async fn survey(&self, link: &Link, start: Instant) -> Survey {
         let listed = link.transport.members_count();
         let ask = |member, _| async move {
             let asked = Instant::now();
             let status = self.status_within_rate(link, member, start).await;
+            let distance = asked.elapsed();
             link.stats.liveness().note(member, asked, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
@@ -177,7 +222,7 @@ impl Shared {
                 // the committee that we have already verified.
                 let _unproved = views::follow(&self.rules, &*link.transport, member).await;
             }
-            Ok(status)
+            Ok((status, distance))
         };
 
         let mut survey = Survey {
@@ -215,16 +260,24 @@ impl Shared {
         }
     }
 
-    fn on_status(&self, link: &Link, response: Response<Status>, survey: &mut Survey) -> Next {
+    fn on_status(
+        &self,
+        link: &Link,
+        response: Response<(Status, Duration)>,
+        survey: &mut Survey,
+    ) -> Next {
         match response.result {
-            Ok(status) if status.member.chain == *self.rules.chain() => {
+            Ok((status, distance)) if status.member.chain == *self.rules.chain() => {
                 survey.heights.push((status.tip.height, response.member));
                 survey.heights.sort_unstable();
                 if is_healthy(&status) {
-                    survey.responsive.push(response.member);
+                    survey.responsive.insert(response.member, distance);
+                }
+                if status.tip.height > Height(0) {
+                    self.has_blocks.send_replace(true);
                 }
             }
-            Ok(status) => {
+            Ok((status, _)) => {
                 survey.last = Some(ClientError::OtherChain {
                     place: status.member.name,
                     got: status.member.chain.to_string(),
@@ -241,7 +294,10 @@ impl Shared {
         // The response may have revealed a larger committee.
         survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
         let first = link.stats.member_order().preferred();
-        if survey.heights.len() > 2 * survey.faults && survey.responsive.contains(&first) {
+        let mut distances = survey.responsive.values();
+        let has_choice = survey.responsive.contains_key(&first)
+            || distances.any(|distance| is_clearly_farther(response.took, *distance));
+        if survey.heights.len() > 2 * survey.faults && has_choice {
             return Next::Done;
         }
 

@@ -1,9 +1,14 @@
 //! Chooses the member to which a submission goes next.
 //!
-//! The member that responded last is preferred. After a member fails, the client avoids it for a
-//! while. The delay is the one that the member requested, or otherwise an exponential backoff. Up
-//! to 50% of random jitter is added, so that clients rejected together do not retry together.
+//! The member that responded last is preferred, unless another healthy one is clearly nearer. The
+//! distance is the time of a status request. A faulty member can answer those quickly and still
+//! swallow writes, so its distance is ignored for a while after it has failed or held up a write.
+//!
+//! After a member fails, the client also sends it nothing for a moment. The delay is the one that
+//! the member requested, or otherwise an exponential backoff. Up to 50% of random jitter is added,
+//! so that clients rejected together do not retry together.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consortium_util::Backoff;
@@ -13,12 +18,24 @@ use tokio::time::Instant;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest backoff before jitter, even if a member requests a longer one.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Smaller differences between round trips are noise, which must not gather all clients of one site
+/// at the same member.
+const DISTANCE_NOISE: Duration = Duration::from_millis(5);
+/// How long the distances are used, so that a client finds a near member that has come back.
+const DISTANCES_AGE: Duration = Duration::from_secs(60);
+/// How long a member that was passed over gains nothing from being near. One that swallows writes
+/// costs one resend in each such period.
+const DISTRUST: Duration = Duration::from_secs(60);
 
 /// The preferred member, and the backoff of each member.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberOrder {
     preferred: usize,
     members: Vec<RetryState>,
+    /// The round trip to each member that was healthy in the last survey.
+    distances: BTreeMap<usize, Duration>,
+    measured_at: Option<Instant>,
+    passed_over_at: Vec<Option<Instant>>,
     /// The state of the random number generator for jitter.
     rng: u64,
 }
@@ -43,6 +60,9 @@ impl MemberOrder {
         Self {
             preferred: usize::try_from(preferred).unwrap_or(0),
             members: vec![HEALTHY; count],
+            distances: BTreeMap::new(),
+            measured_at: None,
+            passed_over_at: vec![None; count],
             rng: seed,
         }
     }
@@ -91,6 +111,54 @@ impl MemberOrder {
         }
     }
 
+    /// Records the round trips to the members that a survey has found healthy.
+    pub(crate) fn set_distances(&mut self, distances: BTreeMap<usize, Duration>) {
+        if !distances.contains_key(&self.preferred) {
+            let trusted = distances
+                .keys()
+                .copied()
+                .filter(|member| self.is_trusted(*member));
+            self.prefer_among(&Vec::from_iter(trusted));
+        }
+        self.distances = distances;
+        self.measured_at = Some(Instant::now());
+    }
+
+    /// Returns whether it is time to measure the distances.
+    pub(crate) fn needs_distances(&self) -> bool {
+        self.len() > 1
+            && self
+                .measured_at
+                .is_none_or(|at| at.elapsed() > DISTANCES_AGE)
+    }
+
+    /// Prefers one of the nearest members, unless the preferred member is about as near.
+    pub(crate) fn prefer_nearest(&mut self) {
+        let candidates = self
+            .distances
+            .iter()
+            .filter(|(member, _)| self.is_trusted(**member));
+        let Some(nearest) = candidates.clone().map(|(_, distance)| *distance).min() else {
+            return;
+        };
+
+        let own = self.distances.get(&self.preferred);
+        if is_clearly_farther(own.copied().unwrap_or_else(|| self.farthest()), nearest) {
+            let near = candidates.filter(|(_, distance)| !is_clearly_farther(**distance, nearest));
+            let near = Vec::from_iter(near.map(|(member, _)| *member));
+            self.prefer_among(&near);
+        }
+    }
+
+    fn is_trusted(&self, member: usize) -> bool {
+        self.passed_over_at[member].is_none_or(|at| at.elapsed() > DISTRUST)
+    }
+
+    /// Returns the greatest distance. A member that the survey did not wait for is no nearer.
+    fn farthest(&self) -> Duration {
+        self.distances.values().copied().max().unwrap_or_default()
+    }
+
     /// Records a valid response, which makes `member` the preferred one and resets its backoff.
     pub(crate) fn answered(&mut self, member: usize) {
         self.preferred = member;
@@ -110,8 +178,14 @@ impl MemberOrder {
 
     /// Prefers another member, without starting a backoff for `member`.
     pub(crate) fn pass_over(&mut self, member: usize) {
+        self.passed_over_at[member] = Some(Instant::now());
         if self.preferred == member {
             self.preferred = (member + 1) % self.members.len();
         }
     }
+}
+
+/// Returns whether two round trips differ by more than their jitter, which grows with the distance.
+pub(super) fn is_clearly_farther(distance: Duration, nearest: Duration) -> bool {
+    distance > nearest + nearest / 4 + DISTANCE_NOISE
 }

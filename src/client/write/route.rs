@@ -111,6 +111,7 @@ pub(crate) async fn route(
     let mut routing = Routing::new(stats, result_quorum);
     let mut asks = FuturesUnordered::new();
 
+    stats.member_order().prefer_nearest();
     stats.resend_timer().sent();
     let mut pause = stats.resend_timer().timeout();
     let mut timeout_at = start + pause;

@@ -146,7 +146,10 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     }
 }
 
-async fn sign(shared: &Shared, jobs: &mut [Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
+async fn sign(
+    shared: &Arc<Shared>,
+    jobs: &mut [Job],
+) -> Result<(SignedGroup, Vec<u64>), ClientError> {
     shared.refresh_height().await?;
     let expiry = shared.expiry_without_id();
 

@@ -132,11 +132,13 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         args.wait.into()
     };
 
-    let checked = writer.check(operation.clone()).await?;
-    revision::warn_of_fractions(&targets, &operation).await;
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let submitted = writer.submit(&checked, named, wait);
-    let submitted = match submitted.await {
+    let write = async {
+        let checked = writer.check(operation.clone()).await?;
+        revision::warn_of_fractions(&targets, &operation).await;
+        writer.submit(&checked, named, wait).await
+    };
+    let submitted = match client.preparing(named.is_some(), Box::pin(write)).await {
         Err(failure) if args.proof.is_none() && retry::has_succeeded(&failure) => {
             return retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
         }

@@ -31,10 +31,12 @@ impl Reader {
         source::encode(&query)?;
 
         let targets = &self.targets;
-        let progress = Progress::ask(targets).await?;
         let members = targets.asks();
         let read = || members.query(query.clone(), &self.rules);
-        let page = progress.read(read).await;
+        let page = match Progress::ask_and_read(targets, read).await? {
+            (_, Some(page)) => page,
+            (progress, None) => progress.read(read).await,
+        };
         let page = page.map_err(|error| proved::failure(targets, &error))?;
 
         proved::note_if_stale(targets, &page);

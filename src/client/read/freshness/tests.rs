@@ -137,6 +137,7 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
     Ok(Attested {
         answer,
         attestations,
+        record_map: None,
     })
 }
 
@@ -334,6 +335,7 @@ async fn a_sole_founder_cannot_hide_that_the_committee_has_grown() {
         };
         let attested = Attested {
             answer,
+            record_map: None,
             attestations: Some(vec![claims.sign(&identity(0), &genesis.chain())]),
         };
 

@@ -25,12 +25,15 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::pin::pin;
 use std::sync::atomic::AtomicU8;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_application::records::wanted::plain_keys;
 use futures_util::FutureExt;
+use futures_util::future::try_join;
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
@@ -42,7 +45,7 @@ use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
 use super::session::Job;
 use crate::error::{invalid, timed_out};
-use crate::private_prefix::is_possible;
+use crate::private_prefix::{is_possible, is_private};
 use crate::{
     AskError, Client, ClientError, ForgettableSpace, Members, Shared, StaleReason, lock, printable,
 };
@@ -156,7 +159,9 @@ impl Client {
         let shared = Arc::clone(&self.shared);
         let operation = operation.clone();
         let mut checked = Box::pin(async move {
-            shared.refresh_height().await?;
+            shared
+                .read_ahead(|| shared.needs_spaces(&operation, &check))
+                .await?;
             shared.inspect(&operation, check).await
         });
 
@@ -207,12 +212,16 @@ impl Client {
 }
 
 /// Returns the jobs that may be signed, and sends the others their errors.
-pub(crate) async fn screen(shared: &Shared, jobs: Vec<Job>) -> Vec<Job> {
+pub(crate) async fn screen(shared: &Arc<Shared>, jobs: Vec<Job>) -> Vec<Job> {
     if jobs.iter().all(|job| job.check.is_none()) {
         return jobs;
     }
 
-    let refreshed = shared.refresh_height().await;
+    let needs_spaces = |job: &Job| {
+        job.check
+            .is_some_and(|check| shared.needs_spaces(&job.operation, &check))
+    };
+    let refreshed = shared.read_ahead(|| jobs.iter().any(needs_spaces)).await;
     let mut passed = Vec::with_capacity(jobs.len());
     for job in jobs {
         let check = job
@@ -277,6 +286,49 @@ impl Shared {
         self.link().transport.doors().is_empty() || !is_possible(self.rules.genesis())
     }
 
+    /// Returns whether the check of `operation` is going to look at the list of spaces.
+    fn needs_spaces(&self, operation: &[u8], check: &Check) -> bool {
+        !self.passes_at_once(operation, check)
+            && plain_keys(operation).iter().any(|key| !is_private(key))
+    }
+
+    /// Refreshes the height. If that takes a round trip and the check `needs_spaces`, their first
+    /// page is read during the same one.
+    async fn read_ahead(
+        self: &Arc<Self>,
+        needs_spaces: impl FnOnce() -> bool,
+    ) -> Result<(), ClientError> {
+        let mut height = pin!(self.refresh_height());
+        if !self.needs_survey() || !needs_spaces() {
+            return height.await;
+        }
+        let Ok(mut state) = self.guard.state.try_lock() else {
+            return height.await;
+        };
+
+        tokio::select! {
+            biased;
+            () = self.until_not_empty() => {}
+            refreshed = &mut height => return refreshed,
+        }
+
+        let mut answers = self.new_answers(state.spaces.as_ref());
+        let ((), page) = try_join(height, Box::pin(answers.read_early()).map(Ok)).await?;
+        if answers.adopt(page, self.known_height()) {
+            state.spaces = Some(Spaces::new(answers));
+        }
+        Ok(())
+    }
+
+    /// Returns a source that has no answers yet, but knows which members have served `earlier`.
+    fn new_answers(&self, earlier: Option<&Spaces<MemberAnswers>>) -> MemberAnswers {
+        let members = match earlier {
+            Some(earlier) => earlier.source.members.clone(),
+            None => Members::new(self.link().transport.doors().to_vec(), self.options.limit),
+        };
+        MemberAnswers::new(members, &self.rules, self.known_height()).for_signing()
+    }
+
     async fn inspect(
         &self,
         operation: &[u8],
@@ -284,14 +336,9 @@ impl Shared {
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
         let mut state = self.guard.state.lock().await;
         let State { spaces, creations } = &mut *state;
-        let new = |members| {
-            let answers = MemberAnswers::new(members, &self.rules, self.known_height());
-            Spaces::new(answers.for_signing())
-        };
-        let apis = || self.link().transport.doors().to_vec();
-        let spaces = spaces.get_or_insert_with(|| new(Members::new(apis(), self.options.limit)));
+        let spaces = spaces.get_or_insert_with(|| Spaces::new(self.new_answers(None)));
         if !spaces.source.serves(&check) || creations.concerns(operation) {
-            *spaces = new(spaces.source.members.clone());
+            *spaces = Spaces::new(self.new_answers(Some(spaces)));
         }
 
         let checker = Checker {

@@ -27,6 +27,8 @@ const COMPLAINT_LIMIT: Duration = Duration::from_millis(300);
 /// may reuse dead connections to the old process.
 const BREAKS_MAX: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long the first page is awaited beside the height. After that, it is read with retries.
+const EARLY_LIMIT: Duration = Duration::from_secs(5);
 
 /// The members, with their answers since `began_at`.
 pub(super) struct MemberAnswers {
@@ -43,6 +45,8 @@ pub(super) struct MemberAnswers {
     /// A failed request and its time. The operations that were waiting for it fail too, instead of
     /// timing out one after another.
     failure: Option<(Instant, AskError)>,
+    /// The first page of the spaces, if it was read beside the height and has not been used yet.
+    early: Option<Result<Page, AskError>>,
     names: BTreeMap<Bytes, Option<Names>>,
     lists: BTreeMap<(String, Option<String>), bool>,
     /// Whether the ledger has reached each format that a check has asked about.
@@ -61,6 +65,7 @@ impl MemberAnswers {
             began_at,
             expires_at: began_at + SPACES_AGE,
             failure: None,
+            early: None,
             names: BTreeMap::new(),
             lists: BTreeMap::new(),
             formats: BTreeMap::new(),
@@ -79,6 +84,33 @@ impl MemberAnswers {
             && check.asked_at < failed_at.unwrap_or(self.expires_at)
     }
 
+    /// Makes one attempt to read the first page of the spaces, before the height is known.
+    pub(super) async fn read_early(&self) -> Result<Page, AskError> {
+        let mut members = self.members.clone();
+        members.limit = EARLY_LIMIT.min(members.limit / 4);
+        members
+            .query_since(self.known, spaces_from(Bytes::new()), &self.rules)
+            .await
+    }
+
+    /// Keeps the result of [`Self::read_early`], unless a read that knew the height `known` would
+    /// have gone on asking. Returns whether it was kept.
+    pub(super) fn adopt(&mut self, early: Result<Page, AskError>, known: Height) -> bool {
+        let is_final = match &early {
+            Ok(page) if page.stale_reason.is_none() && self.rules.is_checked() => true,
+            Ok(page) => {
+                page.height >= known && page.stale_reason.is_none_or(StaleReason::is_tolerable)
+            }
+            Err(error) => error.is_proof_withheld(),
+        };
+        if is_final {
+            self.known = known;
+            self.expires_at = Instant::now() + SPACES_AGE;
+            self.early = Some(early);
+        }
+        is_final
+    }
+
     /// Returns the first page of the proved answer to `query`.
     pub(super) async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
         Ok(Box::pin(self.current_page(query)).await?.answer)
@@ -94,8 +126,14 @@ impl MemberAnswers {
         let mut was_stale = false;
 
         loop {
-            let read = self.retry(|| members.query_since(known, query.clone(), &rules));
-            let page = match read.await {
+            let read = match self.early.take_if(|_| query == spaces_from(Bytes::new())) {
+                Some(early) => early,
+                None => {
+                    self.retry(|| members.query_since(known, query.clone(), &rules))
+                        .await
+                }
+            };
+            let page = match read {
                 Err(AskError::Silent) if was_stale => break,
                 page => page?,
             };
@@ -292,18 +330,14 @@ impl MemberAnswers {
 
 impl SpaceSource for MemberAnswers {
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
-        let may_be_empty = self.known == Height(0) && self.failure.is_none();
+        let may_be_empty =
+            self.known == Height(0) && self.failure.is_none() && self.early.is_none();
         if may_be_empty && self.members.is_empty_ledger(&self.rules).await {
             return Ok(Listed::default());
         }
 
-        let range = Range {
-            prefix: Bytes::new(),
-            from,
-            limit: PAGE_SPACES,
-        };
         let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
-        let answer = match self.query(Query::Spaces(range)).await {
+        let answer = match self.query(spaces_from(from)).await {
             // Without a genesis file, only the members can say that the application has no spaces.
             Err(AskError::Problem(problem))
                 if self.rules.genesis().is_none() && has_none(&problem) =>
@@ -461,6 +495,14 @@ async fn listed_by(
             None => return Ok(Listed { spaces, next: None }),
         }
     }
+}
+
+fn spaces_from(from: Bytes) -> Query {
+    Query::Spaces(Range {
+        prefix: Bytes::new(),
+        from,
+        limit: PAGE_SPACES,
+    })
 }
 
 fn path(route: &str, prefix: &[u8], limit: u16) -> String {

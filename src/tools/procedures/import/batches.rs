@@ -30,6 +30,9 @@ const WRITES_MAX: usize = 32;
 const LOSABLE_ROWS_MAX: usize = 8;
 /// How often the keys of one batch are read again while other writers keep changing them.
 const REFRESHES_MAX: usize = 3;
+/// How many keys of one batch are read again at once. With [`WRITES_MAX`] batches, that is half of
+/// the connections that a member accepts.
+const REREADS_MAX: usize = 4;
 
 /// A row, and what has become of it in the current pass.
 struct Row {
@@ -160,12 +163,16 @@ impl Importer<'_> {
 
     /// Plans the rows again from the keys' current versions, and returns whether a plan changed.
     async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Error> {
-        let mut has_changed = false;
-        for row in part
+        let writes = part
             .iter_mut()
-            .filter(|row| matches!(row.plan, Plan::Write { .. }))
-        {
-            let plan = self.current_plan(&row.entry).await?;
+            .filter(|row| matches!(row.plan, Plan::Write { .. }));
+        let mut plans = stream::iter(writes)
+            .map(async |row| (self.current_plan(&row.entry).await, row))
+            .buffer_unordered(REREADS_MAX);
+
+        let mut has_changed = false;
+        while let Some((plan, row)) = plans.next().await {
+            let plan = plan?;
             has_changed |= row.plan != plan;
             row.plan = plan;
             rows.spool.mark(row.offset, plan.to_mark())?;

@@ -2,13 +2,16 @@
 //!
 //! A current read includes every durable write, but a block becomes durable only shortly after it
 //! has executed. A command should still see what `submit --wait executed` has just reported. It
-//! therefore first asks how far the members have executed, and waits briefly for that state.
+//! therefore also asks how far the members have executed, and waits briefly for that state.
 
 use std::time::Duration;
 
 use consortium_blocks::Genesis;
 use consortium_client::{AskError, Proved, other_ledger};
 use consortium_committee::{Height, Sizes};
+use futures_util::FutureExt;
+use futures_util::future::try_join;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::{Ledger, RequestError};
@@ -31,6 +34,40 @@ pub struct Progress {
 impl Progress {
     /// Asks the members for their status. Fails if no running member of this ledger responds.
     pub async fn ask(ledger: &Ledger) -> Result<Self, RequestError> {
+        Self::ask_notifying(ledger, &Notify::new()).await
+    }
+
+    /// Like [`Progress::ask`] and then [`Progress::read`], but normally in one round trip. If the
+    /// ledger [is at genesis](Self::is_at_genesis), nothing is read, because a member would have to
+    /// create a block for the proof.
+    pub async fn ask_and_read<T: Proved, F>(
+        ledger: &Ledger,
+        read: impl Fn() -> F,
+    ) -> Result<(Self, Option<Result<T, AskError>>), RequestError>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
+        let has_blocks = Notify::new();
+        let mut asked = Box::pin(Self::ask_notifying(ledger, &has_blocks));
+        let (progress, early) = tokio::select! {
+            biased;
+            () = has_blocks.notified() => {
+                try_join(asked, Box::pin(read()).map(|found| Ok(Some(found)))).await?
+            }
+            progress = &mut asked => (progress?, None),
+        };
+
+        let found = match early {
+            Some(Ok(found)) if progress.is_in(&found) => Some(Ok(found)),
+            Some(Err(error)) => Some(Err(error)),
+            None if progress.is_at_genesis => None,
+            Some(Ok(_)) | None => Some(progress.read(read).await),
+        };
+        Ok((progress, found))
+    }
+
+    /// Notifies `has_blocks` as soon as one member reports a block after genesis.
+    async fn ask_notifying(ledger: &Ledger, has_blocks: &Notify) -> Result<Self, RequestError> {
         let genesis = ledger.genesis.as_ref();
         let chain = genesis.map(Genesis::chain);
         let members = ledger.asks();
@@ -38,6 +75,9 @@ impl Progress {
             let status = api.status(limit).await?;
             if chain.is_some_and(|chain| chain != status.member.chain) {
                 return Err(other_ledger());
+            }
+            if status.tip.height > Height(0) {
+                has_blocks.notify_one();
             }
             Ok(status.tip)
         });
@@ -65,10 +105,14 @@ impl Progress {
         let deadline = Instant::now() + CERTIFIED_WITHIN;
         loop {
             let found = read().await?;
-            if found.header().receipts.size >= self.executed || Instant::now() >= deadline {
+            if self.is_in(&found) || Instant::now() >= deadline {
                 return Ok(found);
             }
             sleep(RETRY).await;
         }
+    }
+
+    fn is_in(&self, found: &impl Proved) -> bool {
+        found.header().receipts.size >= self.executed
     }
 }

@@ -20,6 +20,7 @@ mod proofs;
 mod pruning;
 mod reads;
 mod retries;
+mod rounds;
 mod safeguards;
 mod spaces;
 mod terms;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::client::calls::{changes, put, read, with, write};
-use crate::client::liar::Liar;
+use crate::client::liar::{Liar, fetch};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, change_view, rows};
 
@@ -142,12 +142,30 @@ fn an_outdated_answer_about_a_space_lets_no_plain_value_out(scene: &mut Scene<'_
 
 fn an_absence_counts_only_if_the_ordered_tree_confirms_it(scene: &mut Scene<'_>) {
     let get = read("get", &scene.key("never"));
-    // This member proves the absence in the map, as it could for a closed key.
-    let liar = Liar::asking(&scene.members[0], "/v1/record?", "/v1/history?");
-    scene.connect_only_to(liar.url());
-    scene.fails(&get, "unproved");
-    scene.connect_first_to(liar.url());
-    assert_eq!(scene.ok(&get), Value::Null);
+    let member = scene.members[0].clone();
+    let other = fetch(&member, "/v1/record?certified=true&key=other");
+
+    for attached in [Value::Null, json!("00"), other["proof"]["map"].clone()] {
+        let tell = move |_: &str, line: &str| match serde_json::from_str::<Value>(line) {
+            Ok(response) if response["record_map"].is_string() => {
+                with(response, &json!({ "record_map": attached })).to_string()
+            }
+            Ok(_) | Err(_) => line.to_owned(),
+        };
+
+        // Without a valid attachment, as from an earlier release, the client queries the tree.
+        let older = Liar::new(&member, str::to_owned, tell.clone());
+        scene.connect_only_to(older.url());
+        assert_eq!(scene.ok(&get), Value::Null);
+
+        // This member proves the absence only in the map, as it could for a closed key.
+        let ask = |path: &str| path.replace("/v1/record?", "/v1/history?");
+        let liar = Liar::new(&member, ask, tell);
+        scene.connect_only_to(liar.url());
+        scene.fails(&get, "unproved");
+        scene.connect_first_to(liar.url());
+        assert_eq!(scene.ok(&get), Value::Null);
+    }
 }
 
 fn a_closed_key_is_never_taken_for_an_absent_one(scene: &mut Scene<'_>) {

@@ -1,0 +1,193 @@
+//! The round trips of a client that is beside one member, and far from the other three.
+//!
+//! A request to a distant member belongs to the round after the latest one that had ended when it
+//! arrived. A busy machine can only make that count too high, so a row may try again.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::client::calls::{create_space, read, with, write};
+use crate::client::liar::Liar;
+use crate::client::scene::Scene;
+use crate::client::topic::{Topic, rows};
+
+const ROUND_TRIP: Duration = Duration::from_millis(150);
+/// Longer than any client waits for one member.
+const SWALLOWED_FOR: Duration = Duration::from_secs(60);
+const ATTEMPTS_MAX: usize = 10;
+
+#[test]
+fn all_clients_behave_alike() {
+    let topic = Topic::of_four(&[]).prepare(|scene| scene.run("submit put present value"));
+    topic.check(rows![
+        a_write_goes_to_the_nearest_member_after_one_round,
+        a_secret_is_written_after_one_round,
+        a_value_or_an_absence_is_read_in_one_round,
+        a_near_member_that_swallows_writes_is_left,
+    ]);
+}
+
+#[derive(Debug, Default)]
+struct Traffic {
+    /// The number of consecutive round trips to distant members that have ended.
+    rounds: usize,
+    /// That number at the time of each submission to the near member.
+    near_submissions: Vec<usize>,
+    far_submissions: usize,
+    is_swallowing: bool,
+    is_closed: bool,
+}
+
+/// The proxies between a new client and the members.
+struct Network {
+    traffic: Arc<Mutex<Traffic>>,
+    closing: Arc<Condvar>,
+    _proxies: Vec<Liar>,
+}
+
+impl Network {
+    fn connect(scene: &mut Scene<'_>, near: usize) -> Self {
+        let traffic = Arc::<Mutex<Traffic>>::default();
+        let closing = Arc::<Condvar>::default();
+        let mut proxies = Vec::new();
+        for (member, url) in scene.members.iter().enumerate() {
+            let traffic = Arc::clone(&traffic);
+            let closing = Arc::clone(&closing);
+            let ask = move |path: &str| {
+                carry(&traffic, &closing, path, member == near);
+                path.to_owned()
+            };
+            proxies.push(Liar::new(url, ask, |_, line| line.to_owned()));
+        }
+
+        scene.connect_within(&Vec::from_iter(proxies.iter().map(Liar::url)), 60);
+        Self {
+            traffic,
+            closing,
+            _proxies: proxies,
+        }
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        lock(&self.traffic).is_closed = true;
+        self.closing.notify_all();
+    }
+}
+
+fn lock(traffic: &Mutex<Traffic>) -> MutexGuard<'_, Traffic> {
+    traffic.lock().expect("no thread panics")
+}
+
+/// Counts one request, and holds it for its delay or until the network is closed.
+fn carry(traffic: &Mutex<Traffic>, closing: &Condvar, path: &str, is_near: bool) {
+    let is_submission = path.starts_with("/v1/transactions?");
+    let before = lock(traffic).rounds;
+    let hold = |delay| {
+        drop(closing.wait_timeout_while(lock(traffic), delay, |traffic| !traffic.is_closed));
+    };
+
+    if !is_near {
+        lock(traffic).far_submissions += usize::from(is_submission);
+        hold(ROUND_TRIP);
+        let mut traffic = lock(traffic);
+        traffic.rounds = traffic.rounds.max(before + 1);
+    } else if is_submission {
+        lock(traffic).near_submissions.push(before);
+        if lock(traffic).is_swallowing {
+            hold(SWALLOWED_FOR);
+        }
+    }
+}
+
+/// Fails unless one run of `act`, which gets a new client and a new name, causes the right traffic.
+#[track_caller]
+fn expect(
+    scene: &mut Scene<'_>,
+    near: usize,
+    act: impl Fn(&mut Scene<'_>, &Network, &str),
+    is_right: impl Fn(&Traffic) -> bool,
+) {
+    let mut seen = Vec::new();
+    for attempt in 0..ATTEMPTS_MAX {
+        let network = Network::connect(scene, near);
+        let name = scene.key(&format!("{near}-{attempt}"));
+        act(scene, &network, &name);
+
+        let traffic = lock(&network.traffic);
+        if is_right(&traffic) {
+            return;
+        }
+        seen.push(format!("{traffic:?}"));
+    }
+    panic!("{seen:#?}");
+}
+
+#[track_caller]
+fn expect_one_round(scene: &mut Scene<'_>, near: usize, call: impl Fn(&str) -> Value) {
+    expect(
+        scene,
+        near,
+        |scene, _, name| drop(scene.ok(&call(name))),
+        |traffic| traffic.near_submissions == [1] && traffic.far_submissions == 0,
+    );
+}
+
+fn a_write_goes_to_the_nearest_member_after_one_round(scene: &mut Scene<'_>) {
+    expect_one_round(scene, 3, |key| write("put", key, "paid"));
+    expect_one_round(scene, 1, |key| {
+        with(write("entries.write", key, "paid"), &json!({ "id": key }))
+    });
+}
+
+fn a_secret_is_written_after_one_round(scene: &mut Scene<'_>) {
+    let owner = scene.sign_as_client_of("member-0", "owner");
+    let people = format!("member-0/{}/", scene.name);
+    let deals = format!("_private/{people}");
+    scene.ok(&create_space(&people, &json!({ "forgettable": true })));
+    scene.ok(&create_space(
+        &deals,
+        &json!({ "writers": [owner], "readers": [] }),
+    ));
+
+    expect_one_round(scene, 2, |name| {
+        let put = write("put_forgettable", &format!("{people}{name}"), "Grace");
+        with(put, &json!({ "id": name }))
+    });
+
+    // The first write also verifies who has signed the list of readers.
+    scene.ok(&write("put", &format!("{deals}first"), "secret"));
+    expect_one_round(scene, 2, |name| {
+        write("put", &format!("{deals}{name}"), "secret")
+    });
+}
+
+fn a_value_or_an_absence_is_read_in_one_round(scene: &mut Scene<'_>) {
+    for (key, value) in [("present", json!("value")), ("absent", Value::Null)] {
+        expect(
+            scene,
+            3,
+            |scene, _, _| assert_eq!(scene.ok(&read("get", key)), value),
+            |traffic| traffic.rounds == 1,
+        );
+    }
+}
+
+fn a_near_member_that_swallows_writes_is_left(scene: &mut Scene<'_>) {
+    // A command remembers nothing about the members, so only its resend is tested.
+    let writes = if scene.is_command_line() { 1 } else { 3 };
+    expect(
+        scene,
+        0,
+        |scene, network, key| {
+            lock(&network.traffic).is_swallowing = true;
+            for _ in 0..writes {
+                scene.ok(&write("put", key, "paid"));
+            }
+        },
+        |traffic| traffic.near_submissions.len() == 1,
+    );
+}
