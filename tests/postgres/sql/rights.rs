@@ -136,3 +136,45 @@ fn an_outbox_of_release_0_4_keeps_its_grants_and_requests_and_only_warns() {
     assert_eq!(rig.settled(), "7|executed|\na|executed|");
     rig.wait_for_log("apply", "warning: this outbox accepts requests for any key");
 }
+
+#[test]
+fn neither_setval_nor_a_slow_clock_changes_the_order_of_requests_or_the_history() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let options = ["--outbox", "--spaces=t/", "--history"];
+    rig.local(ROLES);
+    rig.cli("submit put t/a 0");
+    rig.apply(&options);
+    rig.shows("SELECT count(*) FROM ledger.history", "1");
+    rig.kill("apply");
+
+    let set_all = |value: i64| {
+        format!(
+            "SET ROLE etl; SELECT setval(oid, {value}, false) FROM pg_class WHERE relkind = 'S';
+            RESET ROLE"
+        )
+    };
+    // The earlier requests then look as if the clock had been set back by an hour.
+    let slow_clock = "UPDATE consortium.requests SET number = number + 3600000000;
+        SELECT setval('consortium.requests_number_seq', max(number)) FROM consortium.requests";
+    let steps = [
+        (set_all(i64::MAX), "SERIALIZABLE"),
+        (set_all(1000), "REPEATABLE READ"),
+        (set_all(1), "SERIALIZABLE"),
+        (slow_clock.to_owned(), "SERIALIZABLE"),
+        (set_all(1), "READ COMMITTED"),
+    ];
+    for (id, (disturbance, level)) in (1..).zip(steps) {
+        rig.local(&disturbance);
+        rig.local(&format!(
+            "BEGIN ISOLATION LEVEL {level}; SELECT ledger.put({id}, 't/a', '{id}'); COMMIT"
+        ));
+    }
+
+    rig.apply(&options);
+    let versions = "SELECT string_agg(value::text, '' ORDER BY number) FROM ledger.history";
+    rig.shows(versions, "012345");
+    rig.shows("SELECT count(*) FROM ledger.history_gaps", "0");
+    rig.refuses("etl", "SELECT consortium.reserve_history(-1)", "read-only");
+}

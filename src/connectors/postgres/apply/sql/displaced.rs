@@ -31,8 +31,9 @@ pub(super) struct Written {
 impl Table<'_> {
     pub(super) async fn displace(self, rows: &[&Row]) -> Result<(), Trouble> {
         let keep = format!(
-            "INSERT INTO consortium.displaced ({COLUMNS}) SELECT {COLUMNS} FROM {ROWS}
-            ORDER BY place"
+            "INSERT INTO consortium.displaced (number, {COLUMNS})
+            SELECT (SELECT coalesce(max(number), 0) FROM consortium.displaced) + place, {COLUMNS}
+            FROM {ROWS}"
         );
         query(self.client, &keep, rows).await?;
 

@@ -68,8 +68,9 @@ impl Table<'_> {
     pub(super) async fn record(self, rows: &[&Row]) -> Result<(), Trouble> {
         let space = self.literal();
         let insert = format!(
-            "INSERT INTO ledger.history (space, is_deleted, {COLUMNS})
-            SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} ORDER BY place"
+            "INSERT INTO ledger.history (number, space, is_deleted, {COLUMNS})
+            SELECT (SELECT consortium.reserve_history(cardinality($1))) + place,
+                {space}, is_deleted, {COLUMNS} FROM {ROWS} ORDER BY place"
         );
         for rejected in self.insert(HISTORY, &insert, rows).await? {
             let gap = Gap {

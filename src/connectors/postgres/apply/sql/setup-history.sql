@@ -11,7 +11,7 @@ CREATE INDEX ON consortium.wanted (space) WHERE fault IS NOT NULL;
 -- The rows that wait until the other rows of their transaction have been written. It is empty at
 -- every commit.
 CREATE TABLE consortium.displaced (
-    number bigserial PRIMARY KEY,
+    number bigint PRIMARY KEY,
     key text NOT NULL,
     stored_key bytea,
     raw bytea,

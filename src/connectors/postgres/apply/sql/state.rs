@@ -223,6 +223,10 @@ pub(super) async fn upgrade(client: &Client) -> Result<(), Halt> {
         let statements = include_str!("setup-history.sql");
         client.batch_execute(statements).await?;
     }
+    if !has_table(client, "history_counter").await? {
+        let statements = include_str!("setup-numbers.sql");
+        client.batch_execute(statements).await?;
+    }
     Ok(())
 }
 

@@ -158,6 +158,9 @@ impl Outbox {
                 client.batch_execute(script).await?;
             }
         }
+        if !has_table(client, "requests_in_order").await? {
+            client.batch_execute(include_str!("order.sql")).await?;
+        }
         if plan.sql.has_outbox {
             set_prefixes(plan, client, !exists).await?;
         }
