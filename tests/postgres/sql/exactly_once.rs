@@ -153,7 +153,8 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
     // A failover loses the commit.
     rig.local("DELETE FROM consortium.requests");
     rig.outbox(&["--key=shop"]);
-    rig.arrives("(SELECT height < fence FROM consortium.outbox)");
+    // The old signatures expire even though no request waits for that.
+    rig.arrives("(SELECT fence > 0 AND height >= fence FROM consortium.outbox)");
     rig.local(request);
     assert_eq!(rig.settled(), "lost|executed|");
     assert_says(&member.release(&kept), "expired");

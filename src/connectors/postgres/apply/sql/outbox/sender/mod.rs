@@ -98,6 +98,7 @@ struct Group {
 pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> Infallible {
     let round = async || {
         let mut sender = Sender::open(plan).await?;
+        sender.pass_fence().await?;
         loop {
             let next = sender.step().await?;
             if next == Next::Requests {
@@ -140,6 +141,24 @@ impl<'a> Sender<'a> {
             is_fresh: false,
             holds: Holds::default(),
         })
+    }
+
+    /// Makes blocks until the signatures of the previous key have expired, if there are any.
+    async fn pass_fence(&self) -> Result<(), Halt> {
+        let ask = "SELECT fence FROM consortium.outbox WHERE height < fence AND chain = $1";
+        let chain = self.plan.ledger.rules.chain().to_string();
+        let values = [(&chain as _, Type::TEXT)];
+        let Some(row) = self.client.query_typed_opt(ask, &values).await? else {
+            return Ok(());
+        };
+
+        let fence = row.get::<_, i64>(0).cast_unsigned();
+        self.plan.report.note(&format!(
+            "the outbox waits until the signatures of its previous key have expired, and makes \
+             blocks up to height {fence}"
+        ));
+        while make_block(self.keyring).await? <= fence {}
+        Ok(())
     }
 
     async fn step(&mut self) -> Result<Next, Halt> {
@@ -196,9 +215,7 @@ impl<'a> Sender<'a> {
         let requests = Vec::from_iter(rows.iter().map(Request::of));
         let is_unknown = |request: &Request| request.status == Status::Unknown;
         if height < number("fence") && !requests.iter().all(is_unknown) {
-            let note = "the outbox waits until the signatures of its previous key have expired";
-            self.plan.report.note(note);
-            while make_block(self.keyring).await? <= number("fence") {}
+            self.pass_fence().await?;
             return Ok(Next::Events);
         }
 
