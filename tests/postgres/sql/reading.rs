@@ -237,3 +237,39 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
     rig.apply(&options[..2]);
     rig.shows(values, "");
 }
+
+#[test]
+fn a_check_finds_agreements_that_were_changed_locally() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.apply(&["--outbox", "--spaces=t/"]);
+    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.local(
+        "SELECT ledger.propose(n, '{bob/shop}', 't/' || n, '1') FROM generate_series(1, 9) n",
+    );
+    rig.shows("SELECT count(*) FROM ledger.agreements", "9");
+    rig.passes_check();
+
+    let ids = rig.local("SELECT id FROM ledger.agreements ORDER BY key");
+    let ids = Vec::from_iter(ids.lines());
+    rig.local(
+        "DELETE FROM consortium.agreements WHERE key = 't/1';
+        UPDATE consortium.agreements SET value = '2' WHERE key = 't/2';
+        UPDATE consortium.agreements SET state = 'executed' WHERE key = 't/3';
+        UPDATE consortium.agreements SET waiting_for = '{}' WHERE key = 't/4';
+        UPDATE consortium.agreement_changes SET value = '2' WHERE key = 't/5';
+        DELETE FROM consortium.agreement_changes WHERE key = 't/6';
+        UPDATE consortium.agreements SET id = repeat('0', 64) WHERE key = 't/6'",
+    );
+    let want = json!({
+        ids[0]: "missing", ids[1]: "changed", ids[2]: "changed", ids[3]: "changed",
+        ids[4]: "changed", ids[5]: "missing", "0".repeat(64): "not on the ledger",
+    });
+    let (report, code) = rig.check();
+    assert_eq!((&report[1]["differences"], code), (&want, Some(4)));
+
+    rig.apply(&["--outbox", "--spaces=t/", "--again"]);
+    rig.arrives("EXISTS (SELECT FROM ledger.agreements WHERE state = 'removed')");
+    rig.passes_check();
+}

@@ -67,6 +67,7 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
         rig.shows(agreements, want);
         let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
         assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
+        rig.passes_check();
     }
 }
 

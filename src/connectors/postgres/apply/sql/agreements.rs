@@ -26,6 +26,11 @@ use crate::{Halt, LedgerReader};
 
 const FORGETTABLE: &str =
     "the agreement has a forgettable value, which only `consortium agreement show` displays";
+/// The rows of `consortium.agreement_changes` that [`execute_with_terms`] passes.
+const TERMS: &str =
+    "SELECT $1, number, operation, key, value::jsonb, raw, version::numeric, problem
+    FROM unnest($2, $3, $4, $5, $6, $7) WITH ORDINALITY
+        u(operation, key, value, raw, version, problem, number)";
 
 /// A change of `ledger.agreements` that has not been written yet.
 pub(super) enum Step {
@@ -133,7 +138,7 @@ impl Step {
 }
 
 impl Proposed {
-    async fn of(entries: &Entries, agreement: Agreement) -> Result<Self, Halt> {
+    pub(super) async fn of(entries: &Entries, agreement: Agreement) -> Result<Self, Halt> {
         let waiting_for = agreement.missing().map(Who::to_string).collect();
         let proposer = agreement.proposer;
         let parties = agreement.parties.iter();
@@ -155,7 +160,51 @@ impl Proposed {
                 $10, $11, timestamptz 'epoch' + interval '1 microsecond' * $12)
             ON CONFLICT (id) DO UPDATE SET (waiting_for, transaction, key, value, raw, problem)
                 = ($4, $6::jsonb, $7, $8::jsonb, $9, $10) WHERE a.state = 'open'";
+        if !self.execute(client, insert).await? {
+            return Ok(false);
+        }
 
+        let id = self.id.to_string();
+        let delete = "DELETE FROM consortium.agreement_changes WHERE agreement = $1";
+        client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
+        if let Ok(terms) = &self.terms {
+            let insert = format!("INSERT INTO consortium.agreement_changes {TERMS}");
+            execute_with_terms(client, &insert, &id, terms).await?;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the tables show another proposal under this id. Terms are compared only if
+    /// we can read them and the tables claim to show them.
+    pub(super) async fn is_altered(&self, client: &Client) -> Result<bool, Halt> {
+        let altered = "SELECT FROM consortium.agreements WHERE id = $1 AND (proposer <> $2
+            OR NOT (parties @> $3 AND parties <@ $3)
+            OR deadline <> timestamptz 'epoch' + interval '1 microsecond' * $5
+            OR $10 IS NULL AND (problem IS NULL OR num_nonnulls(transaction, key, value, raw) > 0)
+                AND (transaction, key, value, raw)
+                    IS DISTINCT FROM ($6::jsonb, $7, $8::jsonb, $9))";
+        if self.execute(client, altered).await? {
+            return Ok(true);
+        }
+        let Ok(terms) = &self.terms else {
+            return Ok(false);
+        };
+
+        // Release 0.4 wrote no rows, so the agreements that were closed by then have none.
+        let altered = format!(
+            "WITH wanted AS ({TERMS}),
+                shown AS (SELECT * FROM consortium.agreement_changes WHERE agreement = $1)
+            SELECT FROM consortium.agreements WHERE id = $1
+                AND (state = 'open' AND problem IS NULL OR EXISTS (TABLE shown))
+                AND (EXISTS (TABLE wanted EXCEPT TABLE shown)
+                    OR EXISTS (TABLE shown EXCEPT TABLE wanted))"
+        );
+        execute_with_terms(client, &altered, &self.id.to_string(), terms).await
+    }
+
+    /// Runs `statement` with all columns of the agreement except its state as parameters, and
+    /// returns whether it has found or changed a row.
+    async fn execute(&self, client: &Client, statement: &str) -> Result<bool, Halt> {
         let terms = self.terms.as_ref();
         let single = terms.ok().and_then(|terms| match &terms.changes[..] {
             [(key, Some(value))] if terms.conditions.is_empty() => {
@@ -186,11 +235,7 @@ impl Proposed {
             (&height as _, Type::INT8),
             (&time_us as _, Type::INT8),
         ];
-        let has_changed = client.execute_typed(insert, &values).await? > 0;
-        if has_changed {
-            write_terms(client, &id, terms.ok()).await?;
-        }
-        Ok(has_changed)
+        Ok(client.execute_typed(statement, &values).await? > 0)
     }
 }
 
@@ -205,14 +250,13 @@ pub(super) async fn set_up(client: &Client, saved: &mut Saved) -> Result<(), Hal
     saved.save(client).await
 }
 
-/// Replaces the rows with the conditions and changes of the agreement `id`.
-async fn write_terms(client: &Client, id: &str, terms: Option<&Transaction>) -> Result<(), Halt> {
-    let delete = "DELETE FROM consortium.agreement_changes WHERE agreement = $1";
-    client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
-    let Some(terms) = terms else {
-        return Ok(());
-    };
-
+/// Runs a statement that reads [`TERMS`], and returns whether it has found or changed a row.
+async fn execute_with_terms(
+    client: &Client,
+    statement: &str,
+    id: &str,
+    terms: &Transaction,
+) -> Result<bool, Halt> {
     let mut operations = Vec::new();
     let mut keys = Vec::new();
     let mut raws = Vec::new();
@@ -231,10 +275,6 @@ async fn write_terms(client: &Client, id: &str, terms: Option<&Transaction>) -> 
     let texts = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::ok)));
     let problems = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::err)));
 
-    let insert = "INSERT INTO consortium.agreement_changes
-        SELECT $1, number, operation, key, value::jsonb, raw, version::numeric, problem
-        FROM unnest($2, $3, $4, $5, $6, $7) WITH ORDINALITY
-            u(operation, key, value, raw, version, problem, number)";
     let values = [
         (&id as _, Type::TEXT),
         (&operations as _, Type::TEXT_ARRAY),
@@ -244,8 +284,7 @@ async fn write_terms(client: &Client, id: &str, terms: Option<&Transaction>) -> 
         (&versions as _, Type::TEXT_ARRAY),
         (&problems as _, Type::TEXT_ARRAY),
     ];
-    client.execute_typed(insert, &values).await?;
-    Ok(())
+    Ok(client.execute_typed(statement, &values).await? > 0)
 }
 
 /// A condition or a change of a transaction.
@@ -378,7 +417,12 @@ pub(super) async fn reload(
         let answer = ledger.page(&query, State::Since(floor)).await?.answer;
         next = query.after(&answer);
         for agreement in answer.agreements {
-            listed.push(agreement.id.to_string());
+            // The row may have been edited, or closed by a step that a restore has undone.
+            let id = agreement.id.to_string();
+            let delete = "DELETE FROM consortium.agreements WHERE id = $1";
+            client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
+            listed.push(id);
+
             let proposed = Proposed::of(&ledger.entries, agreement).await?;
             proposed.write(client).await?;
         }

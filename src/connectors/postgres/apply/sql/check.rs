@@ -9,10 +9,10 @@ use consortium_application::records::{Moment, Query};
 use consortium_client::Page;
 
 use super::listing::{Listing, Sweep};
-use super::present;
 use super::row::{Row, RowMaker, Stored};
 use super::state::{self, Condition, Saved};
 use super::table::Table;
+use super::{check_agreements, present};
 use crate::Halt;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER, WHOLE_TABLE};
 use crate::apply::fault::Trouble;
@@ -84,6 +84,8 @@ pub(in crate::apply) async fn check(
         }
         all.push(checked);
     }
+
+    all.extend(check_agreements::check(&plan.ledger, client, &saved).await?);
     Ok(all)
 }
 

@@ -10,6 +10,7 @@ mod action;
 mod agreements;
 mod backfill;
 mod check;
+mod check_agreements;
 mod copies;
 mod displaced;
 mod fetch;
