@@ -245,6 +245,13 @@ impl<'a> Salting<'a> {
     }
 
     async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        if Operation::has_agreement_tag(operation) && needs_salt(self.spaces, operation) {
+            return Err(invalid(
+                "an agreement cannot write or compare a value in a forgettable space, unless that \
+                 space is also confidential",
+            ));
+        }
+
         if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
             for (key, value) in &mut transaction.changes {
                 if let Some(value) = value {

@@ -111,6 +111,11 @@ fn json_is_compared_as_values_and_terms_are_shown_as_rows() {
     let terms = "SELECT operation, key, value FROM ledger.agreement_changes ORDER BY number";
     rig.shows(terms, "if_absent|t/p|\nput|t/p|7\ndelete|t/n|");
 
+    rig.local("SELECT ledger.propose(9, '{bob/shop}', 'people/2', 'Ada')");
+    assert_says(&rig.settled(), "9|rejected|invalid");
+    let message = rig.local("SELECT message FROM ledger.outbox WHERE id = '9'");
+    assert_says(&message, "in a forgettable space");
+
     // The repeated request is made and settled after this transaction has taken its snapshot.
     let snapshot = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;";
     let mut session = Session::open_at(&rig.bob, "bob", snapshot);
