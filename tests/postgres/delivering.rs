@@ -62,5 +62,7 @@ fn rows_arrive_with_their_old_values_and_an_audience_only_for_its_reader() {
         json!({"id": "2", "note": null, "terms": null}),
     ];
     assert!(events.iter().map(|it| &it["data"]["after"]).eq(&rows));
-    assert!(events[0]["sequence"].as_str() < events[1]["sequence"].as_str());
+    assert!(events[0]["order"].as_str() < events[1]["order"].as_str());
+    let transaction = events[0]["data"]["source"]["sequence"].to_string();
+    assert_eq!(events[0]["sequence"], format!("{transaction:0>20}"));
 }

@@ -148,7 +148,8 @@ fn envelope(rules: &Rules, id: &str, kind: &str, order: EventOrder, data: Value)
         "source": format!("urn:consortium:{}", rules.chain()),
         "type": format!("consortium.{kind}"),
         "time": data["time"],
-        "sequence": order.attribute(rules),
+        "sequence": format!("{:020}", data["sequence"].as_u64().unwrap_or_default()),
+        "order": order.attribute(rules),
         "datacontenttype": "application/json",
     });
     event["data"] = data;

@@ -12,7 +12,7 @@
 //! - An event has the same id in every attempt, in every process and at every member. The exception
 //!   is a reload, whose id contains a height that can grow when it is read again. Enforced by
 //!   `Event`.
-//! - The attribute `sequence` rises from each event to the next. Tested by
+//! - The attribute `order` rises from each event to the next. Tested by
 //!   `a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_delivery`.
 //! - No text from the ledger reaches a URL or the arguments of a command. Enforced by `Receiver`.
 

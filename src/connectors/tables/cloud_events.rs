@@ -181,7 +181,8 @@ impl<'a> RowEvents<'a> {
             transaction: self.event.event.sequence,
             rank: self.ranks_used + index as u64 + 1,
         };
-        written["sequence"] = order.attribute(self.rules).into();
+        written["sequence"] = format!("{:020}", order.transaction).into();
+        written["order"] = order.attribute(self.rules).into();
 
         let columns = schema.iter().flat_map(|schema| &schema.columns);
         let json_columns = columns.filter(|column| matches!(&column.kind[..], "json" | "jsonb"));

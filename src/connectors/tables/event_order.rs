@@ -1,8 +1,8 @@
-//! The attribute `sequence` of the CloudEvents for changed keys and rows.
+//! The attribute `order` of the CloudEvents for changed keys and rows.
 //!
-//! One transaction can cause many events, and CloudEvents requires that a comparison of these
-//! strings gives their order. The text has only digits, so that it can also be compared as a
-//! number.
+//! One transaction can cause many events, which all have its number as their `sequence`. A
+//! comparison of `order` tells them apart. The text has only digits, so that it can also be
+//! compared as a number.
 
 use consortium_client::Rules;
 
@@ -45,9 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_attribute_rises_within_a_transaction_and_across_an_upgrade_and_restores() {
-        // Release 0.4 sent only the number of the transaction.
-        let mut last = format!("{:020}", 17);
+    fn the_attribute_rises_within_a_transaction_and_across_restores() {
+        let mut last = String::new();
         for (is_successor, time_us, transaction, rank) in [
             (false, 90, 17, 1),
             (false, 90, 17, 9),

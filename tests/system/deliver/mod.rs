@@ -63,8 +63,8 @@ fn distinct(mut events: Vec<Value>) -> Vec<Value> {
 }
 
 fn is_in_strict_order(events: &[Value]) -> bool {
-    let sequences = events.iter().map(|it| it["sequence"].as_str());
-    sequences.is_sorted_by(|one, next| one.is_some() && one < next)
+    let orders = events.iter().map(|it| it["order"].as_str());
+    orders.is_sorted_by(|one, next| one.is_some() && one < next)
 }
 
 /// Waits until `status --check` names an id with which the delivery `name` can skip, and skips it.

@@ -33,7 +33,7 @@ class Receiver(BaseHTTPRequestHandler):
             "message": headers["webhook-id"],
             "authorization": headers.get("authorization"),
             "content_type": headers["content-type"],
-            "sequence": event.get_extension("sequence"),
+            "order": event.get_extension("order"),
             "id": event.get_id(),
             "type": event.get_type(),
             "subject": event.get_subject(),
