@@ -9,6 +9,43 @@ use crate::number::is_digits;
 /// No format for an id, and no section for an amount, is longer.
 const FORMAT_BYTES_MAX: usize = 128;
 
+/// The symbols that stand for different currencies in different countries.
+const SHARED_SYMBOLS: [&str; 10] = ["$", "C$", "£", "¥", "kr", "Rs", "₩", "K", "L", "R"];
+/// The common currencies with those symbols. A format names a locale by its Windows id or its tag.
+const LOCAL_CURRENCIES: [(&str, &str, &str); 15] = [
+    ("$", "USD", "409 540A EN-US ES-US"),
+    ("$", "CAD", "1009 C0C EN-CA FR-CA"),
+    ("$", "AUD", "C09 EN-AU"),
+    ("$", "NZD", "1409 EN-NZ"),
+    ("$", "SGD", "1004 4809 EN-SG ZH-SG"),
+    ("$", "MXN", "80A ES-MX"),
+    ("£", "GBP", "809 452 491 EN-GB CY-GB GD-GB"),
+    ("¥", "JPY", "411 JA-JP"),
+    ("¥", "CNY", "804 ZH-CN"),
+    ("kr", "DKK", "406 DA-DK"),
+    ("kr", "ISK", "40F IS-IS"),
+    ("kr", "NOK", "414 814 NB-NO NN-NO"),
+    ("kr", "SEK", "41D SV-SE"),
+    ("₩", "KRW", "412 KO-KR"),
+    ("R", "ZAR", "1C09 436 EN-ZA AF-ZA"),
+];
+
+/// Returns a name for what `symbol` means in `locale`, which no other currency has.
+fn currency_in(symbol: &str, locale: &str) -> String {
+    let plain = symbol.trim_end_matches('.').replace('￥', "¥");
+    let locale = locale.trim_start_matches('0').to_ascii_uppercase();
+    if locale.is_empty() || !SHARED_SYMBOLS.contains(&plain.as_str()) {
+        return symbol.to_owned();
+    }
+
+    for (shared, code, locales) in LOCAL_CURRENCIES {
+        if shared == plain && locales.split(' ').any(|known| known == locale) {
+            return code.to_owned();
+        }
+    }
+    format!("{symbol}-{locale}")
+}
+
 /// Returns the currency that `format` shows, as `[$€-407]0.00` and `0.00 "CHF"` do.
 pub(super) fn currency(format: &str) -> Option<String> {
     let mut literal = String::new();
@@ -19,10 +56,10 @@ pub(super) fn currency(format: &str) -> Option<String> {
             '[' => {
                 let inside = String::from_iter(chars.by_ref().take_while(|c| *c != ']'));
                 if let Some(tag) = inside.strip_prefix('$')
-                    && let Some(symbol) = tag.split('-').next()
+                    && let (symbol, locale) = tag.split_once('-').unwrap_or((tag, ""))
                     && !symbol.is_empty()
                 {
-                    return Some(symbol.trim().to_owned());
+                    return Some(currency_in(symbol.trim(), locale));
                 }
             }
             '_' | '*' => _ = chars.next(),

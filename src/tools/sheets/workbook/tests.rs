@@ -330,6 +330,31 @@ fn a_column_of_a_workbook_can_have_only_one_currency() {
 }
 
 #[test]
+fn currencies_with_one_symbol_are_told_apart_by_their_locales() {
+    let cells = ["id|x", "1|s='3'><v>5</v>", "2|s='4'><v>6</v>"];
+    for (formats, second) in [
+        (["[$$-409]0.00", "[$$-1009]0.00"], "CAD"),
+        ([r#""$"0.00"#, "[$$-en-US]0.00"], "USD"),
+        (["0.00 [$kr-414]", "0.00 [$kr-41D]"], "SEK"),
+        (["[$¥-411]0", "[$¥-804]0"], "CNY"),
+        (["[$$-340A]0", "[$$-2C0A]0"], "$-2C0A"),
+    ] {
+        let found = read(with_formats(formats, &cells), "");
+        assert_fails(&found, &format!("line 3*6 {second}*another currency"));
+    }
+
+    for formats in [
+        ["[$€-407]0.00", "[$€-40C]0.00"],
+        ["[$$-1009]0.00", "0.00 [$$-0c0c]"],
+        ["[$$-409]0.00", "[$USD] 0.00"],
+        ["[$£-809]0.00", r#""£"0.00"#],
+    ] {
+        let found = read(with_formats(formats, &cells), "");
+        assert_eq!(found[1], r#"c/2 {"id":"2","x":6}"#, "{formats:?}");
+    }
+}
+
+#[test]
 fn a_format_keeps_its_zeros_with_padding_colours_and_conditions() {
     let zip = r"[<=99999]00000;00000\-0000";
     for (format, number, want) in [
