@@ -20,6 +20,7 @@ mod documents;
 mod fixture;
 mod forks;
 mod frames;
+mod headers;
 mod input;
 mod jsonb;
 mod operations;
@@ -28,9 +29,10 @@ mod proofs;
 mod rows;
 mod rules;
 mod sheets;
+mod workbooks;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 12] = [
+pub const TARGETS: [&Target; 14] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -43,6 +45,8 @@ pub const TARGETS: [&Target; 12] = [
     &SHEETS,
     &DOCUMENTS,
     &BUNDLES,
+    &HEADERS,
+    &WORKBOOKS,
 ];
 
 pub use self::archives::ARCHIVES;
@@ -50,6 +54,7 @@ pub use self::bundles::BUNDLES;
 pub use self::costs::{COSTS, costs_report};
 pub use self::documents::DOCUMENTS;
 pub use self::frames::FRAMES;
+pub use self::headers::HEADERS;
 pub use self::jsonb::JSONB;
 pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;
@@ -57,6 +62,7 @@ pub use self::proofs::PROOFS;
 pub use self::rows::ROWS;
 pub use self::rules::RULES;
 pub use self::sheets::SHEETS;
+pub use self::workbooks::WORKBOOKS;
 
 /// A fuzz target.
 pub struct Target {

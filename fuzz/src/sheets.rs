@@ -106,7 +106,10 @@ fn check_export(value: &[u8]) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let files: [&[u8]; 7] = [
+    let files: [&[u8]; 10] = [
+        b"key,a,b\n1, \"say \"\"hi\"\"\" ,27\" screen\n\n2,\"\",\"x,\ny\"",
+        b"\xef\xbb\xbf\"key\"\t\"a\"\r\n\"1\"\t\"\t\"\r\n\xef\xbb\xbf2\t\r\n",
+        b"# exported\n{\"key\": \"a\"}\n",
         b"(1.250,50 EUR)",
         b"14. Mai 26 9:30:15,5 PM +0100",
         b"key,amount,due,paid\n007,\"1,250.50\",3/14/2026,TRUE\n8,1.5E-3,14 Mar 2026,false\n",

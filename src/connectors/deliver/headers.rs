@@ -72,7 +72,12 @@ pub(crate) fn read(path: &Path) -> Result<HeaderMap, HeadersError> {
     parse(&text.map_err(|error| HeadersError::File(error.cause))?)
 }
 
-fn parse(text: &str) -> Result<HeaderMap, HeadersError> {
+/// Parses the text of a file of headers.
+///
+/// # Errors
+///
+/// Fails at the first line that is not an allowed header, or if there is no header.
+pub fn parse(text: &str) -> Result<HeaderMap, HeadersError> {
     let mut headers = HeaderMap::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {

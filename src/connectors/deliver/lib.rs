@@ -41,6 +41,8 @@ use tokio::sync::mpsc;
 
 pub use self::command::Command;
 pub use self::headers::HeadersError;
+#[doc(hidden)]
+pub use self::headers::parse as parse_headers;
 pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
 pub use self::webhook::{ContentMode, Webhook, WebhookError};
