@@ -121,6 +121,8 @@ pub use self::read::freshness;
 pub use self::read::freshness::Proved;
 pub use self::read::tail::Tail;
 #[doc(hidden)]
+pub use self::read::withheld::PageContents;
+#[doc(hidden)]
 pub use self::verify::event_check;
 pub use self::verify::page::Page;
 pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};

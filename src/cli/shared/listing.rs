@@ -6,7 +6,7 @@
 use consortium_sheets::{Fields, HEADINGS, Locale};
 use serde_json::{Map, Value};
 
-use crate::application::records::{Entry, Version};
+use crate::application::records::{Answer, Entry, Query, Version};
 use crate::blocks::{Chance, WithChance, time};
 use crate::cli::shared::page_tables;
 use crate::cli::shell::failure::Failure;
@@ -33,14 +33,33 @@ enum Form {
 impl Listing {
     /// Starts the listing whose first page is `first`, without printing that page yet.
     pub(crate) fn new(output: Output, locale: Locale, first: &Page, is_certified: bool) -> Self {
-        let mut fields = Map::new();
-        fields.insert("height".into(), first.height.0.into());
-        fields.insert("time".into(), time::write(first.time_us).into());
-        fields.insert("sequence".into(), first.sequence.into());
-        fields.insert("certified".into(), is_certified.into());
+        let mut listing = Self::at(
+            output,
+            locale,
+            first.height.0,
+            first.time_us,
+            first.sequence,
+        );
+        listing.add_field("certified", is_certified.into());
         if let Some(age) = first.stale_for {
-            fields.insert("stale_seconds".into(), age.as_secs().into());
+            listing.add_field("stale_seconds", age.as_secs().into());
         }
+        listing
+    }
+
+    /// Starts a listing of the given state, which is marked as not certified.
+    pub(crate) fn at(
+        output: Output,
+        locale: Locale,
+        height: u64,
+        time_us: u64,
+        sequence: u64,
+    ) -> Self {
+        let mut fields = Map::new();
+        fields.insert("height".into(), height.into());
+        fields.insert("time".into(), time::write(time_us).into());
+        fields.insert("sequence".into(), sequence.into());
+        fields.insert("certified".into(), false.into());
 
         let form = if output.is_json() {
             Form::Json(None)
@@ -66,9 +85,11 @@ impl Listing {
 
     /// Prints the items of `page`.
     pub(crate) fn page(&mut self, page: &Page) -> Result<(), Failure> {
-        let query = &page.query;
-        let answer = &page.answer;
+        self.answer(&page.query, &page.answer)
+    }
 
+    /// Prints the items of the `answer` to `query`.
+    pub(crate) fn answer(&mut self, query: &Query, answer: &Answer) -> Result<(), Failure> {
         match &mut self.form {
             Form::Csv(sheet) => sheet.write(answer.entries.iter().map(csv_row)),
             Form::Table(columns) => {

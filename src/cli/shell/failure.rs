@@ -46,6 +46,8 @@ pub(crate) struct Failure {
     pub(crate) exit: Exit,
     /// Whether the reader of standard output, such as `head`, closed it. The program exits quietly.
     pub(crate) is_output_closed: bool,
+    /// Whether a read failed only because its credential may not get the proof.
+    pub(crate) is_proof_withheld: bool,
     /// Set if the command has repeated a write whose result the members no longer have.
     pub(crate) first_attempt: Option<FirstAttempt>,
     /// What failed, and why.
@@ -58,6 +60,7 @@ impl Failure {
         Self {
             exit,
             is_output_closed: false,
+            is_proof_withheld: false,
             first_attempt: None,
             what: what.to_string(),
             next: next.into(),

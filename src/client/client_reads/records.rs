@@ -5,8 +5,10 @@ use consortium_application::records::{Closing, LIMIT, LIMIT_MAX, Moment, Query, 
 use consortium_crypto::{Digest, PublicKey};
 
 use crate::connect::challenge::Attested;
+use crate::connect::denial::PROOF_WITHHELD;
 use crate::read::closed::frozen_page;
 use crate::read::records::PageRequest;
+use crate::read::withheld::PageContents;
 use crate::{AskError, Client, ClientError, Page, closing_query, dropped_at};
 
 impl Client {
@@ -123,6 +125,20 @@ impl Client {
     /// Fails like [`Client::get`].
     pub async fn query(&self, query: Query) -> Result<Page, ClientError> {
         self.page(&PageRequest::newest(query)).await
+    }
+
+    /// Like [`Client::query`] for entries or agreements, but a credential for a prefix, which gets
+    /// no proof, accepts the page that f + 1 members give.
+    #[doc(hidden)]
+    pub async fn query_contents(&self, query: Query) -> Result<PageContents, ClientError> {
+        match self.query(query.clone()).await {
+            Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
+            proved => return proved.map(PageContents::from),
+        }
+
+        let members = self.members()?;
+        let agreed = members.agreed_page(&query, self.shared.known_height(), &self.shared.rules);
+        agreed.await.map_err(|error| self.failed(error))
     }
 
     /// Returns the page after `page` from the same state, or `None` after the last page.

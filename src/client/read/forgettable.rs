@@ -8,13 +8,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{CLOSED_CODE, Encoding, ForgettableValue};
+use consortium_api::{CLOSED_CODE, ForgettableValue};
 use consortium_application::records::{LIMIT_MAX, Query, digest_in, stand_in};
 use consortium_committee::{Height, Sizes};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 
-use super::withheld::since;
 use crate::error::malformed;
 use crate::{Api, AskError, Members, TrustRoot};
 
@@ -34,34 +31,16 @@ type SaltAndValue = ([u8; 32], Bytes);
 type Downloaded = Result<SaltAndValue, AskError>;
 
 /// The newest versions of a key, as far as a writer of forgettable values needs them.
-#[derive(Default, PartialEq, Eq)]
 pub(crate) struct History {
     pub(crate) versions: Vec<StoredVersion>,
     /// Whether these are all retained versions, in a state that is recent enough.
     pub(crate) is_whole: bool,
 }
 
-#[derive(PartialEq, Eq)]
 pub(crate) struct StoredVersion {
     /// `None` for a deletion.
     pub(crate) value: Option<Bytes>,
     pub(crate) is_forgotten: bool,
-}
-
-/// A response to `GET /v1/history` without a proof.
-#[derive(Deserialize)]
-struct HistoryPage {
-    height: Height,
-    entries: Vec<ListedVersion>,
-    next: Option<IgnoredAny>,
-}
-
-#[derive(Deserialize)]
-struct ListedVersion {
-    state: String,
-    value: Option<String>,
-    #[serde(default)]
-    encoding: Encoding,
 }
 
 impl Members {
@@ -132,13 +111,11 @@ impl Members {
             from: None,
             limit: LIMIT_MAX,
         };
-        let page = match self.query_since(known, query, rules).await {
+        let page = match self.query_since(known, query.clone(), rules).await {
             Err(error) if error.is_proof_withheld() => {
-                let question = |api| unproved_history(api, key, known, self.limit);
-                let agreed = Box::pin(self.agreed(rules.faults(), question, History::eq));
-                return Ok(agreed.await?.pop().unwrap_or_default());
+                self.agreed_page(&query, known, rules).await?
             }
-            page => page?,
+            page => page?.into(),
         };
 
         let is_whole = page.answer.next.is_none() && page.height >= known;
@@ -191,33 +168,6 @@ fn none_if_forgotten(downloaded: Downloaded) -> Result<Option<SaltAndValue>, Ask
         Err(error) if error.has_code("forgotten") => Ok(None),
         downloaded => downloaded.map(Some),
     }
-}
-
-async fn unproved_history(
-    api: Api,
-    key: &[u8],
-    known: Height,
-    limit: Duration,
-) -> Result<History, AskError> {
-    let key = hex::encode(key);
-    let path = format!("/v1/history?key={key}&encoding=hex&limit={LIMIT_MAX}");
-    let height = |page: &HistoryPage| page.height;
-    let page = since(known, || api.get(&path, limit), height).await?;
-
-    let mut versions = Vec::new();
-    for listed in page.entries {
-        let decode = |text: String| {
-            let value = listed.encoding.read(&text).map(Bytes::from);
-            value.ok_or_else(|| malformed("a value is not in the stated encoding"))
-        };
-        versions.push(StoredVersion {
-            value: listed.value.map(decode).transpose()?,
-            is_forgotten: listed.state == "forgotten",
-        });
-    }
-
-    let is_whole = page.next.is_none();
-    Ok(History { versions, is_whole })
 }
 
 /// Returns the route that uploads and downloads the values of `key`.

@@ -1,27 +1,90 @@
 //! Reads whose proofs the members withhold, because the token may not read every key.
 //!
-//! A proof that a key is absent, or of a page of spaces, also shows neighbouring keys. A client
-//! with a narrow token cannot do without these two answers, so it accepts the one that f + 1
+//! A proof that a key is absent, or of a page of a query, also shows neighbouring keys. A client
+//! with a narrow token cannot do without these answers, so it accepts the one that f + 1
 //! members give, of which at least one is correct. If the client knows fewer members, all of them
 //! must give it. Nothing here is ever returned as a proved result.
 
 use std::time::Duration;
 
-use consortium_api::Value;
+use consortium_api::{Records, Value};
+use consortium_application::records::{Answer, Query};
+use consortium_blocks::time;
 use consortium_committee::{Height, Sizes};
 use tokio::time::{Instant, sleep};
 
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::malformed;
-use crate::{Api, AskError, Members};
+use crate::{Api, AskError, Members, Page, TrustRoot};
 
 /// For how long, and at what interval, members are asked again if they lag or disagree. They
 /// execute a block at slightly different times.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
 
+/// The contents of a [`Page`], without a proof.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PageContents {
+    pub height: Height,
+    pub time_us: u64,
+    pub sequence: u64,
+    pub answer: Answer,
+}
+
+impl From<Page> for PageContents {
+    fn from(page: Page) -> Self {
+        Self {
+            height: page.height,
+            time_us: page.time_us,
+            sequence: page.sequence,
+            answer: page.answer,
+        }
+    }
+}
+
 impl Members {
+    /// Returns the entries or agreements that enough members give for `query`, with the oldest of
+    /// their states. `known` is the greatest height that the client has seen.
+    #[doc(hidden)]
+    pub async fn agreed_page(
+        &self,
+        query: &Query,
+        known: Height,
+        rules: &TrustRoot,
+    ) -> Result<PageContents, AskError> {
+        let (name, parameters) = query.to_parameters();
+        let parameters = url::form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(parameters)
+            .finish();
+        let path = &format!("/v1/{name}?{parameters}");
+
+        let question = |api: Api| async move {
+            let height = |page: &Records| page.height;
+            let page = since(known, || api.get(path, self.limit), height).await?;
+            let invalid = || malformed("it is not a page of entries or agreements");
+            Ok(PageContents {
+                height: page.height,
+                time_us: time::read(&page.time).ok_or_else(invalid)?,
+                sequence: page.sequence,
+                answer: Answer::from_json(&page.page.into()).ok_or_else(invalid)?,
+            })
+        };
+        let is_same = |one: &PageContents, other: &PageContents| one.answer == other.answer;
+        let agreed = Box::pin(self.agreed(rules.faults(), question, is_same)).await?;
+
+        // A faulty member must not be able to raise any of the three numbers.
+        let oldest = agreed.into_iter().reduce(|one, other| PageContents {
+            height: one.height.min(other.height),
+            time_us: one.time_us.min(other.time_us),
+            sequence: one.sequence.min(other.sequence),
+            answer: one.answer,
+        });
+        oldest.ok_or(AskError::Silent)
+    }
+
     /// Returns the answers to `question` of enough members that agree, as `is_same` judges.
     pub(crate) async fn agreed<T, F: Future<Output = Result<T, AskError>>>(
         &self,

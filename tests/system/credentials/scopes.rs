@@ -88,6 +88,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     fails(&place, &line, 1, &[&url, "submit"]);
 
     a_prefix_token_works_on_the_command_line(&place);
+    a_prefix_token_lists_imports_and_agrees(&place);
     let runtime = Runtime::new().expect("a runtime");
     runtime.block_on(a_prefix_token_works_in_rust(&place));
     a_prefix_token_reads_the_closed_keys_that_enough_members_serve(&place, &runtime);
@@ -115,12 +116,40 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
         ("get bills/2", "is absent"),
         ("get bills/2 --certified", "the scope read"),
         ("get wages/1", "scope"),
-        ("list bills/", "the scope read"),
+        ("list bills/ --certified", "the scope read"),
+        ("list bills/ --proof list.proof", "the scope read"),
+        ("list wages/", "scope"),
         ("block 1", "scope"),
         ("tail --from 0 --follow", "--prefix"),
     ] {
         fails(place, &billing(line), 1, &[cause]);
     }
+}
+
+fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
+    let billing = |line: &str| done(place, &format!("{VERIFIED} billing.json {line}"));
+    fs::write(place.path("rows.csv"), "id,item\na,gears\nb,bolts\n").expect("written");
+    for _ in 0..2 {
+        billing("import rows.csv --prefix bills/rows/ --key-column id");
+    }
+
+    for name in ["buyer", "seller"] {
+        done(place, &format!("client add {name} --dir {}", MEMBERS[0]));
+    }
+    let id = billing("agreement propose --with member-0/seller --key buyer put bills/deal 7");
+    let id = id.trim();
+    assert!(billing("agreement list member-0").contains(id));
+    assert!(billing(&format!("agreement accept {id} --key seller")).contains("executed"));
+
+    for line in [
+        "list bills/",
+        "history bills/1",
+        &format!("agreement show {id}"),
+    ] {
+        let proved = done(place, &format!("{VERIFIED} audit.json {line}"));
+        assert_eq!(billing(line), proved, "{line}");
+    }
+    assert!(billing("list bills/ -o json").contains(r#""certified": false"#));
 }
 
 fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(

@@ -1,8 +1,8 @@
 //! The `agreement` commands. See `docs/use/agreements.md`.
 //!
-//! `accept` signs the transaction that it has read from a proof and shown, so a member cannot make
-//! a party accept anything else. An id is never abbreviated, because a proposer could search for
-//! a second proposal whose id begins in the same way.
+//! `accept` signs the transaction that it has read and shown, so a member cannot make a party
+//! accept anything else. An id is never abbreviated, because a proposer could search for a
+//! second proposal whose id begins in the same way.
 
 mod acceptance;
 mod archived;
@@ -19,9 +19,9 @@ use serde_json::json;
 use self::acceptance::DocumentCheck;
 use self::propose::propose;
 use crate::api::Wait;
-use crate::application::records::{Agreement, AgreementState, Operation, Who};
+use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
-use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show};
+use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show, take};
 use crate::cli::shared::error_probability;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ArchiveOption;
@@ -166,10 +166,14 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             }
 
             let reader = Reader::find(common, proof.is_some()).await?;
-            let (page, mut agreement) = fetch(&reader, *agreement).await?;
-            if let Some(path) = proof {
+            let (page, mut agreement) = if let Some(path) = proof {
+                let page = reader.first(Query::Agreement(*agreement)).await?;
+                let found = take(page.clone().into(), *agreement)?;
                 error_probability::write_proof(path, &page.proof, &reader.targets).await?;
-            }
+                found
+            } else {
+                fetch(&reader, *agreement).await?
+            };
 
             if agreement.state_at(page.time_us) == AgreementState::Open {
                 note_obstacle(&reader, &agreement).await;
@@ -266,9 +270,10 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
     let mut prospects = Prospects::new(signers(&reader.targets).await?);
 
     // Only summaries are collected, because each transaction can have 64 KiB.
-    let mut next = Some(reader.first(query).await?);
+    let mut next = Some(query);
     let mut summaries = Vec::new();
-    while let Some(page) = next {
+    while let Some(query) = next {
+        let page = reader.contents(query.clone()).await?;
         let is_open =
             |agreement: &&Agreement| agreement.state_at(page.time_us) == AgreementState::Open;
         let open = page.answer.agreements.iter().filter(is_open);
@@ -281,7 +286,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
                 obstacle.as_deref().map(terminal::line),
             ));
         }
-        next = scan.next(&page).await?;
+        next = query.after(&page.answer);
     }
 
     summaries.sort_by_key(|summary| summary.proposed_us);

@@ -149,9 +149,9 @@ impl RightsArgs {
         }
 
         say(format!(
-            "note: where a member requires credentials, the key can read only single keys under \
-             its prefixes. Lists, imports and agreements need `consortium client allow {} --reads \
-             all --writes {}`",
+            "note: where a member requires credentials, the key can read only under its \
+             prefixes. Proofs of lists, and confidential spaces, need `consortium client allow {} \
+             --reads all --writes {}`",
             word(name.as_ref()),
             word(limit.prefixes().join(",").as_ref())
         ));

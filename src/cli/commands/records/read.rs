@@ -10,16 +10,20 @@ use bytes::Bytes;
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
+use crate::api::first_key;
 use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::listing::Listing;
+use crate::cli::shared::reads::reader::Reader;
+use crate::cli::shared::reads::source::ReadSource;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Progress};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::terminal;
 use crate::client::Page;
+use crate::client::confidential::is_private;
 use crate::client::entries::{self, QueryOptions};
 
 /// Prints the pages of `query` up to the `--limit` in `how`, and returns the number of items.
@@ -36,7 +40,15 @@ async fn print_all(
     options.keeps_digests = !reveals && !has_columns;
     options.is_for_proof = how.proof.is_some();
 
-    let pages = reader.query(query, options).await?;
+    let is_plain = options.keeps_digests && !options.is_for_proof && !how.certified;
+    let pages = match (reader.query(query.clone(), options).await, source) {
+        (Err(failure), ReadSource::Members(members))
+            if failure.is_proof_withheld && is_plain && lists_public_entries(&query) =>
+        {
+            return Box::pin(print_agreed(common, members, query, how)).await;
+        }
+        (pages, _) => pages?,
+    };
     reader.report(&pages);
     if let Some(path) = &how.proof {
         source.write_proof(path, &pages.page().proof).await?;
@@ -78,7 +90,53 @@ async fn print_all(
     }
     listing.finish(source.chance().await)?;
 
-    match &next {
+    note_next(next.as_ref(), how);
+    Ok(items)
+}
+
+fn lists_public_entries(query: &Query) -> bool {
+    matches!(query, Query::List(..) | Query::History { .. })
+        && first_key(query).is_some_and(|key| !is_private(key))
+}
+
+/// Like [`print_all`], for a credential that gets no proofs. Each page can be from a newer state.
+async fn print_agreed(
+    common: &Common,
+    reader: &Reader,
+    mut query: Query,
+    how: &Reading,
+) -> Result<usize, Failure> {
+    let mut page = reader.agreed(&query).await?;
+    let output = Output::new(common);
+    let mut listing = Listing::at(
+        output,
+        how.locale(),
+        page.height.0,
+        page.time_us,
+        page.sequence,
+    );
+
+    let mut items = 0;
+    loop {
+        listing.answer(&query, &page.answer)?;
+        items += count(&page.answer);
+
+        let limit = how.page_limit(items);
+        match query.after(&page.answer) {
+            Some(next) if limit > 0 => query = next.limited(limit),
+            _ => break,
+        }
+        page = reader.agreed(&query).await?;
+    }
+
+    listing.finish(None)?;
+    note_next(page.answer.next.as_ref(), how);
+    Ok(items)
+}
+
+/// Says how to continue a listing that has stopped before `next`.
+fn note_next(next: Option<&Next>, how: &Reading) {
+    match next {
         Some(Next::Version(number)) => say(format!(
             "note: there are more versions; continue with --from {number}"
         )),
@@ -88,7 +146,6 @@ async fn print_all(
         )),
         None => {}
     }
-    Ok(items)
 }
 
 /// What [`walk`] has read.

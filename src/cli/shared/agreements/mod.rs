@@ -4,6 +4,7 @@ pub(crate) mod prospects;
 pub(crate) mod show;
 
 use bytes::Bytes;
+use consortium_client::PageContents;
 use serde_json::json;
 
 use crate::api::Submitted;
@@ -18,7 +19,7 @@ use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
-use crate::client::{Client, Options, Page};
+use crate::client::{Client, Options};
 use crate::crypto::Digest;
 
 /// Returns the agreement `id`, decrypted if `signing` names a key.
@@ -60,8 +61,18 @@ pub(crate) async fn client_of(
     reader.targets.client_of(secret, options).await
 }
 
-pub(crate) async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure> {
-    let mut page = reader.first(Query::Agreement(id)).await?;
+pub(crate) async fn fetch(
+    reader: &Reader,
+    id: Digest,
+) -> Result<(PageContents, Agreement), Failure> {
+    take(reader.contents(Query::Agreement(id)).await?, id)
+}
+
+/// Separates the agreement `id` from the `page` that was read for it.
+pub(crate) fn take(
+    mut page: PageContents,
+    id: Digest,
+) -> Result<(PageContents, Agreement), Failure> {
     let Some(agreement) = page.answer.agreements.pop() else {
         return Err(Failure::refused(
             format!("no agreement has the id {id}"),
@@ -79,7 +90,7 @@ pub(crate) async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreemen
 /// any value does not open for the key of `writer`.
 pub(crate) async fn opened(
     writer: &Writer,
-    page: &Page,
+    page: &PageContents,
     agreement: &Agreement,
 ) -> Result<Agreement, Failure> {
     let entries = &writer.entries;
@@ -153,7 +164,11 @@ impl Proposer<'_> {
     ) -> Result<(Targets, Client), Failure> {
         let reader = Reader::find(common, false).await?;
         // The query gives a clear error if the ledger does not run the `records` application.
-        reader.first(Query::Agreement(Digest::ZERO)).await?;
+        if let Err(failure) = reader.first(Query::Agreement(Digest::ZERO)).await
+            && !failure.is_proof_withheld
+        {
+            return Err(failure);
+        }
 
         let names = Vec::from_iter(self.with.iter().map(Who::to_string));
         note_unknown_signers(&reader.targets, &names).await;

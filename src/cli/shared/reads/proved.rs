@@ -17,7 +17,9 @@ pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
             "list more members with --api, and check that --genesis belongs to this ledger",
         ),
         AskError::Malformed(_) | AskError::Broken(_) | AskError::Silent | AskError::Problem(_) => {
-            targets.request_failed(error)
+            let mut failure = targets.request_failed(error);
+            failure.is_proof_withheld = error.is_proof_withheld();
+            failure
         }
     }
 }

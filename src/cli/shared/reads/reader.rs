@@ -1,13 +1,20 @@
 //! Queries the members, and verifies the proofs in their responses.
 
+use std::sync::Once;
+
+use consortium_client::PageContents;
 use consortium_procedures::ledger::Progress;
 
 use crate::application::records::Query;
 use crate::cli::shared::reads::{proved, source};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
+use crate::cli::shell::output::say;
 use crate::cli::shell::target::Targets;
 use crate::client::{Page, Rules};
+
+/// Prints the note about a withheld proof only once, however many pages a command reads.
+static NOTED: Once = Once::new();
 
 /// The members to query, and the rules that their proofs are verified against.
 pub(crate) struct Reader {
@@ -41,6 +48,28 @@ impl Reader {
 
         proved::note_if_stale(targets, &page);
         source::note_future(&page);
+        Ok(page)
+    }
+
+    /// Like [`Reader::first`], but falls back on [`Reader::agreed`] if the proof is withheld.
+    pub(crate) async fn contents(&self, query: Query) -> Result<PageContents, Failure> {
+        match self.first(query.clone()).await {
+            Err(failure) if failure.is_proof_withheld => self.agreed(&query).await,
+            proved => proved.map(PageContents::from),
+        }
+    }
+
+    /// Returns the entries or agreements that f + 1 members give for `query`, without a proof.
+    pub(crate) async fn agreed(&self, query: &Query) -> Result<PageContents, Failure> {
+        let targets = &self.targets;
+        let known = Progress::ask(targets).await?.height;
+        let members = targets.asks();
+        let page = members.agreed_page(query, known, &self.rules).await;
+        let page = page.map_err(|error| proved::failure(targets, &error))?;
+
+        NOTED.call_once(|| {
+            say("note: enough members agree on this answer, but this credential gets no proof");
+        });
         Ok(page)
     }
 }

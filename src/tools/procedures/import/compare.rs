@@ -60,7 +60,11 @@ impl Importer<'_> {
                     from: Bytes::copy_from_slice(&key),
                     limit: limit as u16,
                 };
-                page = self.client.query(Query::List(range, None)).await?.answer;
+                page = self
+                    .client
+                    .query_contents(Query::List(range, None))
+                    .await?
+                    .answer;
                 report(Event::Compared { rows: done });
             }
 
@@ -97,7 +101,7 @@ impl Importer<'_> {
         let stored_key = self.entries.placement(&entry.key).await?.stored_key;
         let mut page = self
             .client
-            .query(Query::Get(stored_key.clone(), None))
+            .query_contents(Query::Get(stored_key.clone(), None))
             .await?;
         match page.answer.entries.pop().and_then(|entry| entry.version) {
             Some(version) => self.plan(entry, &stored_key, &version).await,
@@ -180,7 +184,7 @@ impl Importer<'_> {
         };
         let mut next = (now.number > 1 && !is_ordinary(now)).then_some(history);
         while let Some(query) = next {
-            let answer = self.client.query(query.clone()).await?.answer;
+            let answer = self.client.query_contents(query.clone()).await?.answer;
             let mut versions = answer
                 .entries
                 .iter()

@@ -9,6 +9,7 @@ pub(super) mod erasable;
 pub(super) mod forgettable;
 pub(super) mod form;
 pub(super) mod json;
+mod json_answer;
 mod json_terms;
 mod json_transaction;
 mod key_access;
