@@ -27,6 +27,7 @@ mod tree;
 mod usage;
 #[doc(hidden)]
 pub mod words;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -54,6 +55,8 @@ pub use self::store::{Store, Stored};
 #[doc(hidden)]
 pub use self::tree::{Piece, UnstoredPages};
 pub use self::usage::{ResourceUse, Usage};
+#[doc(hidden)]
+pub use self::workers::with_workers;
 
 /// The part of a block that an application executes.
 #[derive(Clone, Copy, Debug)]
