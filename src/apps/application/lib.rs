@@ -21,6 +21,7 @@ pub mod map;
 mod read;
 pub mod records;
 mod registry;
+mod saving;
 mod services;
 mod store;
 mod tree;
@@ -48,12 +49,14 @@ pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 #[doc(hidden)]
 pub use self::registry::{code_name, offers};
+#[doc(hidden)]
+pub use self::saving::UnstoredPages;
 pub use self::services::{KeyAccess, Reach, Service};
 #[doc(hidden)]
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
 #[doc(hidden)]
-pub use self::tree::{Piece, UnstoredPages};
+pub use self::tree::Piece;
 pub use self::usage::{ResourceUse, Usage};
 #[doc(hidden)]
 pub use self::workers::with_workers;

@@ -39,6 +39,36 @@ pub trait Store: Debug + Send + Sync {
         None
     }
 
+    /// Notes that the image being saved has lost the pages `removed` and then gained the pages
+    /// `added`, or consists only of `added` if `removed` is `None`. Passes the changed entries of
+    /// the store's own record of used space to `put`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the changes do not fit the image that was saved before.
+    #[doc(hidden)]
+    fn save_used_space(
+        &self,
+        removed: Option<&[PageAddress]>,
+        added: &[PageAddress],
+        put: PutEntry<'_>,
+    ) -> io::Result<()> {
+        let _ = (removed, added, put);
+        Ok(())
+    }
+
+    /// Takes back an entry of [`Store::save_used_space`] at startup. The pages that it covers can
+    /// then be claimed at any later time.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entry is damaged.
+    #[doc(hidden)]
+    fn load_used_space(&self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let _ = (key, value);
+        Ok(())
+    }
+
     /// Returns how many bytes of pages `records` should keep in memory, or `None` for its default.
     #[doc(hidden)]
     fn cache_bytes(&self) -> Option<usize> {
@@ -67,6 +97,12 @@ pub trait Stored: Debug + Send + Sync {
     /// fetch the bytes. This must not wait for the disk.
     #[doc(hidden)]
     fn announce(&self) {}
+
+    /// Tells the store that the bytes are wrong although it could read them.
+    #[doc(hidden)]
+    fn report_damage(&self, what: &str) {
+        let _ = what;
+    }
 
     /// Returns the address with which a later process can claim these bytes.
     #[doc(hidden)]
@@ -119,4 +155,13 @@ pub trait Paged {
     /// Replaces the state with the image that was saved at `height`. After an error, the state is
     /// unchanged.
     fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError>;
+
+    /// Claims the pages that [`Paged::reopen`] has left for later, so that the store can verify them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a page with the addresses of other pages is damaged.
+    fn claim_pages(&self) -> io::Result<()> {
+        Ok(())
+    }
 }

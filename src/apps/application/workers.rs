@@ -118,3 +118,15 @@ pub(crate) fn map<P: Send, T: Send>(
     }
     on_worker(|| parts.into_par_iter().map(job).collect())
 }
+
+/// Runs `job`, which frees what this many `changes` have replaced, without waiting for it. Workers
+/// start it before the jobs of any later block, so such jobs cannot pile up.
+pub(crate) fn drop_later(changes: usize, job: impl FnOnce() + Send + 'static) {
+    if count(changes) > 1
+        && !is_worker()
+        && let Some(pool) = pool()
+    {
+        return pool.spawn(job);
+    }
+    job();
+}

@@ -554,11 +554,15 @@ impl Paged for Records {
     }
 
     fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError> {
-        let store = self.pages.as_deref();
+        let store = self.pages.as_ref();
         let store = store.ok_or_else(|| io::Error::other("the application has no page file"))?;
         let loaded = reopen(entries, store)?;
 
         self.replace(height, loaded);
         Ok(())
+    }
+
+    fn claim_pages(&self) -> io::Result<()> {
+        self.draft.state.tree.claim_all()
     }
 }

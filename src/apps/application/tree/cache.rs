@@ -14,8 +14,9 @@ use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use super::super::Store;
+use super::super::saving::{Storable, store_all};
 use super::leaf::Leaf;
-use super::page::NewPage;
+use super::page::{NewPage, Page};
 use super::slots::{Frame, Slots, memory_bytes};
 
 /// The approximate total size of the leaves that stay in memory, unless the store asks for another.
@@ -71,11 +72,11 @@ impl Cache {
     }
 
     /// Creates a leaf from a complete page and its hash.
-    pub(super) fn leaf(&mut self, page: NewPage, hash: Digest) -> Arc<Leaf> {
+    pub(super) fn leaf(&self, page: NewPage, hash: Digest) -> Arc<Leaf> {
         let leaf = Arc::new(Leaf::describing(page.bytes(), hash));
         if leaf.bytes == 0 {
             // Evicting an empty page would free next to nothing, and take a block of the store.
-            leaf.keep(Frame::untracked(Bytes::copy_from_slice(page.bytes())));
+            leaf.keep(|| Frame::untracked(Bytes::copy_from_slice(page.bytes())));
         } else {
             self.admit(&leaf, page.into_buffer());
         }
@@ -83,7 +84,7 @@ impl Cache {
     }
 
     /// Creates a leaf from runs of encoded rows. `NewLeaves` is faster for many leaves.
-    pub(super) fn leaf_of(&mut self, runs: &[&[u8]]) -> Arc<Leaf> {
+    pub(super) fn leaf_of(&self, runs: &[&[u8]]) -> Arc<Leaf> {
         let mut page = self.page(runs.iter().map(|run| run.len()).sum());
         for run in runs {
             page.append(run);
@@ -95,12 +96,19 @@ impl Cache {
 
     /// Returns the body of a row in a leaf that is probably about to change. The page stays in
     /// memory unless it is oversized, so that the change does not read it again.
-    pub(super) fn load(&mut self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
+    pub(super) fn load(&self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
         if let Some(body) = leaf.get_in_memory(key) {
             return body;
         }
 
         let page = leaf.page();
+        let body = page.get(key);
+        self.keep(leaf, page);
+        body
+    }
+
+    /// Keeps a page that was read from the store in memory, unless it is oversized.
+    pub(super) fn keep(&self, leaf: &Arc<Leaf>, page: Page) {
         let length = page.bytes().len();
         assert_eq!(
             length,
@@ -108,14 +116,11 @@ impl Cache {
             "a page must have its leaf's size"
         );
 
-        let body = page.get(key);
-
         // If the store is full, nothing can be evicted, and reads must not fill the memory.
         let has_room = self.store.is_some() && self.excess_bytes(self.slots.held_bytes()) == 0;
-        if leaf.long_key().is_none() && has_room {
+        if !leaf.is_long() && has_room {
             self.admit(leaf, page.into_bytes());
         }
-        body
     }
 
     /// Tells the cache that an edit has replaced `leaf`.
@@ -126,9 +131,13 @@ impl Cache {
     }
 
     /// Puts the page of `leaf` into memory, and evicts older leaves if necessary.
-    fn admit(&mut self, leaf: &Arc<Leaf>, buffer: Bytes) {
-        let (frame, held_bytes) = self.slots.occupy(leaf, buffer);
-        leaf.keep(frame);
+    fn admit(&self, leaf: &Arc<Leaf>, buffer: Bytes) {
+        let mut held_bytes = 0;
+        leaf.keep(|| {
+            let frame;
+            (frame, held_bytes) = self.slots.occupy(leaf, buffer);
+            frame
+        });
 
         let shorten = |bytes: usize| (bytes > 0).then(|| bytes.saturating_sub(memory_bytes(leaf)));
         let pause = &self.evictions.pause_bytes;
@@ -175,7 +184,7 @@ impl Cache {
         evictions.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
 
         Box::new(move || {
-            if let Err(error) = Leaf::store_all(leaves.iter().map(|leaf| &**leaf), &*store) {
+            if let Err(error) = store_all(leaves.iter().map(|leaf| &**leaf), &*store) {
                 tracing::warn!(%error, "cannot move records to disk, so they stay in memory");
                 let pause = &evictions.pause_bytes;
                 pause.store(pause_bytes.max(1), Ordering::Relaxed);

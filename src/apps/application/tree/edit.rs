@@ -5,7 +5,8 @@
 //! rows between two edits are copied as one run.
 //!
 //! The tree is rewritten one level at a time, starting with the leaves. A node's children therefore
-//! have their hashes when it is built, and each of them is fetched from memory only once.
+//! have their hashes when it is built, and each of them is fetched from memory only once. Nodes
+//! are merged only by their parent, so workers can rewrite separate subtrees independently.
 //!
 //! Invariants:
 //! - Untouched subtrees are shared with the old tree, unless they are merged with a neighbour.
@@ -20,13 +21,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::super::Change;
+use super::super::{Change, workers};
 use super::bounds::{Bounds, shared_bytes};
 use super::cache::Cache;
 use super::fence;
 use super::node::{Inner, Node};
 use super::page::{encode_row, row_bytes, rows_in};
-use super::route::{Position, Visit, announce, route};
+use super::route::{Position, Visit, announce, edit_count, next_level};
 use super::unhashed::{NewLeaves, NewParents};
 
 /// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
@@ -41,11 +42,15 @@ const CHILDREN_JOINED: usize = 8;
 /// How many steps ahead an inner node is prefetched. Its children follow half as far ahead.
 const STEPS_AHEAD: usize = 4;
 
+/// The work is divided into this many parts for each worker, so that one slow part or one late
+/// worker does not keep the others waiting.
+const PARTS_PER_WORKER: usize = 3;
+
 /// Returns the root after applying `edits`, and appends the changed page boundaries to `fences`.
 pub(super) fn apply(
     root: &Node,
     edits: &[Change],
-    cache: &mut Cache,
+    cache: &Cache,
     fences: &mut Vec<Change>,
 ) -> Node {
     // An empty batch must not even join the children of the root.
@@ -53,21 +58,25 @@ pub(super) fn apply(
         return root.clone();
     }
 
-    let mut levels = route(root, edits);
-    let leaves = levels.pop().expect("a tree must have a level of leaves");
-    let mut rewritten = rewrite_leaves(&leaves, edits, cache, fences);
-
-    let mut editor = ParentEditor {
-        cache,
-        fences,
-        parents: NewParents::default(),
-        origins: Vec::new(),
+    let visit = Visit {
+        node: root,
+        position: Position::default(),
+        edits: 0..edits.len(),
     };
-    while let Some(visits) = levels.pop() {
-        rewritten = editor.rewrite_level(&visits, rewritten);
-    }
+    let part_edits = match workers::count(edits.len()) {
+        1 => edits.len(),
+        count => edits.len().div_ceil(count * PARTS_PER_WORKER),
+    };
+    let batch = Batch {
+        edits,
+        cache,
+        part_edits,
+    };
+    let mut parents = NewParents::default();
+    let mut rewritten = batch.rewrite(&[visit], fences, &mut parents);
 
     // If the root was split, the tree grows until one node covers all parts again.
+    let mut editor = ParentEditor::new(cache, fences, &mut parents);
     while rewritten.len() > 1 {
         let children = rewritten.iter().map(|new| new.placed(&[]));
         editor.cut(Position::default(), &Vec::from_iter(children));
@@ -80,6 +89,55 @@ pub(super) fn apply(
         root = only.clone();
     }
     root
+}
+
+/// The edits that are being applied, which all workers share.
+struct Batch<'a> {
+    edits: &'a [Change],
+    cache: &'a Cache,
+    /// Subtrees with at most this many edits are rewritten on one thread.
+    part_edits: usize,
+}
+
+impl Batch<'_> {
+    /// Rewrites the subtrees of `visits`, which are on one level, and returns the nodes that
+    /// replace them. `parents` only lends its buffers.
+    fn rewrite(
+        &self,
+        visits: &[Visit<'_>],
+        fences: &mut Vec<Change>,
+        parents: &mut NewParents,
+    ) -> Vec<Rewritten> {
+        if visits.len() > 1 && edit_count(visits) > self.part_edits {
+            return self.rewrite_halves(visits, fences, parents);
+        }
+        if visits[0].node.level() == 0 {
+            return rewrite_leaves(visits, self.edits, self.cache, fences);
+        }
+
+        let children = self.rewrite(&next_level(visits, self.edits), fences, parents);
+        ParentEditor::new(self.cache, fences, parents).rewrite_level(visits, children)
+    }
+
+    /// Like [`Batch::rewrite`], but offers half of the subtrees to another worker.
+    fn rewrite_halves(
+        &self,
+        visits: &[Visit<'_>],
+        fences: &mut Vec<Change>,
+        parents: &mut NewParents,
+    ) -> Vec<Rewritten> {
+        let (left, right) = visits.split_at(visits.len() / 2);
+        let mut right_fences = Vec::new();
+        let (mut nodes, right_nodes) = workers::join(
+            self.edits.len(),
+            || self.rewrite(left, fences, parents),
+            || self.rewrite(right, &mut right_fences, &mut NewParents::default()),
+        );
+
+        fences.extend(right_fences);
+        nodes.extend(right_nodes);
+        nodes
+    }
 }
 
 /// The place of a new node in the tree.
@@ -133,7 +191,7 @@ struct Placed<'a> {
 fn rewrite_leaves(
     visits: &[Visit<'_>],
     edits: &[Change],
-    cache: &mut Cache,
+    cache: &Cache,
     fences: &mut Vec<Change>,
 ) -> Vec<Rewritten> {
     let pages = announce(visits);
@@ -197,16 +255,25 @@ fn add_leaf(leaves: &mut NewLeaves<'_>, rows: &[u8]) {
     leaves.add_rows(rows);
 }
 
-/// Rewrites the inner levels.
+/// Rewrites an inner level.
 struct ParentEditor<'a> {
-    cache: &'a mut Cache,
+    cache: &'a Cache,
     fences: &'a mut Vec<Change>,
     /// The new nodes of the current level, and the origin of each.
-    parents: NewParents,
+    parents: &'a mut NewParents,
     origins: Vec<Origin>,
 }
 
-impl ParentEditor<'_> {
+impl<'e> ParentEditor<'e> {
+    fn new(cache: &'e Cache, fences: &'e mut Vec<Change>, parents: &'e mut NewParents) -> Self {
+        Self {
+            cache,
+            fences,
+            parents,
+            origins: Vec::new(),
+        }
+    }
+
     /// Gives the nodes of `visits` their new `children`, and returns the resulting nodes.
     fn rewrite_level(&mut self, visits: &[Visit<'_>], children: Vec<Rewritten>) -> Vec<Rewritten> {
         let count = visits.len() + visits.len() / 8;
@@ -222,8 +289,8 @@ impl ParentEditor<'_> {
             if let Some(visit) = visits.get(step + STEPS_AHEAD / 2)
                 && let Node::Inner(soon) = visit.node
             {
-                soon.bounds.prefetch();
-                soon.below.iter().for_each(Node::prefetch_summary);
+                soon.prefetch_bounds();
+                soon.below().iter().for_each(Node::prefetch_summary);
             }
 
             let Node::Inner(inner) = visits[step].node else {
@@ -242,8 +309,9 @@ impl ParentEditor<'_> {
     /// Adds the nodes that replace `inner`, some of whose children have `changed`.
     fn rewrite(&mut self, position: Position, inner: &Inner, changed: &[Rewritten]) {
         // Usually no child is split or joined, so that the new node can share the old bounds.
-        if inner.below.len() <= CHILDREN_MAX && changed.iter().all(|new| new.origin.low.is_none()) {
-            let mut children = SmallVec::<[&Node; CHILDREN_MAX]>::from_iter(&inner.below);
+        if inner.below().len() <= CHILDREN_MAX && changed.iter().all(|new| new.origin.low.is_none())
+        {
+            let mut children = SmallVec::<[&Node; CHILDREN_MAX]>::from_iter(inner.below());
             for new in changed {
                 children[new.origin.position.index] = &new.node;
             }
@@ -253,15 +321,15 @@ impl ParentEditor<'_> {
                     position,
                     low: None,
                 });
-                let bounds = inner.bounds.clone();
+                let bounds = inner.bounds().clone();
                 return self.parents.add(Inner::unhashed(bounds, below));
             }
         }
 
         let mut children = Children::new();
         let mut changed = changed.iter().peekable();
-        for (index, old) in inner.below.iter().enumerate() {
-            let low = inner.bounds.get(index);
+        for (index, old) in inner.below().iter().enumerate() {
+            let low = inner.bounds().get(index);
             let mut is_replaced = false;
             while let Some(new) = changed.next_if(|new| new.origin.position.index == index) {
                 self.push_or_join(&mut children, new.placed(low));
@@ -324,7 +392,7 @@ fn fit_one([left, right]: [&Node; 2]) -> bool {
     one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0
 }
 
-fn joined(both: [&Node; 2], cache: &mut Cache) -> Node {
+fn joined(both: [&Node; 2], cache: &Cache) -> Node {
     let [Node::Leaf(left), Node::Leaf(right)] = both else {
         return Node::parent_of(&both.map(Node::children).concat());
     };

@@ -1,20 +1,24 @@
 //! A leaf of the ordered tree, whose page can be in memory, on the member's disk, or in both.
 //!
+//! Nearly all leaves of a large tree are only on disk, so such a leaf consists of nothing but its
+//! digest, its size and its handle. Everything else is allocated separately while it is needed.
+//!
 //! Invariants:
 //! - A leaf's contents never change. It is written to the store only once, unless two threads store
 //!   it at the same time, in which case the second copy is freed. Tested by
 //!   `a_leaf_is_read_once_for_a_change_and_is_never_written_twice`.
 //! - A page leaves memory only after it has been stored. Enforced by `unload`.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::{io, mem};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
 use consortium_lanes::Region;
 
-use super::super::{Store, Stored};
+use super::super::saving::{Storable, address_of, unreadable};
+use super::super::{PageAddress, Stored};
 use super::edit::LEAF_BYTES_MAX;
 use super::page::{Page, body_in, rows_in};
 use super::slots::Frame;
@@ -29,19 +33,41 @@ pub(super) struct Leaf {
     /// Whether only earlier versions of the tree contain the leaf.
     is_replaced: AtomicBool,
     pub(super) hash: Digest,
+    location: Mutex<Location>,
+}
+
+/// Where the page of a leaf is.
+#[derive(Debug)]
+enum Location {
+    /// The page is only on disk, and is not oversized.
+    OnDisk(Box<dyn Stored>),
+    Detailed(Box<Details>),
+}
+
+#[derive(Debug, Default)]
+struct Details {
+    frame: Option<Frame>,
+    handle: Option<Box<dyn Stored>>,
     long: Option<Box<Long>>,
-    frame: Mutex<Option<Frame>>,
-    stored: OnceLock<Box<dyn Stored>>,
 }
 
 /// The additional fields of an oversized leaf.
 #[derive(Debug)]
 struct Long {
     /// The key of its only row. Looking for another key needs no read.
-    key: Box<[u8]>,
+    key: Arc<[u8]>,
     /// The buffer of an earlier read, which later reads share while it is in use. A long value is
     /// therefore in memory only once, however many results contain it.
-    in_use: Mutex<Weak<Bytes>>,
+    in_use: Weak<Bytes>,
+}
+
+impl Long {
+    fn new(key: &[u8]) -> Box<Self> {
+        Box::new(Self {
+            key: key.into(),
+            in_use: Weak::new(),
+        })
+    }
 }
 
 /// Lets [`Bytes`] own an `Arc`. This is needed because `Bytes` has no weak references of its own.
@@ -53,95 +79,144 @@ impl AsRef<[u8]> for InUse {
     }
 }
 
+impl Location {
+    fn details(&self) -> Option<&Details> {
+        match self {
+            Self::OnDisk(_) => None,
+            Self::Detailed(details) => Some(details),
+        }
+    }
+
+    /// Returns the details, and allocates them if necessary.
+    fn details_mut(&mut self) -> &mut Details {
+        if self.details().is_none()
+            && let Self::OnDisk(handle) = mem::replace(self, Self::Detailed(Box::default()))
+        {
+            self.details_mut().handle = Some(handle);
+        }
+
+        match self {
+            Self::OnDisk(_) => unreachable!("the details must have been allocated"),
+            Self::Detailed(details) => details,
+        }
+    }
+
+    fn frame(&self) -> Option<&Frame> {
+        self.details()?.frame.as_ref()
+    }
+
+    fn handle(&self) -> Option<&dyn Stored> {
+        match self {
+            Self::OnDisk(handle) => Some(&**handle),
+            Self::Detailed(details) => details.handle.as_deref(),
+        }
+    }
+
+    /// See [`Leaf::unload`].
+    fn unload(&mut self) -> bool {
+        let Self::Detailed(details) = self else {
+            return true;
+        };
+        let Some(handle) = details.handle.take() else {
+            return false;
+        };
+
+        if details.long.is_some() {
+            details.frame = None;
+            details.handle = Some(handle);
+        } else {
+            *self = Self::OnDisk(handle);
+        }
+        true
+    }
+
+    /// Reads a page that is not in memory.
+    fn read(&mut self) -> io::Result<Bytes> {
+        let details = match self {
+            Self::OnDisk(handle) => return handle.read(),
+            Self::Detailed(details) => &mut **details,
+        };
+        let (Some(handle), Some(long)) = (&details.handle, &mut details.long) else {
+            unreachable!("a leaf with details and without a page must be stored and oversized")
+        };
+
+        let bytes = match long.in_use.upgrade() {
+            Some(bytes) => bytes,
+            None => Arc::new(handle.read()?),
+        };
+        long.in_use = Arc::downgrade(&bytes);
+        Ok(Bytes::from_owner(InUse(bytes)))
+    }
+}
+
 impl Leaf {
     /// Creates a leaf that stays in memory, because no cache knows about it.
     pub(super) fn new(page: Page) -> Arc<Self> {
         let leaf = Self::describing(page.bytes(), page.hash());
-        leaf.keep(Frame::untracked(page.into_bytes()));
+        leaf.keep(|| Frame::untracked(page.into_bytes()));
         Arc::new(leaf)
     }
 
     /// Creates a leaf for `page`. The caller must pass the page itself to [`Leaf::keep`].
     pub(super) fn describing(page: &[u8], hash: Digest) -> Self {
         let rows = &page[1..];
-        let long_key = if rows.len() > LEAF_BYTES_MAX {
-            rows_in(rows).next().map(|(key, _)| key.into())
-        } else {
-            None
-        };
-        Self::without_page(hash, rows.len(), long_key)
+        let mut details = Box::<Details>::default();
+        if rows.len() > LEAF_BYTES_MAX {
+            details.long = rows_in(rows).next().map(|(key, _)| Long::new(key));
+        }
+        Self::at(hash, rows.len(), Location::Detailed(details))
     }
 
     /// Creates a leaf for a page that is already in the store, without reading it.
     pub(super) fn stored(
         hash: Digest,
         bytes: usize,
-        long_key: Option<Box<[u8]>>,
+        long_key: Option<&[u8]>,
         handle: Box<dyn Stored>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            stored: handle.into(),
-            ..Self::without_page(hash, bytes, long_key)
-        })
+        let mut location = Location::OnDisk(handle);
+        if let Some(key) = long_key {
+            location.details_mut().long = Some(Long::new(key));
+        }
+        Arc::new(Self::at(hash, bytes, location))
     }
 
-    fn without_page(hash: Digest, bytes: usize, long_key: Option<Box<[u8]>>) -> Self {
-        let in_use = Mutex::default();
+    fn at(hash: Digest, bytes: usize, location: Location) -> Self {
         Self {
             bytes: u32::try_from(bytes).expect("a page must be under 4 GiB"),
             is_replaced: AtomicBool::new(false),
             hash,
-            long: long_key.map(|key| Box::new(Long { key, in_use })),
-            frame: Mutex::new(None),
-            stored: OnceLock::new(),
+            location: Mutex::new(location),
         }
     }
 
-    /// Returns the size of the page, which is that of its rows and the kind byte.
-    pub(super) fn page_bytes(&self) -> usize {
-        self.bytes as usize + 1
+    fn location(&self) -> MutexGuard<'_, Location> {
+        self.location.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the leaf is oversized.
+    pub(super) fn is_long(&self) -> bool {
+        self.bytes as usize > LEAF_BYTES_MAX
     }
 
     /// Returns the key of the only row, if the leaf is oversized.
-    pub(super) fn long_key(&self) -> Option<&[u8]> {
-        self.long.as_ref().map(|long| &long.key[..])
-    }
-
-    /// Returns the handle of the stored page, if it has been stored.
-    pub(super) fn handle(&self) -> Option<&dyn Stored> {
-        self.stored.get().map(|handle| &**handle)
-    }
-
-    /// Writes the pages of those `leaves` that have not been stored yet. If another thread stores
-    /// one of them at the same time, the first handle is kept.
-    pub(super) fn store_all<'a>(
-        leaves: impl Iterator<Item = &'a Self>,
-        store: &dyn Store,
-    ) -> io::Result<()> {
-        let leaves = Vec::from_iter(leaves.filter(|leaf| leaf.handle().is_none()));
-        if leaves.is_empty() {
-            return Ok(());
+    pub(super) fn long_key(&self) -> Option<Arc<[u8]>> {
+        if !self.is_long() {
+            return None;
         }
-
-        let pages = Vec::from_iter(leaves.iter().map(|leaf| leaf.page()));
-        let pages = Vec::from_iter(pages.iter().map(|page| &page.bytes()[..]));
-        for (leaf, handle) in leaves.iter().zip(store.put_all(&pages)?) {
-            leaf.stored.get_or_init(|| handle);
-            if leaf.is_replaced.load(Ordering::Relaxed) {
-                leaf.unload();
-            }
-        }
-
-        Ok(())
+        Some(Arc::clone(&self.location().details()?.long.as_ref()?.key))
     }
 
-    fn frame(&self) -> MutexGuard<'_, Option<Frame>> {
-        self.frame.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the address of the page, which must have been stored.
+    pub(super) fn address(&self) -> io::Result<PageAddress> {
+        address_of(self.location().handle())
     }
 
-    /// Puts the page into memory.
-    pub(super) fn keep(&self, frame: Frame) {
-        *self.frame() = Some(frame);
+    /// Puts the page into memory. The leaf is locked while `frame` gives it a slot, so that an
+    /// eviction on another thread cannot find it without its page.
+    pub(super) fn keep(&self, frame: impl FnOnce() -> Frame) {
+        let mut location = self.location();
+        location.details_mut().frame = Some(frame());
     }
 
     /// Returns the encoded rows in the leaf's own `frame`.
@@ -152,18 +227,13 @@ impl Leaf {
     /// Returns the memory of the page, or `None` if it is only on disk. The region of an oversized
     /// page is empty, because it is too long to prefetch.
     pub(super) fn page_region(&self) -> Option<Region> {
-        let bytes = if self.long.is_some() {
-            0
-        } else {
-            self.page_bytes()
-        };
-        let frame = self.frame();
-        Some(Region::of(&frame.as_ref()?.buffer[..bytes]))
+        let bytes = if self.is_long() { 0 } else { self.page_bytes() };
+        Some(Region::of(&self.location().frame()?.buffer[..bytes]))
     }
 
     /// Tells the store that the page will soon be read.
     pub(super) fn announce(&self) {
-        if let Some(handle) = self.handle() {
+        if let Some(handle) = self.location().handle() {
             handle.announce();
         }
     }
@@ -171,7 +241,7 @@ impl Leaf {
     /// Passes the encoded rows to `read`, which must not use a leaf or admit one to the cache.
     /// Unlike [`Leaf::page`], this does not share a page, which would allocate its reference count.
     pub(super) fn with_rows<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
-        if let Some(frame) = &*self.frame() {
+        if let Some(frame) = self.location().frame() {
             return read(self.rows_in(frame));
         }
         read(self.page().row_bytes())
@@ -185,18 +255,14 @@ impl Leaf {
 
     /// Returns the result of [`Leaf::get`] if the page is in memory.
     pub(super) fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let frame = self.frame();
-        let frame = frame.as_ref()?;
+        let location = self.location();
+        let frame = location.frame()?;
         Some(body_in(self.rows_in(frame), key).map(|body| frame.buffer.slice_ref(body)))
     }
 
     /// Removes the page from memory if it has been stored, and returns whether it has.
     pub(super) fn unload(&self) -> bool {
-        let is_stored = self.handle().is_some();
-        if is_stored {
-            *self.frame() = None;
-        }
-        is_stored
+        self.location().unload()
     }
 
     /// Notes that the newest tree no longer contains the leaf. Earlier versions can be kept for
@@ -207,34 +273,39 @@ impl Leaf {
         self.unload();
     }
 
-    /// Returns the leaf's page. If the store cannot read it, this logs the reason and unwinds,
-    /// because a member cannot continue without its state. A damaged disk is not a bug in the
-    /// program, so no panic message is printed.
+    /// Returns the leaf's page. This unwinds if the store cannot read it.
     pub(super) fn page(&self) -> Page {
-        if let Some(frame) = &*self.frame() {
+        let mut location = self.location();
+        if let Some(frame) = location.frame() {
             return Page::trusted(frame.buffer.slice(..self.page_bytes()));
         }
 
-        let bytes = self.read().unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read stored records; check the disk");
-            std::panic::resume_unwind(Box::new(error.to_string()))
-        });
+        let bytes = location.read().unwrap_or_else(|error| unreadable(&error));
         Page::from_bytes(bytes).expect("a page that was read from disk must decode")
     }
+}
 
-    fn read(&self) -> io::Result<Bytes> {
-        let handle = self.handle();
-        let handle = handle.expect("a page that is not in memory must be stored");
-        let Some(long) = &self.long else {
-            return handle.read();
-        };
+impl Storable for Leaf {
+    /// Returns the size of the rows and the kind byte.
+    fn page_bytes(&self) -> usize {
+        self.bytes as usize + 1
+    }
 
-        let mut in_use = long.in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let bytes = match in_use.upgrade() {
-            Some(bytes) => bytes,
-            None => Arc::new(handle.read()?),
-        };
-        *in_use = Arc::downgrade(&bytes);
-        Ok(Bytes::from_owner(InUse(bytes)))
+    fn is_stored(&self) -> bool {
+        self.location().handle().is_some()
+    }
+
+    fn to_page(&self) -> Bytes {
+        self.page().into_bytes()
+    }
+
+    fn set_stored(&self, handle: Box<dyn Stored>) {
+        let mut location = self.location();
+        if location.handle().is_none() {
+            location.details_mut().handle = Some(handle);
+        }
+        if self.is_replaced.load(Ordering::Relaxed) {
+            location.unload();
+        }
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use super::cache::Cache;
-use super::node::{Child, DROPPED, Node, PINNED, PageId};
+use super::node::{Below, Child, DROPPED, Node, PINNED, PageId};
 use super::page::write_row;
 use super::unhashed::NewLeaves;
 use super::{FENCE, Tree};
@@ -112,7 +112,7 @@ impl Fences {
             if let Node::Inner(inner) = &child.node
                 && self.pinned.remove(&(level, child.low.clone()))
             {
-                child.node = inner.with(inner.below.clone(), true);
+                child.node = inner.with(Below::from(inner.below()), true);
             }
         }
 

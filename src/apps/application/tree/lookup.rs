@@ -7,6 +7,7 @@ use consortium_crypto::Digest;
 use consortium_lanes::Region;
 use smallvec::SmallVec;
 
+use super::super::workers;
 use super::node::{Leaf, Node};
 use super::{Cache, LEAF_BYTES_MAX, Tree};
 
@@ -41,8 +42,8 @@ impl Found<'_> {
         Place {
             hash: leaf.hash,
             bytes: leaf.bytes.into(),
-            is_long: leaf.long_key().is_some(),
-            is_long_row: leaf.long_key() == Some(self.key),
+            is_long: leaf.is_long(),
+            is_long_row: leaf.long_key().as_deref() == Some(self.key),
         }
     }
 
@@ -54,7 +55,7 @@ impl Found<'_> {
     /// Returns the leaf, unless it is known not to contain the key.
     fn leaf_to_read(&self) -> Option<&Arc<Leaf>> {
         self.leaf
-            .filter(|leaf| leaf.long_key().is_none_or(|only| only == self.key))
+            .filter(|leaf| leaf.long_key().is_none_or(|only| *only == *self.key))
     }
 }
 
@@ -76,9 +77,7 @@ impl Located {
 
     /// Returns whether the leaf is neither dropped nor oversized.
     pub(crate) fn is_ordinary(&self) -> bool {
-        self.leaf
-            .as_ref()
-            .is_some_and(|leaf| leaf.long_key().is_none())
+        self.leaf.as_ref().is_some_and(|leaf| !leaf.is_long())
     }
 
     /// Returns whether the leaf is ordinary, and its page was only on disk.
@@ -91,6 +90,23 @@ impl Located {
         if let Some(leaf) = &self.leaf {
             leaf.announce();
         }
+    }
+
+    /// Lets the workers read the pages that were only on disk into `cache`. Without workers this
+    /// does nothing, and each page is read when it is needed.
+    pub(crate) fn read_ahead<'a>(leaves: impl Iterator<Item = &'a Self> + Clone, cache: &Cache) {
+        let leaves = leaves.filter(|located| located.is_on_disk());
+        let count = leaves.clone().count();
+        if workers::count(count) == 1 {
+            return;
+        }
+
+        let leaves = leaves.filter_map(|located| located.leaf.as_ref());
+        workers::map(count, leaves.collect(), |leaf| {
+            if leaf.page_region().is_none() {
+                cache.keep(leaf, leaf.page());
+            }
+        });
     }
 
     /// Returns whether both keys belong in the same leaf.
@@ -125,7 +141,7 @@ impl Tree {
         let mut node = &self.root;
         let leaf = loop {
             match node {
-                Node::Inner(inner) => node = &inner.below[inner.bounds.child_of(key)],
+                Node::Inner(inner) => node = &inner.below()[inner.bounds().child_of(key)],
                 Node::Leaf(leaf) => break Some(leaf),
                 Node::Dropped(_) => break None,
                 Node::Missing => unreachable!("a member's own tree must have no missing page"),
@@ -179,14 +195,14 @@ fn descend(walks: &mut [(&Node, &[u8])], level: u8) {
     if level <= COLD_LEVELS {
         for (node, _) in &*walks {
             if let Node::Inner(inner) = node {
-                inner.bounds.prefetch();
+                inner.prefetch_bounds();
             }
         }
     }
 
     for (node, key) in walks {
         if let Node::Inner(inner) = node {
-            *node = &inner.below[inner.bounds.child_of(key)];
+            *node = &inner.below()[inner.bounds().child_of(key)];
             if level <= COLD_LEVELS + 1 {
                 node.prefetch();
             }

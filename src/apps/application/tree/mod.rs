@@ -7,10 +7,11 @@
 //! bound. Row keys must sort after `!`. Its body is empty, unless the page is pinned or dropped
 //! (see `pins`).
 //!
-//! Inner nodes are always in memory, and versions share them by reference counts. The pages of
-//! leaves occupy the slots of a cache (`slots`), or are only on disk. A block finds the leaves of
-//! its keys together (`lookup`), and its edits rewrite the tree one level at a time (`edit`). Both
-//! tell the store which pages they will read, so that the reads overlap.
+//! Versions share their nodes by reference counts. After a start, the two lowest levels are loaded
+//! on first use (`outline`). The pages of leaves occupy the slots of a cache (`slots`), or are only
+//! on disk. A block finds the leaves of its keys together (`lookup`), and its edits rewrite the tree
+//! one level at a time (`edit`). Both tell the store which pages they will read, so that the reads
+//! overlap.
 //!
 //! Invariants:
 //! - The same batches of edits give the same pages on every member. Tested by
@@ -27,6 +28,7 @@ mod leaf;
 mod load;
 mod lookup;
 mod node;
+mod outline;
 mod page;
 mod pieces;
 mod pins;
@@ -49,11 +51,10 @@ pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
 pub(crate) use self::lookup::{Located, Place};
 pub use self::node::PageId;
-use self::node::{Child, Leaf, Node};
+use self::node::{Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub use self::pieces::Piece;
 pub(crate) use self::pins::Pin;
-pub use self::saved::UnstoredPages;
 pub(crate) use self::saved::{Directory, NODE};
 pub use self::walk::Fetch;
 pub(crate) use self::walk::{Missing, Walk};
@@ -151,7 +152,7 @@ impl Tree {
 
     /// Returns the page boundaries and then the rows, in key order, as a [`Loader`] expects them.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
-        let fences = self.fences().into_iter();
+        let fences = self.fences();
         fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {
             let rows = page
                 .rows()
@@ -160,18 +161,14 @@ impl Tree {
         }))
     }
 
-    fn fences(&self) -> Vec<(Bytes, Bytes)> {
-        let mut levels = Vec::new();
-        let mut nodes = vec![self.root.clone()];
-        for level in (0..self.root.level()).rev() {
-            let below: Vec<Child> = nodes.iter().flat_map(Node::children).collect();
-            let later = below.iter().skip(1);
-            let lows = later.map(|child| (fence(level, &child.low), child.node.mark()));
-            levels.push(lows.collect::<Vec<_>>());
-            nodes = below.into_iter().map(|child| child.node).collect();
-        }
-
-        levels.into_iter().rev().flatten().collect()
+    /// Returns the page boundaries in key order, without collecting them.
+    fn fences(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
+        let root = self.root.clone();
+        (0..root.level()).flat_map(move |level| {
+            let parents = nodes_on(level + 1, vec![root.clone()]);
+            let later = parents.flat_map(|parent| parent.children()).skip(1);
+            later.map(move |child| (fence(level, &child.low), child.node.mark()))
+        })
     }
 }
 
@@ -181,7 +178,7 @@ fn scan(node: &Node, from: &[u8], each: &mut dyn FnMut(Bytes, Bytes) -> bool) ->
         return true;
     }
     if let Node::Inner(inner) = node {
-        let children = &inner.below[inner.bounds.child_of(from)..];
+        let children = &inner.below()[inner.bounds().child_of(from)..];
         return children.iter().all(|child| scan(child, from, each));
     }
 
@@ -198,23 +195,28 @@ fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> boo
         return *bytes <= most;
     };
 
-    let first = inner.bounds.child_of(prefix);
-    (first..inner.below.len()).all(|index| {
-        let is_beyond = index > first && !inner.bounds.get(index).starts_with(prefix);
+    let first = inner.bounds().child_of(prefix);
+    (first..inner.below().len()).all(|index| {
+        let is_beyond = index > first && !inner.bounds().get(index).starts_with(prefix);
         let most = if is_beyond { 0 } else { most };
-        add_scan_bytes(&inner.below[index], prefix, most, bytes)
+        add_scan_bytes(&inner.below()[index], prefix, most, bytes)
     })
 }
 
 /// Returns the leaf pages below `nodes` in order, except for dropped ones. Each is read only when
 /// it is needed.
-fn leaves(mut nodes: Vec<Node>) -> impl Iterator<Item = Page> + Send {
+fn leaves(nodes: Vec<Node>) -> impl Iterator<Item = Page> + Send {
+    nodes_on(0, nodes).filter_map(|node| Some(node.as_leaf()?.page()))
+}
+
+/// Returns the nodes of `level` in the subtrees `nodes`, in order.
+fn nodes_on(level: u8, mut nodes: Vec<Node>) -> impl Iterator<Item = Node> + Send {
     nodes.reverse();
     std::iter::from_fn(move || {
         loop {
             let node = nodes.pop()?;
-            if let Node::Leaf(leaf) = &node {
-                return Some(leaf.page());
+            if node.level() == level {
+                return Some(node);
             }
             nodes.extend(node.below().iter().rev().cloned());
         }

@@ -1,25 +1,30 @@
-//! The nodes of the ordered tree. Inner nodes are always in memory, and leaves can be moved to the
-//! member's disk.
+//! The nodes of the ordered tree. A node stays in memory once it has been built or loaded from an
+//! outline, but the page of a leaf can be moved to the member's disk.
 //!
 //! An inner node does not store its page, which is encoded from the children's bounds and hashes
 //! when it is hashed or put into a proof. A node's contents never change.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
 use consortium_lanes::Region;
 use smallvec::SmallVec;
 
+use super::super::read::{Cursor, ReadError};
+use super::super::saving::unreadable;
+use super::super::workers;
 use super::bounds::Bounds;
 use super::edit::CHILDREN_MAX;
 pub(super) use super::leaf::Leaf;
+use super::outline::{OUTLINE_LEVEL, Outline};
 use super::page::{Page, write_inner};
 use super::walk::Missing;
 
 /// The size of the first fields of a leaf or an inner node, which are read when its parent is
 /// rewritten.
-const SUMMARY_BYTES: usize = 43;
+const SUMMARY_BYTES: usize = 44;
 
 /// How many steps ahead a node is prefetched before it is dropped. The reference counts of its
 /// children follow half as far ahead.
@@ -77,11 +82,21 @@ pub(super) struct Inner {
     pub(super) width: u8,
     /// Whether the node is a pin. See `pins`.
     pub(super) is_pinned: bool,
-    pub(super) bounds: Bounds,
+    /// Whether any node below is a pin or has been dropped.
+    pub(super) has_pins: bool,
+    /// The children, which are missing only until the outline has been read.
+    contents: OnceLock<Contents>,
+    /// The outline, if the node is on [`OUTLINE_LEVEL`] and has been saved.
+    pub(super) outline: OnceLock<Box<Outline>>,
     /// The page as a proof contains it. Such a node has no bounds, and is read through this page.
     proved: Option<Box<Page>>,
-    /// The children, one for each of the bounds.
-    pub(super) below: Below,
+}
+
+/// The children of an inner node, and the lower bound of each.
+#[derive(Debug)]
+pub(super) struct Contents {
+    bounds: Bounds,
+    below: Below,
 }
 
 impl Inner {
@@ -93,15 +108,107 @@ impl Inner {
             level: below.first().map_or(0, Node::level).saturating_add(1),
             width: below.len().try_into().unwrap_or(u8::MAX),
             is_pinned: false,
-            below,
-            bounds,
+            has_pins: !below.iter().all(Node::is_unmarked),
+            contents: Contents { bounds, below }.into(),
+            outline: OnceLock::new(),
             proved: None,
+        }
+    }
+
+    pub(super) fn hashed(bounds: Bounds, below: Below) -> Self {
+        let mut inner = Self::unhashed(bounds, below);
+        inner.hash = inner.page().hash();
+        inner
+    }
+
+    /// Appends everything that must be known about the node before its outline is read.
+    pub(super) fn write_summary(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.bytes.to_le_bytes());
+        out.extend_from_slice(self.hash.as_bytes());
+        out.extend([self.width, self.is_pinned.into(), self.has_pins.into()]);
+    }
+
+    /// Creates a node that reads its children from `outline` when they are first needed.
+    pub(super) fn from_summary(
+        summary: &mut Cursor<'_>,
+        outline: Box<Outline>,
+    ) -> Result<Self, ReadError> {
+        Ok(Self {
+            bytes: summary.u64()?,
+            hash: Digest(summary.array()?),
+            level: OUTLINE_LEVEL,
+            width: summary.u8()?,
+            is_pinned: summary.u8()? != 0,
+            has_pins: summary.u8()? != 0,
+            contents: OnceLock::new(),
+            outline: outline.into(),
+            proved: None,
+        })
+    }
+
+    /// Returns the children if they match the summary of `owner`.
+    pub(super) fn into_contents_of(self, owner: &Self) -> Option<Contents> {
+        let summary = |inner: &Self| (inner.hash, inner.bytes, inner.width, inner.has_pins);
+        if summary(&self) != summary(owner) {
+            return None;
+        }
+        self.contents.into_inner()
+    }
+
+    /// Returns the children, after reading the outline if necessary.
+    #[cold]
+    pub(super) fn load(&self) -> io::Result<&Contents> {
+        if let Some(outline) = self.outline.get() {
+            outline.read_once(self, |contents| {
+                self.contents.get_or_init(|| contents);
+            })?;
+        }
+        Ok(self
+            .contents
+            .get()
+            .expect("a node must have children or an outline"))
+    }
+
+    /// Like [`Inner::load`], but unwinds if the store cannot read the outline.
+    #[inline]
+    fn contents(&self) -> &Contents {
+        match self.contents.get() {
+            Some(contents) => contents,
+            None => self.load().unwrap_or_else(|error| unreadable(&error)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn bounds(&self) -> &Bounds {
+        &self.contents().bounds
+    }
+
+    #[inline]
+    pub(super) fn below(&self) -> &[Node] {
+        &self.contents().below
+    }
+
+    /// Returns the children with their lower bounds.
+    #[inline]
+    pub(super) fn children(&self) -> impl Iterator<Item = (&[u8], &Node)> {
+        let Contents { bounds, below } = self.contents();
+        let children = below.iter().enumerate();
+        children.map(|(index, child)| (bounds.get(index), child))
+    }
+
+    /// Prefetches the bounds, or announces the outline if that has not been read yet.
+    #[inline]
+    pub(super) fn prefetch_bounds(&self) {
+        if let Some(contents) = self.contents.get() {
+            contents.bounds.prefetch();
+        } else if let Some(outline) = self.outline.get() {
+            outline.announce();
         }
     }
 
     /// Returns a node with the same page. The children `below` must have the same digests.
     pub(super) fn with(&self, below: Below, is_pinned: bool) -> Node {
-        let mut inner = Self::unhashed(self.bounds.clone(), below);
+        let mut inner = Self::unhashed(self.bounds().clone(), below);
         inner.hash = self.hash;
         inner.is_pinned = is_pinned;
         Node::Inner(Arc::new(inner))
@@ -109,8 +216,7 @@ impl Inner {
 
     /// Appends the node's page to `out`.
     pub(super) fn write_page(&self, out: &mut Vec<u8>) {
-        let children = self.below.iter().enumerate();
-        let rows = children.map(|(index, child)| (self.bounds.get(index), child.hash()));
+        let rows = self.children().map(|(low, child)| (low, child.hash()));
         write_inner(rows, out);
     }
 
@@ -127,9 +233,7 @@ impl Node {
     pub(super) fn parent_of(children: &[Child]) -> Self {
         let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
         let below = children.iter().map(|child| child.node.clone());
-        let mut inner = Inner::unhashed(bounds, below.collect());
-        inner.hash = inner.page().hash();
-        Self::Inner(Arc::new(inner))
+        Self::Inner(Arc::new(Inner::hashed(bounds, below.collect())))
     }
 
     /// Creates an inner node from a page in a proof and its children.
@@ -143,29 +247,34 @@ impl Node {
     /// Drops the subtree one level at a time. A recursive drop would wait for memory at each node,
     /// whereas this knows the next nodes of a level early enough to prefetch them.
     pub(super) fn drop_by_levels(self) {
-        if !self.is_last_reference() {
-            return;
+        if self.is_last_reference() {
+            Self::drop_level(vec![self]);
+        }
+    }
+
+    fn drop_level(nodes: Vec<Self>) {
+        let mut below = Vec::with_capacity(2 * nodes.len() * usize::from(nodes[0].level() > 0));
+        let mut rest = nodes.into_iter();
+        while let Some(node) = rest.next() {
+            if let Some(later) = rest.as_slice().get(DROPS_AHEAD) {
+                later.prefetch();
+            }
+            if let Some(Self::Inner(soon)) = rest.as_slice().get(DROPS_AHEAD / 2)
+                && let Some(contents) = soon.contents.get()
+            {
+                contents.below.iter().for_each(Node::prefetch_count);
+            }
+
+            if let Self::Inner(mut inner) = node
+                && let Some(inner) = Arc::get_mut(&mut inner)
+                && let Some(contents) = inner.contents.get_mut()
+            {
+                below.extend(contents.below.drain(..).filter(Node::is_last_reference));
+            }
         }
 
-        let mut nodes = vec![self];
-        while !nodes.is_empty() {
-            let mut below = Vec::with_capacity(2 * nodes.len() * usize::from(nodes[0].level() > 0));
-            let mut rest = nodes.into_iter();
-            while let Some(node) = rest.next() {
-                if let Some(later) = rest.as_slice().get(DROPS_AHEAD) {
-                    later.prefetch();
-                }
-                if let Some(soon) = rest.as_slice().get(DROPS_AHEAD / 2) {
-                    soon.below().iter().for_each(Node::prefetch_count);
-                }
-
-                if let Self::Inner(mut inner) = node
-                    && let Some(inner) = Arc::get_mut(&mut inner)
-                {
-                    below.extend(inner.below.drain(..).filter(Node::is_last_reference));
-                }
-            }
-            nodes = below;
+        if !below.is_empty() {
+            workers::drop_later(below.len(), || Self::drop_level(below));
         }
     }
 
@@ -224,6 +333,14 @@ impl Node {
         }
     }
 
+    #[inline]
+    pub(super) fn as_inner(&self) -> Option<&Inner> {
+        match self {
+            Self::Inner(inner) => Some(inner),
+            Self::Leaf(_) | Self::Dropped(_) | Self::Missing => None,
+        }
+    }
+
     pub(super) fn as_leaf(&self) -> Option<&Arc<Leaf>> {
         match self {
             Self::Leaf(leaf) => Some(leaf),
@@ -251,6 +368,12 @@ impl Node {
         }
     }
 
+    /// Returns whether the subtree has neither a pin nor a dropped node.
+    #[inline]
+    pub(super) fn is_unmarked(&self) -> bool {
+        !self.is_pinned() && self.as_inner().is_none_or(|inner| !inner.has_pins)
+    }
+
     pub(super) fn is_dropped(&self) -> bool {
         matches!(self, Self::Dropped(_))
     }
@@ -262,11 +385,6 @@ impl Node {
             Self::Dropped(id) => [&[DROPPED], &id.digest.0[..]].concat().into(),
             Self::Leaf(_) | Self::Inner(_) | Self::Missing => Bytes::new(),
         }
-    }
-
-    /// Returns the key of the only row of an oversized leaf.
-    pub(super) fn long_key(&self) -> Option<&[u8]> {
-        self.as_leaf()?.long_key()
     }
 
     /// Returns the height above the leaves, which are level 0.
@@ -283,7 +401,7 @@ impl Node {
     #[inline]
     pub(super) fn below(&self) -> &[Node] {
         match self {
-            Self::Inner(inner) => &inner.below,
+            Self::Inner(inner) => inner.below(),
             Self::Leaf(_) | Self::Dropped(_) | Self::Missing => &[],
         }
     }
@@ -294,12 +412,12 @@ impl Node {
             return Vec::new();
         };
 
-        let bounds = Bytes::copy_from_slice(inner.bounds.bytes());
+        let bounds = Bytes::copy_from_slice(inner.bounds().bytes());
         let child = |(index, node): (usize, &Node)| Child {
-            low: bounds.slice(inner.bounds.range(index)),
+            low: bounds.slice(inner.bounds().range(index)),
             node: node.clone(),
         };
-        inner.below.iter().enumerate().map(child).collect()
+        inner.below().iter().enumerate().map(child).collect()
     }
 
     /// Returns the node's page, reading it from the store if necessary.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
 
 use super::node::Node;
-use super::page::write_row;
+use super::page::{row_bytes, write_row};
 use super::{Tree, leaves};
 
 /// A chunk of a snapshot that may not have been read yet.
@@ -71,23 +71,23 @@ impl Tree {
             group(std::slice::from_ref(&tree.root), most as u64, &mut groups);
             groups.retain(|nodes| bytes_of(nodes) > 0);
 
-            let fences = tree.fence_pieces(most).into_iter();
+            let fences = tree.fence_pieces(most);
             let fences = fences.map(|piece| Piece::from(Bytes::from(piece)));
             fences.chain(groups.into_iter().map(|nodes| Piece(Content::Rows(nodes))))
         })
     }
 
-    fn fence_pieces(&self, most: usize) -> Vec<Vec<u8>> {
-        let mut pieces: Vec<Vec<u8>> = Vec::new();
-        for (key, mark) in self.fences() {
-            let has_room = |piece: &Vec<u8>| piece.len() + key.len() + mark.len() + 6 <= most;
-            if !pieces.last().is_some_and(has_room) {
-                pieces.push(Vec::new());
+    fn fence_pieces(&self, most: usize) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        let mut fences = self.fences().peekable();
+        std::iter::from_fn(move || {
+            let mut piece = Vec::new();
+            while let Some((key, mark)) = fences.next_if(|(key, mark)| {
+                piece.is_empty() || piece.len() + row_bytes((key, mark)) <= most
+            }) {
+                write_row(&key, &mark, &mut piece);
             }
-            let piece = pieces.last_mut().expect("the list must not be empty");
-            write_row(&key, &mark, piece);
-        }
-        pieces
+            (!piece.is_empty()).then_some(piece)
+        })
     }
 }
 

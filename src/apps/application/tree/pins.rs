@@ -118,7 +118,7 @@ impl Tree {
             let Node::Inner(inner) = node else {
                 unreachable!("a pin must start at this key")
             };
-            node = &inner.below[inner.bounds.child_of(low)];
+            node = &inner.below()[inner.bounds().child_of(low)];
         }
         Pin::of(node)
     }
@@ -142,11 +142,11 @@ impl Tree {
         while let Node::Inner(inner) = node
             && inner.level > 1
         {
-            let next = inner.bounds.child_of(&range.start) + 1;
-            if next < inner.below.len() && inner.bounds.get(next) < &range.end[..] {
+            let next = inner.bounds().child_of(&range.start) + 1;
+            if next < inner.below().len() && inner.bounds().get(next) < &range.end[..] {
                 break;
             }
-            node = &inner.below[next - 1];
+            node = &inner.below()[next - 1];
         }
         node.level()
     }
@@ -172,7 +172,7 @@ impl Cutter<'_> {
             Node::Leaf(leaf) => self.cut_leaf(leaf, &child.low),
             Node::Inner(inner) => {
                 let mut children = child.node.children();
-                let index = inner.bounds.child_of(self.key);
+                let index = inner.bounds().child_of(self.key);
                 let parts = self.cut(children[index].clone());
                 children.splice(index..=index, parts);
 
@@ -244,15 +244,15 @@ impl Dropper<'_> {
                 self.cache.retire(leaf);
             }
             Node::Inner(inner) if self.bytes_left > 0 => {
-                let children = inner.below.iter().enumerate();
+                let children = inner.below().iter().enumerate();
                 let below: Below = children
-                    .map(|(index, child)| self.drop_front(child, inner.bounds.get(index)))
+                    .map(|(index, child)| self.drop_front(child, inner.bounds().get(index)))
                     .collect();
                 if !below.iter().all(Node::is_dropped) {
                     return inner.with(below, inner.is_pinned);
                 }
 
-                let lows = (0..below.len()).map(|index| inner.bounds.get(index));
+                let lows = (0..below.len()).map(|index| inner.bounds().get(index));
                 self.fences
                     .extend(lows.map(|low| (fence(inner.level - 1, low), None)));
             }
@@ -287,9 +287,9 @@ fn replace(
         unreachable!("a pin must start at this key")
     };
 
-    let mut below = inner.below.clone();
-    let index = inner.bounds.child_of(key);
-    below[index] = replace(&inner.below[index], key, is_target, replacement);
+    let mut below = Below::from(inner.below());
+    let index = inner.bounds().child_of(key);
+    below[index] = replace(&inner.below()[index], key, is_target, replacement);
     inner.with(below, false)
 }
 
@@ -298,7 +298,7 @@ fn mark(node: &Node, low: &[u8], is_pinned: bool, fences: &mut Vec<Change>) -> N
         unreachable!("a pin that has not been dropped must be an inner node")
     };
 
-    let marked = inner.with(inner.below.clone(), is_pinned);
+    let marked = inner.with(Below::from(inner.below()), is_pinned);
     fences.push((fence(inner.level, low), Some(marked.mark())));
     marked
 }
@@ -308,9 +308,9 @@ fn kept_from(node: &Node) -> Option<Bytes> {
         return None;
     };
 
-    let index = inner.below.iter().position(|child| !child.is_dropped())?;
-    let low = || Bytes::copy_from_slice(inner.bounds.get(index));
-    Some(kept_from(&inner.below[index]).unwrap_or_else(low))
+    let index = inner.below().iter().position(|child| !child.is_dropped())?;
+    let low = || Bytes::copy_from_slice(inner.bounds().get(index));
+    Some(kept_from(&inner.below()[index]).unwrap_or_else(low))
 }
 
 /// Adds the pins below `node` to `pins`, and returns whether they are valid. `high` is empty for
@@ -325,18 +325,18 @@ fn collect_pins(
         let range = (Bytes::copy_from_slice(low), Bytes::copy_from_slice(high));
         return pins.insert(range, Pin::of(node)).is_none() && is_dropped_in_order(node);
     }
-    let Node::Inner(inner) = node else {
+    let Some(inner) = node.as_inner().filter(|inner| inner.has_pins) else {
         return true;
     };
 
-    inner.below.iter().enumerate().all(|(index, child)| {
-        let is_last = index + 1 == inner.below.len();
+    inner.below().iter().enumerate().all(|(index, child)| {
+        let is_last = index + 1 == inner.below().len();
         let high = if is_last {
             high
         } else {
-            inner.bounds.get(index + 1)
+            inner.bounds().get(index + 1)
         };
-        collect_pins(child, inner.bounds.get(index), high, pins)
+        collect_pins(child, inner.bounds().get(index), high, pins)
     })
 }
 
@@ -344,11 +344,9 @@ fn collect_pins(
 fn is_dropped_in_order(node: &Node) -> bool {
     let mut kept = node.below().iter().skip_while(|child| child.is_dropped());
     match kept.next() {
-        Some(first) => !first.is_pinned() && is_dropped_in_order(first) && kept.all(is_unmarked),
+        Some(first) => {
+            !first.is_pinned() && is_dropped_in_order(first) && kept.all(Node::is_unmarked)
+        }
         None => node.below().is_empty(),
     }
-}
-
-fn is_unmarked(node: &Node) -> bool {
-    !node.is_pinned() && node.below().iter().all(is_unmarked)
 }

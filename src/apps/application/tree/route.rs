@@ -30,18 +30,12 @@ pub(super) struct Visit<'a> {
     pub(super) edits: Range<usize>,
 }
 
-/// Returns the visits of each level in key order, starting with the root.
-pub(super) fn route<'a>(root: &'a Node, edits: &[Change]) -> Vec<Vec<Visit<'a>>> {
-    let mut levels = Vec::with_capacity(usize::from(root.level()) + 1);
-    levels.push(vec![Visit {
-        node: root,
-        position: Position::default(),
-        edits: 0..edits.len(),
-    }]);
-    for above in 0..usize::from(root.level()) {
-        levels.push(next_level(&levels[above], edits));
+/// Returns the number of edits that belong to `visits`, which must be consecutive.
+pub(super) fn edit_count(visits: &[Visit<'_>]) -> usize {
+    match (visits.first(), visits.last()) {
+        (Some(first), Some(last)) => last.edits.end - first.edits.start,
+        _ => 0,
     }
-    levels
 }
 
 /// Announces the visited leaves that are only on disk, so that their reads overlap. Returns the
@@ -64,8 +58,9 @@ pub(super) fn announce(leaves: &[Visit<'_>]) -> Vec<Region> {
     regions.map(Option::unwrap_or_default).collect()
 }
 
-fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
-    let mut below = Vec::with_capacity(edits.len().min(CHILDREN_MAX * visits.len()));
+/// Returns the visits to the children of `visits`, in key order.
+pub(super) fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
+    let mut below = Vec::with_capacity(edit_count(visits).min(CHILDREN_MAX * visits.len()));
     for (step, visit) in visits.iter().enumerate() {
         if let Some(later) = visits.get(step + STEPS_AHEAD) {
             later.node.prefetch();
@@ -73,7 +68,7 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
         if let Some(visit) = visits.get(step + STEPS_AHEAD / 2)
             && let Node::Inner(soon) = visit.node
         {
-            soon.bounds.prefetch();
+            soon.prefetch_bounds();
         }
 
         assert!(!visit.node.is_pinned(), "pinned rows must not change");
@@ -83,16 +78,16 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
 
         let Range { mut start, end } = visit.edits;
         while start < end {
-            let index = inner.bounds.child_of(&edits[start].0);
+            let index = inner.bounds().child_of(&edits[start].0);
             let others = &edits[start + 1..end];
             let mut count = others.len();
-            if count > 0 && index + 1 < inner.below.len() {
-                let high = inner.bounds.get(index + 1);
+            if count > 0 && index + 1 < inner.below().len() {
+                let high = inner.bounds().get(index + 1);
                 count = others.partition_point(|(key, _)| &key[..] < high);
             }
 
             below.push(Visit {
-                node: &inner.below[index],
+                node: &inner.below()[index],
                 position: Position {
                     parent: step,
                     index,

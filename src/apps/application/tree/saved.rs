@@ -1,217 +1,231 @@
-//! Saves the ordered tree in a durable store, and reopens it without reading any leaf.
+//! Saves the ordered tree in a durable store, and reopens it without reading any page.
 //!
-//! The leaves are written to the store, and each node has one small entry in a *directory*. The
-//! entry's key is [`NODE`], the node's level and its lower bound. For a leaf, the value is the
-//! digest, the size of the rows (u32), the address in the store, and the key of its row if the leaf
-//! is oversized. For an inner node, whose page follows from its children, and for a dropped node,
-//! the value is the body of its fence.
+//! The leaves and the outlines (`outline`) are written to the store. Each node that no outline
+//! describes has one small entry in a *directory*, whose key is [`NODE`], the node's level and its
+//! lower bound. Its value depends on the node:
+//!
+//! ```text
+//! with an outline   3, the outline's address, and the node's summary (`Inner::write_summary`)
+//! a leaf            the same description as in an outline
+//! any other         the body of its fence
+//! ```
+//!
+//! The directory has leaves only if the tree is too low for outlines, or was saved by release 0.4.0
+//! or earlier.
 //!
 //! Trees share their unchanged subtrees, so comparing two of them by pointer finds the changed
-//! entries in time proportional to their number.
+//! nodes in time proportional to their number.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
 
 use super::super::read::{ReadError, cursor_over};
-use super::super::{PutEntry, RestoreError, Store};
+use super::super::saving::{References, UnstoredPages, store_all};
+use super::super::{PageAddress, PutEntry, RestoreError, Store};
 use super::Tree;
 use super::load::{Fences, dropped_digest, root_of};
-use super::node::{Child, Leaf, Node};
+use super::node::{Child, Inner, Leaf, Node};
+use super::outline::{OUTLINE_LEVEL, Outline, read_leaf, write_children, write_leaf};
 
 /// The first byte of the key of a directory entry.
 pub(crate) const NODE: u8 = b't';
-/// The number of leaves that are written together, which is about 1 MiB.
-const LEAVES_AT_ONCE: usize = 256;
+/// The first byte of the entry of a node with an outline. No [`Node::mark`] starts with it.
+const OUTLINED: u8 = 3;
+/// The number of leaves or outlines that are written together, which is 1 or 2 MiB.
+const PAGES_AT_ONCE: usize = 256;
 
-/// The lower bound of a node, and the new node or `None` if there is no such node any more.
-type Changed = (Bytes, Option<Node>);
-
-/// The pages that saving an image would write, for a member that writes them gradually first.
-#[derive(Debug, Default)]
-pub struct UnstoredPages {
-    leaves: VecDeque<Arc<Leaf>>,
-    bytes: usize,
-}
-
-impl UnstoredPages {
-    /// Returns the size of the remaining pages, including any that an eviction has stored since.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns whether no page remains.
-    pub fn is_empty(&self) -> bool {
-        self.leaves.is_empty()
-    }
-
-    /// Writes the next pages together: as many as fit in `bytes_max`, but at least one.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the store does. The pages then remain.
-    pub fn write(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()> {
-        let mut count = 0;
-        let mut written = 0;
-        for leaf in &self.leaves {
-            let more = if leaf.handle().is_some() {
-                0
-            } else {
-                leaf.page_bytes()
-            };
-            if written > 0 && written + more > bytes_max {
-                break;
-            }
-            count += 1;
-            written += more;
-        }
-
-        Leaf::store_all(self.leaves.range(..count).map(|leaf| &**leaf), store)?;
-        let done = self.leaves.drain(..count);
-        self.bytes -= done.map(|leaf| leaf.page_bytes()).sum::<usize>();
-        Ok(())
-    }
+/// The different nodes that two trees have at one level and lower bound.
+struct Difference<'a> {
+    low: &'a [u8],
+    old: Option<&'a Node>,
+    new: Option<&'a Node>,
 }
 
 impl Tree {
-    /// Returns the pages that [`Tree::save`] would write, in key order.
+    /// Returns the leaves that [`Tree::save`] would write, in key order.
     pub(crate) fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
-        let changes = self.changes_since(saved).swap_remove(0);
-        let leaves = changes
-            .iter()
-            .filter_map(|(_, node)| node.as_ref()?.as_leaf());
-        let leaves = VecDeque::from_iter(leaves.filter(|leaf| leaf.handle().is_none()).cloned());
-        let bytes = leaves.iter().map(|leaf| leaf.page_bytes()).sum();
-        UnstoredPages { leaves, bytes }
+        let mut pages = UnstoredPages::default();
+        for leaf in new_leaves(&self.differences_from(saved)[0]) {
+            pages.push(Arc::<Leaf>::clone(leaf));
+        }
+        pages
     }
 
-    /// Writes the leaves that are not in `store` yet, and passes the directory entries that differ
-    /// from those of the tree `saved` to `put`.
+    /// Writes the pages that are not in `store` yet. Passes the directory entries that differ from
+    /// those of the tree `saved` to `put`, and adds the pages that differ to `references`.
     pub(crate) fn save(
         &self,
         saved: Option<&Self>,
         store: &dyn Store,
+        references: &mut References,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
-        let mut key = Vec::new();
         let mut value = Vec::new();
-        for (level, changes) in (0..=u8::MAX).zip(self.changes_since(saved)) {
-            for changes in changes.chunks(LEAVES_AT_ONCE) {
-                let leaves = changes
-                    .iter()
-                    .filter_map(|(_, node)| node.as_ref()?.as_leaf());
-                Leaf::store_all(leaves.map(|leaf| &**leaf), store)?;
+        for (level, differences) in (0..=u8::MAX).zip(self.differences_from(saved)) {
+            let had_entries = saved.is_some_and(|saved| saved.has_entries_on(level));
+            let has_entries = self.has_entries_on(level);
 
-                for (low, node) in changes {
-                    key.clear();
-                    key.extend([NODE, level]);
-                    key.extend_from_slice(low);
+            for differences in differences.chunks(PAGES_AT_ONCE) {
+                store_all(new_leaves(differences).map(|leaf| &**leaf), store)?;
+                if level == OUTLINE_LEVEL {
+                    store_outlines(differences, store)?;
+                }
 
-                    value.clear();
-                    if let Some(node) = node {
-                        describe(node, &mut value)?;
+                for &Difference { low, old, new } in differences {
+                    references.removed.extend(page_of(old)?);
+                    references.added.extend(page_of(new)?);
+
+                    let key = || [&[NODE, level], low].concat();
+                    if has_entries && let Some(new) = new {
+                        // Above the outlines, an entry does not depend on the node's children.
+                        if level <= OUTLINE_LEVEL || old.map(Node::mark) != Some(new.mark()) {
+                            value.clear();
+                            write_entry(new, &mut value)?;
+                            put(&key(), Some(&value));
+                        }
+                    } else if had_entries && old.is_some() {
+                        put(&key(), None);
                     }
-                    put(&key, node.as_ref().map(|_| &value[..]));
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns the changed nodes of each level in key order, starting with the leaves.
-    fn changes_since(&self, saved: Option<&Self>) -> Vec<Vec<Changed>> {
-        let top = saved
-            .map_or(0, |tree| tree.root.level())
-            .max(self.root.level());
-        let mut old = Vec::new();
-        let mut new = Vec::new();
-        let mut levels = Vec::new();
+    /// Reads all outlines, and so claims the page of every leaf.
+    pub(crate) fn claim_all(&self) -> io::Result<()> {
+        let mut nodes = vec![&self.root];
+        while let Some(node) = nodes.pop() {
+            if let Node::Inner(inner) = node {
+                inner.load()?;
+                nodes.extend(inner.below());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the nodes of `level` are in the directory, and not in outlines.
+    fn has_entries_on(&self, level: u8) -> bool {
+        level >= OUTLINE_LEVEL || self.level() < OUTLINE_LEVEL
+    }
+
+    /// Returns the differences on each level in key order, starting with the leaves.
+    fn differences_from<'a>(&'a self, saved: Option<&'a Self>) -> Vec<Vec<Difference<'a>>> {
+        // If only one tree has outlines, even a shared node gains or loses its entry.
+        let skips_shared =
+            saved.is_some_and(|saved| saved.has_entries_on(0) == self.has_entries_on(0));
+
+        let top = saved.map_or(0, Self::level).max(self.level());
+        let mut levels: Vec<Vec<Difference<'a>>> = Vec::new();
         for level in (0..=top).rev() {
-            old.extend(saved.and_then(|tree| tree.root_on(level)));
-            new.extend(self.root_on(level));
-            let changes;
-            (changes, old, new) = compare(old, new);
-            levels.push(changes);
+            let above = levels.last().map_or(&[][..], Vec::as_slice);
+            let old = above.iter().filter_map(|parents| parents.old?.as_inner());
+            let new = above.iter().filter_map(|parents| parents.new?.as_inner());
+            let old_root = saved.and_then(|saved| saved.root_on(level));
+
+            let old = old.flat_map(Inner::children).chain(old_root);
+            let new = new.flat_map(Inner::children).chain(self.root_on(level));
+            levels.push(compare(old, new, skips_shared));
         }
 
         levels.reverse();
         levels
     }
 
-    fn root_on(&self, level: u8) -> Option<Child> {
-        let low = Bytes::new();
-        let node = self.root.clone();
-        (node.level() == level).then_some(Child { low, node })
+    fn root_on(&self, level: u8) -> Option<(&[u8], &Node)> {
+        (self.level() == level).then_some((&[][..], &self.root))
     }
 }
 
-/// Compares the nodes of one level. Returns the changes, and the children of the old and the new
-/// nodes that are not shared.
-fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<Child>) {
-    let mut old = old.into_iter().peekable();
-    let mut new = new.into_iter().peekable();
-    let mut changes = Vec::new();
-    let mut old_below = Vec::new();
-    let mut new_below = Vec::new();
+/// Pairs the nodes of one level by their lower bounds.
+fn compare<'a>(
+    old: impl Iterator<Item = (&'a [u8], &'a Node)>,
+    new: impl Iterator<Item = (&'a [u8], &'a Node)>,
+    skips_shared: bool,
+) -> Vec<Difference<'a>> {
+    let mut old = old.peekable();
+    let mut new = new.peekable();
+    let mut differences = Vec::new();
 
     loop {
-        let order = match (old.peek(), new.peek()) {
-            (Some(old), Some(new)) => old.low.cmp(&new.low),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (None, None) => return (changes, old_below, new_below),
+        let (low, order) = match (old.peek(), new.peek()) {
+            (Some(&(old, _)), Some(&(new, _))) => {
+                let order = old.cmp(new);
+                (if order.is_le() { old } else { new }, order)
+            }
+            (Some(&(old, _)), None) => (old, Ordering::Less),
+            (None, Some(&(new, _))) => (new, Ordering::Greater),
+            (None, None) => return differences,
         };
-        let before = old.next_if(|_| order.is_le());
-        let after = new.next_if(|_| order.is_ge());
-        if let Some(before) = &before
-            && let Some(after) = &after
-            && before.node.is_same(&after.node)
-        {
-            continue;
-        }
+        let old = old.next_if(|_| order.is_le()).map(|(_, node)| node);
+        let new = new.next_if(|_| order.is_ge()).map(|(_, node)| node);
 
-        old_below.extend(before.iter().flat_map(|child| child.node.children()));
-        new_below.extend(after.iter().flat_map(|child| child.node.children()));
-        match (before, after) {
-            // The entry of an inner node does not depend on its children.
-            (Some(before), Some(after))
-                if after.node.level() > 0 && before.node.mark() == after.node.mark() => {}
-            (_, Some(after)) => changes.push((after.low, Some(after.node))),
-            (before, None) => changes.extend(before.map(|child| (child.low, None))),
+        let is_shared = old.zip(new).is_some_and(|(old, new)| old.is_same(new));
+        if !(is_shared && skips_shared) {
+            differences.push(Difference { low, old, new });
         }
     }
 }
 
-/// Appends the value of a node's directory entry to `out`.
-fn describe(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
-    let Some(leaf) = node.as_leaf() else {
-        out.extend_from_slice(&node.mark());
-        return Ok(());
-    };
+fn new_leaves<'a>(differences: &[Difference<'a>]) -> impl Iterator<Item = &'a Arc<Leaf>> {
+    differences.iter().filter_map(|nodes| nodes.new?.as_leaf())
+}
 
-    let address = leaf.handle().and_then(|handle| handle.address());
-    let bytes = u32::try_from(node.bytes()).expect("a leaf must be smaller than 4 GiB");
-    out.extend_from_slice(node.hash().as_bytes());
-    out.extend_from_slice(&bytes.to_le_bytes());
-    out.extend_from_slice(&address.ok_or_else(not_durable)?);
-    out.extend_from_slice(node.long_key().unwrap_or_default());
+/// Writes the outlines of the new nodes that have none yet.
+fn store_outlines(differences: &[Difference<'_>], store: &dyn Store) -> io::Result<()> {
+    let nodes = differences.iter().filter_map(|nodes| nodes.new?.as_inner());
+    let nodes = Vec::from_iter(nodes.filter(|inner| inner.outline.get().is_none()));
+
+    let mut pages = vec![Vec::new(); nodes.len()];
+    for (inner, page) in nodes.iter().zip(&mut pages) {
+        write_children(inner, page)?;
+    }
+
+    let handles = store.put_all(&Vec::from_iter(pages.iter().map(Vec::as_slice)))?;
+    for (inner, handle) in nodes.iter().zip(handles) {
+        inner.outline.get_or_init(|| Outline::written(handle));
+    }
     Ok(())
 }
 
-fn not_durable() -> io::Error {
-    io::Error::other("the application's store does not keep pages between restarts")
+/// Returns the address of a saved node's own page or outline, if it has one.
+fn page_of(node: Option<&Node>) -> io::Result<Option<PageAddress>> {
+    let address = match node {
+        Some(Node::Leaf(leaf)) => Some(leaf.address()),
+        Some(Node::Inner(inner)) => inner.outline.get().map(|outline| outline.address()),
+        Some(Node::Dropped(_) | Node::Missing) | None => None,
+    };
+    address.transpose()
+}
+
+/// Appends the value of a node's directory entry to `out`.
+fn write_entry(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
+    if let Node::Leaf(leaf) = node {
+        return write_leaf(leaf, out);
+    }
+
+    if let Node::Inner(inner) = node
+        && let Some(outline) = inner.outline.get()
+    {
+        out.push(OUTLINED);
+        out.extend_from_slice(&outline.address()?);
+        inner.write_summary(out);
+    } else {
+        out.extend_from_slice(&node.mark());
+    }
+    Ok(())
 }
 
 /// Rebuilds a tree from its directory. Wrong entries only lead to a different root, which the
 /// caller detects by comparing it with the certified one.
 #[derive(Default)]
 pub(crate) struct Directory {
-    leaves: Vec<Child>,
-    /// The boundaries of the inner nodes and of the dropped leaves.
+    /// The nodes with outlines, or else the leaves.
+    lowest: Vec<Child>,
+    /// The boundaries of the other nodes.
     fences: Fences,
 }
 
@@ -221,19 +235,19 @@ impl Directory {
         &mut self,
         key: &[u8],
         value: &[u8],
-        store: &dyn Store,
+        store: &Arc<dyn Store>,
     ) -> Result<(), RestoreError> {
         let (&level, low) = key.split_first().ok_or(ReadError::Short)?;
         let low = Bytes::copy_from_slice(low);
 
         if level == 0 && dropped_digest(value).is_none() {
-            let mut cursor = cursor_over(value);
-            let hash = Digest(cursor.array()?);
-            let bytes = cursor.u32()? as usize;
-            let handle = store.claim(cursor.array()?).ok_or_else(not_durable)?;
-            let long_key = (!cursor.is_empty()).then(|| cursor.rest().into());
-            let node = Node::Leaf(Leaf::stored(hash, bytes, long_key, handle));
-            self.leaves.push(Child { low, node });
+            let node = read_leaf(value, &**store)?;
+            self.lowest.push(Child { low, node });
+        } else if let (OUTLINE_LEVEL, [OUTLINED, rest @ ..]) = (level, value) {
+            let mut cursor = cursor_over(rest);
+            let outline = Outline::claimed(store, cursor.array()?)?;
+            let node = Node::Inner(Arc::new(Inner::from_summary(&mut cursor, outline)?));
+            self.lowest.push(Child { low, node });
         } else if !low.is_empty() {
             self.fences.add(level, low, value);
         }
@@ -241,9 +255,9 @@ impl Directory {
     }
 
     pub(crate) fn finish(self) -> Result<Tree, ReadError> {
-        if self.leaves.is_empty() {
+        if self.lowest.is_empty() {
             return Err(ReadError::Short);
         }
-        Ok(root_of(self.leaves, self.fences))
+        Ok(root_of(self.lowest, self.fences))
     }
 }

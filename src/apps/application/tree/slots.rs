@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::{Bytes, BytesMut};
 
+use super::super::saving::Storable;
 use super::edit::LEAF_BYTES_MAX;
 use super::leaf::Leaf;
 

@@ -20,14 +20,14 @@ type Inputs<'a> = SmallVec<[&'a [u8]; NODES_AT_ONCE]>;
 
 /// New leaves, in the order in which they were added.
 pub(super) struct NewLeaves<'a> {
-    pub(super) cache: &'a mut Cache,
+    pub(super) cache: &'a Cache,
     hashed: Vec<Node>,
     unhashed: Vec<NewPage>,
 }
 
 impl<'a> NewLeaves<'a> {
     /// Makes room for about `count` leaves.
-    pub(super) fn new(cache: &'a mut Cache, count: usize) -> Self {
+    pub(super) fn new(cache: &'a Cache, count: usize) -> Self {
         Self {
             cache,
             hashed: Vec::with_capacity(count),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::{PageAddress, Store, Stored};
+use consortium_application::{PageAddress, PutEntry, Store, Stored};
 use consortium_storage::{PageFile, PageSlot, TableError};
 
 use super::evictor::{Eviction, Evictor};
@@ -116,6 +116,21 @@ impl Store for PageStore {
         Some(stored(self.pages.claim(address)))
     }
 
+    fn save_used_space(
+        &self,
+        removed: Option<&[PageAddress]>,
+        added: &[PageAddress],
+        put: PutEntry<'_>,
+    ) -> io::Result<()> {
+        let saved = self.pages.save_used_space(removed, added, put);
+        saved.map_err(io::Error::other)
+    }
+
+    fn load_used_space(&self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let loaded = self.pages.load_used_space(key, value);
+        loaded.map_err(io::Error::other)
+    }
+
     fn cache_bytes(&self) -> Option<usize> {
         self.cache.bytes
     }
@@ -132,6 +147,10 @@ impl Stored for Slot {
 
     fn announce(&self) {
         self.0.announce();
+    }
+
+    fn report_damage(&self, what: &str) {
+        self.0.report_damage(what);
     }
 
     fn address(&self) -> Option<PageAddress> {

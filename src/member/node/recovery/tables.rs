@@ -166,6 +166,13 @@ fn load(
         ));
     }
 
+    if verifies
+        && let Some(paged) = application.paged()
+        && let Err(error) = paged.claim_pages()
+    {
+        return Ok(Err(error.to_string()));
+    }
+
     if is_paged {
         // The pages of earlier commits may be reused only once a power loss cannot undo this one.
         affirm(tables)?;

@@ -41,7 +41,19 @@ impl Summary {
         let read = panic::catch_unwind(AssertUnwindSafe(|| {
             let reopened = reopen(&mut *application, tables, height, &|| true);
             reopened.map_err(|error| error.to_string())?;
-            pages.reclaim(false).map_err(|error| error.to_string())?;
+            if let Some(paged) = application.paged() {
+                paged.claim_pages().map_err(|error| error.to_string())?;
+            }
+
+            // Not every page contains rows, so the summary alone would not read all of them.
+            pages.reclaim(true).map_err(|error| error.to_string())?;
+            let unused_bytes = pages.release_unclaimed();
+            if unused_bytes > 0 {
+                return Err(format!(
+                    "the page file reserves {unused_bytes} bytes that the state does not use"
+                ));
+            }
+
             Ok(Self::of(&*application, on_bytes))
         }));
         read.unwrap_or_else(|panicked| match pages.damage() {

@@ -25,6 +25,11 @@ impl FreeSpace {
         }
     }
 
+    /// Returns the block after the last one that is in use.
+    pub(super) fn end(&self) -> u64 {
+        self.end
+    }
+
     /// Allocates this many adjacent blocks, and returns the first.
     pub(super) fn take(&mut self, blocks: u64) -> u64 {
         let Some(&(length, first)) = self.by_length.range((blocks, 0)..).next() else {

@@ -2,8 +2,9 @@
 //!
 //! Each page has a [`PageSlot`], and its space is free again when that handle is dropped. The file
 //! has no header and no index. A page survives a restart only if the caller stores its address in
-//! the tables and claims it again at the next start. The address contains the page's checksum, so a
-//! write that was lost or went to the wrong place is detected too.
+//! the tables, or in another such page, and claims or reserves it at the next start (`used_space`).
+//! The address contains the page's checksum, so a write that was lost or went to the wrong place is
+//! detected too.
 //!
 //! Invariants:
 //! - The bytes of a page never change while its handle exists. A caller is therefore safe from
@@ -16,14 +17,17 @@
 //!   a page in it is claimed and its handle is dropped. Tested by
 //!   `old_space_is_not_reused_before_it_is_reclaimed`.
 
+mod block_set;
 mod free_space;
 #[cfg(any(test, feature = "testing"))]
 mod power_loss;
 #[cfg(test)]
 mod tests;
+mod used_space;
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,6 +37,7 @@ use bytes::Bytes;
 use consortium_util::fs::sync_dir;
 
 use self::free_space::FreeSpace;
+use self::used_space::UsedSpace;
 use super::{TableError, damage, failed};
 
 /// The name of the file in the directory of the tables.
@@ -58,8 +63,9 @@ struct Shared {
     /// The directory of the tables, or `None` if the file is temporary or read-only.
     dir: Option<PathBuf>,
     free: Mutex<FreeSpace>,
-    /// The pages that have been claimed since the file was opened.
-    claimed: Mutex<Vec<Address>>,
+    /// The length of the file when it was opened.
+    opened_blocks: u64,
+    used: Mutex<UsedSpace>,
     /// This lock is held during each write and sync.
     unsynced: Mutex<Unsynced>,
     /// See [`PageFile::reject_writes`].
@@ -88,6 +94,20 @@ struct Address {
 }
 
 impl Address {
+    /// Decodes the result of [`PageSlot::address`].
+    fn from_bytes(bytes: [u8; 16]) -> Self {
+        let number = u128::from_le_bytes(bytes);
+        Self {
+            block: number as u64,
+            bytes: (number >> 64) as u32,
+            checksum: (number >> 96) as u32,
+        }
+    }
+
+    fn range(&self) -> Range<u64> {
+        self.block..self.block.saturating_add(self.blocks())
+    }
+
     fn blocks(&self) -> u64 {
         blocks_for(self.bytes as usize)
     }
@@ -144,7 +164,8 @@ impl PageFile {
             file,
             dir,
             free: Mutex::new(FreeSpace::after(blocks)),
-            claimed: Mutex::default(),
+            opened_blocks: blocks,
+            used: Mutex::default(),
             unsynced: Mutex::default(),
             rejects_writes: AtomicBool::new(false),
             poison: OnceLock::new(),
@@ -152,77 +173,9 @@ impl PageFile {
         })))
     }
 
-    /// Returns the handle of a page that an earlier process wrote, given its
-    /// [`PageSlot::address`]. Each page must be claimed once, and before [`PageFile::reclaim`].
-    pub fn claim(&self, address: [u8; 16]) -> PageSlot {
-        let number = u128::from_le_bytes(address);
-        let address = Address {
-            block: number as u64,
-            bytes: (number >> 64) as u32,
-            checksum: (number >> 96) as u32,
-        };
-
-        lock(&self.0.claimed).push(address);
-        self.slot(address)
-    }
-
     fn slot(&self, address: Address) -> PageSlot {
         let shared = Arc::clone(&self.0);
         PageSlot { shared, address }
-    }
-
-    /// Frees all space that has not been claimed, and returns long runs of it to the file system.
-    /// This must be called before the first write. If `verifies` is set, every claimed page is also
-    /// compared with its checksum.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`TableError::Damaged`] if a claimed page is missing or damaged, or if two overlap.
-    pub fn reclaim(&self, verifies: bool) -> Result<(), TableError> {
-        let mut claimed = std::mem::take(&mut *lock(&self.0.claimed));
-        claimed.sort_unstable();
-        let size = self.0.file.metadata().map(|found| found.len());
-        let size = size.map_err(failed(PAGE_FILE, "get the size"))?;
-
-        let mut end = 0;
-        let mut gaps = Vec::new();
-        for address in &claimed {
-            let offset = address.block.saturating_mul(BLOCK_BYTES);
-            if offset.saturating_add(address.bytes.into()) > size {
-                let what = "the file ends before this page does";
-                return Err(self.0.damaged(address, what));
-            }
-            if address.block < end {
-                return Err(self.0.damaged(address, "two pages overlap"));
-            }
-            if verifies {
-                self.0.read(address)?;
-            }
-
-            if address.block > end {
-                gaps.push((end, address.block - end));
-            }
-            end = address.block + address.blocks();
-        }
-
-        if self.0.rejects_writes.load(Ordering::Acquire) {
-            return Ok(());
-        }
-
-        if size > end * BLOCK_BYTES {
-            let shortened = self.0.file.set_len(end * BLOCK_BYTES);
-            shortened.map_err(failed(PAGE_FILE, "shorten the file"))?;
-        }
-
-        let mut free = FreeSpace::after(end);
-        for (first, blocks) in gaps {
-            free.release(first, blocks);
-            if blocks >= HOLE_BLOCKS_MIN {
-                punch_hole(&self.0.file, first, blocks);
-            }
-        }
-        *lock(&self.0.free) = free;
-        Ok(())
     }
 
     /// Writes `pages`, and returns their handles in the same order. Pages that get adjacent space
@@ -347,18 +300,18 @@ impl Shared {
             read = self.file.read_exact_at(&mut bytes, offset);
         }
         if let Err(error) = read {
-            return Err(self.damaged(address, &format!("the page cannot be read: {error}")));
+            return Err(self.damaged(address.block, &format!("the page cannot be read: {error}")));
         }
 
         if crc32c::crc32c(&bytes) != address.checksum {
-            return Err(self.damaged(address, "the page does not match its checksum"));
+            return Err(self.damaged(address.block, "the page does not match its checksum"));
         }
         Ok(bytes.into())
     }
 
     /// Marks the tables as damaged, so that the next start rebuilds them.
-    fn damaged(&self, address: &Address, what: &str) -> TableError {
-        let offset = address.block.saturating_mul(BLOCK_BYTES);
+    fn damaged(&self, block: u64, what: &str) -> TableError {
+        let offset = block.saturating_mul(BLOCK_BYTES);
         let error = TableError::Damaged {
             place: format!("the file '{PAGE_FILE}', byte {offset},"),
             what: what.into(),
@@ -389,6 +342,11 @@ impl PageSlot {
         self.shared.read(&self.address)
     }
 
+    /// Marks the tables as damaged, because the page has the wrong contents.
+    pub fn report_damage(&self, what: &str) {
+        self.shared.damaged(self.address.block, what);
+    }
+
     /// Asks the operating system to start reading the page, and does not wait. The disk can then
     /// work on all announced pages at once.
     pub fn announce(&self) {
@@ -414,18 +372,6 @@ impl Drop for PageSlot {
     fn drop(&mut self) {
         lock(&self.shared.free).release(self.address.block, self.address.blocks());
     }
-}
-
-/// Returns unused blocks to the file system, if it supports that.
-fn punch_hole(file: &File, first: u64, blocks: u64) {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::fs::{FallocateFlags, fallocate};
-        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        fallocate(file, mode, first * BLOCK_BYTES, blocks * BLOCK_BYTES).ok();
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = (file, first, blocks);
 }
 
 fn write_all_at(file: &File, mut parts: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {

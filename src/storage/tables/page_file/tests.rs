@@ -177,4 +177,89 @@ fn old_space_is_not_reused_before_it_is_reclaimed() {
 
     assert_eq!(new.read().expect("read"), [2; 100][..]);
     assert_eq!(pages.claim(address).read().expect("read"), [1; 100][..]);
+
+    pages.reclaim(true).expect("the page is intact");
+    pages.write(&[&[3; 100][..]; 3]).expect("written");
+    assert_eq!(new.read().expect("read"), [2; 100][..]);
+}
+
+type Entries = std::collections::BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+fn save(pages: &PageFile, removed: &[[u8; 16]], added: &[[u8; 16]], entries: &mut Entries) {
+    let saved = pages.save_used_space(Some(removed), added, |key, value| {
+        entries.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+    });
+    saved.expect("the changes fit");
+}
+
+fn reopen(dir: &Path, entries: &Entries) -> PageFile {
+    let pages = PageFile::open(dir).expect("it opens");
+    for (key, value) in entries {
+        if let Some(value) = value {
+            pages.load_used_space(key, value).expect("it is intact");
+        }
+    }
+    pages
+}
+
+#[test]
+fn saved_pages_stay_reserved_until_they_are_claimed_or_released() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let mut entries = Entries::new();
+    let mut saved = Vec::<([u8; 16], Vec<u8>)>::new();
+    for _ in 0..10 {
+        let pages = reopen(dir.path(), &entries);
+        pages.reclaim(true).expect("the pages are intact");
+        // The pages lie on both sides of the boundary between two parts of the bitmap.
+        assert_eq!(lock(&pages.0.free).take(block_set::PART_BLOCKS - 20), 0);
+
+        let mut removed = Vec::new();
+        for (address, page) in saved.extract_if(.., |_| rng.random_bool(0.3)) {
+            assert_eq!(pages.claim(address).read().expect("read"), page);
+            removed.push(address);
+        }
+
+        let new = [(); 20].map(|()| vec![rng.random::<u8>(); rng.random_range(0..20_000)]);
+        let slots = pages.write(&new.each_ref().map(Vec::as_slice));
+        let added = Vec::from_iter(slots.expect("written").iter().map(PageSlot::address));
+        save(&pages, &removed, &added, &mut entries);
+
+        let blocks: u64 = saved.iter().map(|(_, page)| blocks_for(page.len())).sum();
+        assert_eq!(pages.release_unclaimed(), blocks * BLOCK_BYTES);
+        assert_eq!(lock(&pages.0.free).end(), block_set::PART_BLOCKS - 20);
+        assert!(pages.damage().is_none());
+        saved.extend(added.into_iter().zip(new));
+    }
+}
+
+#[test]
+fn a_page_that_disagrees_with_the_used_space_is_damage() {
+    for case in ["early", "late", "twice", "added", "removed", "shortened"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pages = PageFile::open(dir.path()).expect("it opens");
+        let slots = pages.write(&[b"lost", b"kept"]).expect("written");
+        let [lost, kept] = [0, 1].map(|index| slots[index].address());
+        let mut entries = Entries::new();
+        save(&pages, &[], &[kept], &mut entries);
+        let mut said = "used space";
+        if case == "shortened" {
+            pages.0.file.set_len(BLOCK_BYTES).expect("shortened");
+            said = "ends before";
+        }
+
+        let pages = reopen(dir.path(), &entries);
+        let _early = (case == "early").then(|| pages.claim(lost));
+        if pages.reclaim(false).is_ok() {
+            match case {
+                "late" => drop(pages.claim(lost)),
+                "twice" => drop([kept; 2].map(|address| pages.claim(address))),
+                "added" => drop(pages.save_used_space(Some(&[]), &[kept], |_, _| ())),
+                "removed" => drop(pages.save_used_space(Some(&[lost]), &[], |_, _| ())),
+                _ => {}
+            }
+        }
+        let damage = pages.damage().expect(case).to_string();
+        assert!(damage.contains(said), "{case}: {damage}");
+    }
 }

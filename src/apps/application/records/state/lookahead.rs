@@ -165,6 +165,7 @@ fn announce<'a>(
     }
 
     let entries = entries.take(count).filter(|(_, leaf)| leaf.is_ordinary());
+    Located::read_ahead(entries.clone().map(|(_, leaf)| leaf), cache);
     let oldest = entries.filter_map(|(row, leaf)| {
         let key = &row[1..];
         let body = leaf.found(row).load(cache)?;

@@ -5,16 +5,20 @@
 //!
 //! ```text
 //! e              the counting version, the size of the map, and each account's use of resources
+//! f              the version of this layout, which release 0.4.0 and earlier did not write
 //! m path         the digest of a current value, in the order in which the map is built
 //! t level low    a node of the ordered tree (see `tree::saved`)
 //! u digest       the accounts that pay for a key's earlier forgettable values
+//! z key          a part of the store's record of the space that the image's pages use
 //! ```
 //!
 //! The first entry is not a valid row. A release that expects rows in the database therefore
-//! rejects it at once, and rebuilds the database.
+//! rejects it at once, and rebuilds the database. A release that expects another layout does the
+//! same at the second entry.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
@@ -34,12 +38,16 @@ use crate::records::encoding::rows::{
     CONFIDENTIAL, PAYER, REMOVAL, RULE_REVISION, RULE_SET, SPACE,
 };
 use crate::records::encoding::space::Space;
-use crate::tree::{Directory, NODE, Tree, UnstoredPages};
+use crate::saving::{References, UnstoredPages};
+use crate::tree::{Directory, NODE, Tree};
 use crate::{PutEntry, RestoreError, SavedEntries, Store};
 
 const TOTALS: u8 = b'e';
+const LAYOUT: u8 = b'f';
 const DIGEST: u8 = b'm';
 const UNERASED: u8 = b'u';
+const USED_SPACE: u8 = b'z';
+const LAYOUT_VERSION: u8 = 2;
 /// The size of the map's entry for the tree's root. It follows from the tree, so it is not saved.
 const ROOT_BYTES: u64 = 32;
 
@@ -119,15 +127,23 @@ impl Image {
             write_amounts(tally.iter(), &mut totals);
         }
         put(&[TOTALS], Some(&totals));
+        if saved.is_none() {
+            put(&[LAYOUT], Some(&[LAYOUT_VERSION]));
+        }
 
+        let mut references = References::default();
         self.save_digests(put);
-        self.tree.save(saved.map(|image| &image.tree), store, put)?;
+        let saved_tree = saved.map(|image| &image.tree);
+        self.tree.save(saved_tree, store, &mut references, put)?;
         for (key, value) in std::mem::take(&mut self.unerased) {
             let value = (!value.is_empty()).then_some(&value[..]);
             put(&[&[UNERASED], &key.0[..]].concat(), value);
         }
 
-        Ok(())
+        let removed = saved.is_some().then_some(&references.removed[..]);
+        store.save_used_space(removed, &references.added, &mut |key, value| {
+            put(&[&[USED_SPACE], key].concat(), value);
+        })
     }
 
     fn save_digests(&mut self, put: PutEntry<'_>) {
@@ -202,7 +218,7 @@ fn read_digest(bytes: &[u8]) -> Result<Digest, ReadError> {
 
 pub(crate) fn reopen(
     entries: &mut dyn SavedEntries,
-    store: &dyn Store,
+    store: &Arc<dyn Store>,
 ) -> Result<Loaded, RestoreError> {
     let mut map = map::Builder::default();
     let mut directory = Directory::default();
@@ -227,6 +243,7 @@ pub(crate) fn reopen(
                 }
                 check_end(value)?;
             }
+            [LAYOUT] if value == [LAYOUT_VERSION] => {}
             [DIGEST, path @ ..] => map.push(read_digest(path)?, read_digest(value)?),
             [NODE, key @ ..] => directory.add(key, value, store)?,
             [UNERASED, key @ ..] => {
@@ -235,6 +252,7 @@ pub(crate) fn reopen(
                     counters.add_unerased(read_digest(key)?, account, count);
                 }
             }
+            [USED_SPACE, key @ ..] => store.load_used_space(key, value)?,
             _ => return Err(unknown("saved entry", key.first().copied().unwrap_or(0)).into()),
         }
     }

@@ -3,6 +3,7 @@
 mod evictions;
 mod pins;
 mod previous;
+mod saved;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,9 @@ use super::super::{Store, Stored};
 use super::bounds::Bounds;
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
 use super::*;
+use crate::saving::store_all;
 use crate::tests::apply_changes;
+use crate::workers::with_workers;
 
 /// A store in memory that counts what it holds, and can be full.
 #[derive(Debug, Default)]
@@ -290,7 +293,9 @@ fn pages_and_their_boundaries_are_those_of_the_previous_editor() {
             keys.dedup();
 
             let (edits, mut fences, mut expected) = (Vec::from_iter(edits), vec![], vec![]);
-            tree.apply(&edits, &mut cache, &mut fences);
+            with_workers(1 + seed as usize, || {
+                tree.apply(&edits, &mut cache, &mut fences)
+            });
             let mut editor = previous::Editor {
                 fences: &mut expected,
             };
@@ -395,7 +400,7 @@ fn a_replaced_leaf_leaves_memory_once_it_is_stored_unless_a_temporary_copy_repla
         subject.apply([set(7, 500)]);
         let (before, wanted) = (subject.tree.clone(), key(7));
         let leaf = before.find(&wanted).leaf.expect("it is not dropped");
-        let write = || Leaf::store_all([&**leaf].into_iter(), &*store).expect("it has room");
+        let write = || store_all([&**leaf].into_iter(), &*store).expect("it has room");
         if is_stored_first {
             write();
         }

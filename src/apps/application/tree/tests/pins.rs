@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::saved::Disk;
 use super::*;
 
 /// Returns all rows as a walk sees them, which includes the dropped ones.
@@ -19,7 +20,8 @@ fn pinned_pages_never_change_and_dropping_them_keeps_the_root() {
     for seed in 0..consortium_testing::tiered(2, 40) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut subject, mut model) = (Subject::default(), BTreeMap::new());
-        subject.cache = Cache::new(Arc::new(Counted::default()));
+        let mut disk = Disk::default();
+        subject.cache = disk.cache();
         let (mut pins, mut archive) = (Vec::<(Range<Bytes>, Pin)>::new(), BTreeMap::new());
         // The first and the last row are never pinned.
         let mut edits = vec![set(0, 1), set(9999, 1)];
@@ -61,6 +63,12 @@ fn pinned_pages_never_change_and_dropping_them_keeps_the_root() {
             assert_eq!(tree.root(), root, "seed {seed}");
             apply_changes(&mut subject.tables, fences);
 
+            disk.save(tree);
+            if round % 3 == 2 {
+                disk.restart(&mut subject);
+            }
+
+            let tree = &mut subject.tree;
             let found = tree.pins().expect("the pins are valid");
             assert_eq!(found.len(), pins.len(), "seed {seed}");
             for (range, pin) in pins.clone() {

@@ -2,7 +2,8 @@
 //!
 //! The page file is real, and loses any of its unsynced blocks. The database loses any number of
 //! its newest unflushed commits. Every restart must find the exact state of one commit that is not
-//! older than the last flush, with all of its pages intact.
+//! older than the last flush, with all of its pages intact. Half of the seeds begin with a state so
+//! large that a process never loads some of its outlines and some pages of its map.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -19,11 +20,12 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::store::TABLES;
 use crate::store::evictor::Eviction;
-use crate::store::page_store::CacheOptions;
+use crate::store::page_store::{self, CacheOptions};
 
 /// The state is several times larger than the cache, and its keys are overwritten often.
 const CACHE_BYTES: usize = 24 << 10;
 const KEYS: u32 = 120;
+const LARGE_STATE_KEYS: u32 = 3000;
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
 
 /// What survives a crash, apart from the page file.
@@ -33,6 +35,8 @@ struct History {
     flushed_commits: usize,
     flushed_height: u64,
     roots: BTreeMap<u64, Digest>,
+    /// The number of further keys that the first block writes, and that change rarely.
+    cold_keys: u32,
 }
 
 impl History {
@@ -66,6 +70,18 @@ impl History {
     }
 }
 
+/// Checks every page of both trees, and that no other page is reserved. This uses a copy of the
+/// state, so that the member itself still claims its pages on first use.
+fn verify(dir: &Path, tables: &dyn Tables, height: u64) {
+    let (store, pages) = page_store::read_only(dir).expect("it opens");
+    let mut records = Records::new();
+    records.use_pages(store);
+    reopen(&mut records, tables, Height(height), &|| true).expect("it reopens");
+    records.claim_pages().expect("the outlines are intact");
+    pages.reclaim(true).expect("all pages are intact");
+    assert_eq!(pages.release_unclaimed(), 0, "pages have leaked");
+}
+
 /// One process, from its start to the crash.
 struct Member {
     records: Records,
@@ -89,8 +105,9 @@ impl Member {
         if height > 0 {
             reopen(&mut records, &*tables, Height(height), &|| true).expect("it reopens");
             assert_eq!(records.state_digest(), history.roots[&height]);
+            verify(dir, &*tables, height);
         }
-        pages.reclaim(true).expect("all pages are intact");
+        pages.reclaim(true).expect("the claimed pages are intact");
         let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
         let used = state.use_pages(&mut records, pages.clone(), &*tables);
         used.expect("saved");
@@ -108,14 +125,26 @@ impl Member {
     }
 
     fn execute(&mut self, rng: &mut ChaCha8Rng, history: &mut History) {
-        let put = |_| {
-            let key = &rng.random_range(0..KEYS).to_be_bytes();
+        let all_keys = KEYS + history.cold_keys;
+        let mut numbers = Vec::from_iter((0..6).map(|_| rng.random_range(0..KEYS)));
+        if self.executed == 0 {
+            numbers.extend(KEYS..all_keys);
+        } else if rng.random_bool(0.2) {
+            numbers.push(rng.random_range(0..all_keys));
+        }
+
+        let put = |number: u32| {
+            let key = &number.to_be_bytes();
             let bytes_max = if rng.random_bool(0.05) { 9000 } else { 1500 };
             let value = &vec![rng.random(); rng.random_range(1..bytes_max)];
-            let put = kv::Operation::Put { key, value }.to_bytes();
-            put.expect("within bounds")
+            let operation = if rng.random_bool(0.1) {
+                kv::Operation::Delete { key }
+            } else {
+                kv::Operation::Put { key, value }
+            };
+            operation.to_bytes().expect("within bounds")
         };
-        let puts = Vec::from_iter((0..6).map(put));
+        let puts = Vec::from_iter(numbers.into_iter().map(put));
         self.executed += 1;
         let height = self.executed;
         self.records.execute(&Block {
@@ -178,17 +207,23 @@ fn a_crash_at_any_step_of_saving_leaves_the_whole_state_of_one_commit() {
             &mut ChaCha8Rng::seed_from_u64(seed),
             &mut History::default(),
         );
+        history.cold_keys = LARGE_STATE_KEYS * (seed % 2) as u32;
         for _ in 0..8 {
             let cache = CacheOptions {
                 bytes: Some(CACHE_BYTES),
                 ..CacheOptions::default()
             };
             let mut member = Member::start(dir.path(), cache.clone(), history);
+            if member.executed == 0 {
+                // This block can evict more than the queue holds, so it writes its pages itself.
+                member.execute(rng, history);
+            }
             let (_connection, evictions) = cache.evictor.connect();
             for _ in 0..rng.random_range(1..100) {
                 member.step(&evictions, rng, history);
             }
             assert!(member.pages.unsynced_bytes_max() <= UNSYNCED_BYTES_MAX as u64);
+            assert!(member.pages.damage().is_none());
             crashes_within_a_commit += usize::from(member.begun.is_some());
             let lost = member.pages.lose_power(|| rng.random_bool(0.7));
             lost.expect("written");

@@ -30,6 +30,9 @@ use super::table_writer::STANDING;
 /// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
 /// stored the rows of `records` in the runs, and such a database is converted at startup.
 pub const PAGED: &[u8] = b"runs-paged";
+/// The value of the row [`PAGED`]. Up to release 0.4.0 it was 1, and the runs had an entry for each
+/// key and each leaf. Such an image is read once, and then saved whole in the current layout.
+const LAYOUT: [u8; 1] = [2];
 
 /// The changes that an application hands over after a sealed block.
 pub enum StateChanges {
@@ -86,7 +89,7 @@ pub fn is_paged(tables: &dyn Tables) -> Result<bool, TableError> {
 }
 
 /// Loads the image in the database, which is the state at `height`, into `application`. This claims
-/// its pages from the file of [`open_pages`].
+/// or reserves its pages in the file of [`open_pages`].
 pub fn reopen(
     application: &mut dyn Application,
     tables: &dyn Tables,
@@ -118,9 +121,12 @@ pub fn save_whole(
     // The pages must be durable before the commit that refers to them.
     pages.sync()?;
 
-    batch.put(META, PAGED, [1]);
+    batch.put(META, PAGED, LAYOUT);
     tables.commit(batch)?;
     tables.flush()?;
+
+    // A state that a snapshot has replaced cannot free the pages that it has never loaded.
+    pages.release_unclaimed();
     Ok(image)
 }
 
@@ -158,14 +164,17 @@ impl SavedState {
     }
 
     /// Continues from the state of a paged application, which must be the state in the database.
-    /// The database is converted if it contains no image yet.
+    /// The database is converted if it contains no image in the current layout.
     pub(crate) fn use_pages(
         &mut self,
         application: &mut dyn Paged,
         pages: PageFile,
         tables: &dyn Tables,
     ) -> Result<(), TableError> {
-        self.images = if is_paged(tables)? {
+        let is_current = tables
+            .get(META, PAGED)?
+            .is_some_and(|layout| layout[..] == LAYOUT);
+        self.images = if is_current && is_paged(tables)? {
             Vec::from_iter(application.image())
         } else {
             vec![save_whole(application, &pages, &mut self.runs, tables)?]
