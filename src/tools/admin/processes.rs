@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use consortium_client::Api;
 use consortium_committee::Sizes;
+use consortium_datadir::config::{default_cache_bytes, load_beside_config};
 use consortium_datadir::shell_quoting::word;
 
 use crate::local_access::{LocalAccess, without_scheme};
@@ -136,11 +137,12 @@ impl Processes {
     fn start_next(&mut self) -> Result<bool, AdminError> {
         let number = self.running.len();
         let seats = self.cluster.members.len();
+        let processes = self.cluster.all().count();
         let Some(member) = self.cluster.all_mut().nth(number) else {
             return Ok(false);
         };
 
-        let process = spawn(self.program.as_deref(), member, number < seats)?;
+        let process = spawn(self.program.as_deref(), member, number < seats, processes)?;
         member.pid = process.pid;
         self.running.push(process);
         Ok(true)
@@ -312,6 +314,7 @@ fn spawn(
     program: Option<&Path>,
     member: &ClusterMember,
     has_seat: bool,
+    processes: usize,
 ) -> Result<Process, AdminError> {
     let log = open_log(&member.dir)?;
 
@@ -322,6 +325,19 @@ fn spawn(
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(log);
+
+    // A member cannot know how many others share this machine's memory. Another program may have
+    // a smaller default, so it keeps that.
+    let cache_bytes = default_cache_bytes(processes);
+    if program.is_none()
+        && cache_bytes < default_cache_bytes(1)
+        && load_beside_config(&member.dir).is_ok_and(|settings| settings.state_cache_mib == 0)
+    {
+        command.env(
+            "CONSORTIUM_STATE_CACHE_MIB",
+            (cache_bytes >> 20).to_string(),
+        );
+    }
 
     let mut child = command.spawn().map_err(|source| AdminError::Spawn {
         member: member.name.clone(),

@@ -24,7 +24,7 @@ use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
 
 pub use self::engine_name::is_engine_name;
-pub use self::memory::memory_limit_bytes;
+pub use self::memory::{default_cache_bytes, memory_limit_bytes};
 pub use self::settings::{Settings, is_host_name, load_beside_config, state_cache_bytes};
 pub(crate) use self::text::explain;
 

@@ -107,7 +107,7 @@ pub struct Settings {
     /// makes stolen keys useless for more of the chain, but each view makes saved proofs larger.
     pub key_rotation_hours: u32,
     /// The memory in which `records` keeps recently written values, in MiB. With 0, it is an eighth
-    /// of the memory that the process may use, up to 128 MiB. A larger cache reads and writes the
+    /// of the memory that the process may use, up to 4 GiB. A larger cache reads and writes the
     /// disk less often if the state does not fit into it.
     pub state_cache_mib: u32,
     /// The remaining settings. In the file, these are top-level keys.
@@ -311,7 +311,7 @@ pub fn load_beside_config(dir: &Path) -> Result<Settings, ConfigError> {
 /// Returns the effective size of [`Settings::state_cache_mib`] in bytes.
 pub fn state_cache_bytes(settings: &Settings) -> usize {
     let bytes = match settings.state_cache_mib {
-        0 => super::memory::default_cache_bytes(),
+        0 => super::memory::default_cache_bytes(1),
         mib => u64::from(mib) << 20,
     };
     usize::try_from(bytes).unwrap_or(usize::MAX)

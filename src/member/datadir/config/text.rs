@@ -94,7 +94,7 @@ const MEANINGS: [(&str, &str); 21] = [
     ),
     (
         "state_cache_mib",
-        "the memory for recently written records; 0 is an eighth of the memory limit, up to 128",
+        "the memory for recently written records; 0 is an eighth of the memory limit, up to 4096",
     ),
     (
         "serve_mib_per_second",
