@@ -357,7 +357,7 @@ test("a space shows its rules, also earlier ones, and its usage", async () => {
   await run("alice", "space", "change", "orders/", "--rules", "second.toml");
   await run("alice", "submit", "put", "tick", "tock");
   await settle();
-  await visit("spaces", /Usage.*Whole ledger\s+[\d.,]+ \w+ of 4 GiB.*alice/s);
+  await visit("spaces", /Usage.*Whole ledger\s+[\d.,]+ \w+ of 80 GiB.*alice/s);
   await browser.picture("console-spaces");
   await browser.click("orders/");
   await browser.click("Writers, rules and usage");

@@ -31,7 +31,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
             ]);
         }
     };
-    vote(&rig, "bob", "64GiB");
+    vote(&rig, "bob", "1TiB");
     vote(&rig, "alice", "0");
     rig.alter("INSERT INTO t VALUES (100, 'waits for room')");
     let said = rig.stopped("share");

@@ -89,7 +89,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
         assert!(output.status.success(), "{}", err(&output));
         err(&output)
     };
-    let proposed = run("quota share alice --spaces 14000 --key-bytes 5GiB --dir ledger/alice");
+    let proposed = run("quota share alice --spaces 14000 --key-bytes 100GiB --dir ledger/alice");
     let id = place.until("the ballot", || {
         let list = place.json(&["ballot", "list", "--dir", "ledger/bob"]);
         list["ballots"][0]["id"].as_str().map(str::to_owned)
@@ -101,7 +101,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
         for effect in [
             "common room for spaces from 12289 to 109",
             "spaces of keys without a name from 12744 to 564, bob from 14109 to 1929",
-            "key_bytes would add up to 5.6 GiB, which exceeds the limit of 4.0 GiB",
+            "key_bytes would add up to 111.1 GiB, which exceeds the limit of 80.0 GiB",
         ] {
             assert!(said.contains(effect), "{effect}: {said}");
         }

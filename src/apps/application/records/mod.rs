@@ -193,12 +193,20 @@ impl Records {
     }
 
     fn usage(&self) -> Usage {
-        let all = self.limits.0.into_iter().zip(self.tallies());
-        let resources = all.map(|((resource, limit), tally)| ResourceUse {
-            resource,
-            limit,
-            accounts: tally.to_map(),
-        });
+        let all = self
+            .limits
+            .0
+            .into_iter()
+            .zip(self.limits.large().0)
+            .zip(self.tallies());
+        let resources = all.map(
+            |(((resource, limit), (_, large_limit)), tally)| ResourceUse {
+                resource,
+                limit,
+                large_limit,
+                accounts: tally.to_map(),
+            },
+        );
         Usage {
             resources: resources.collect(),
             removals: self.removals.len(),

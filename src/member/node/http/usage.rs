@@ -38,13 +38,14 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     let (_, register) = parts.shared_status.register();
     let members = register.voters_names();
     let shares = register.shares();
+    let rules = register.rules_in_effect();
     let reader = parts.latest.get();
     let stored = reader.usage();
     let remembered = parts.shared_status.remembered();
 
     let mut usage = Usage::default();
     usage.height.0 = reader.height();
-    usage.has_shares = register.rules_in_effect().has(Feature::Quotas);
+    usage.has_shares = rules.has(Feature::Quotas);
     usage.removals = stored.removals as u64;
 
     let none = BTreeMap::new();
@@ -58,10 +59,14 @@ pub(super) fn usage(parts: &Parts) -> Usage {
         .collect();
     let remembered_max = parts.who.genesis.parameters.remembered_max.into();
 
-    let stored = stored
-        .resources
-        .iter()
-        .map(|stored| (stored.resource, stored.limit, &*stored.accounts, &none));
+    let stored = stored.resources.iter().map(|stored| {
+        (
+            stored.resource,
+            stored.limit_under(rules),
+            &*stored.accounts,
+            &none,
+        )
+    });
     for (resource, limit, used, departed) in
         stored.chain([(Resource::Transactions, remembered_max, &counts, &departed)])
     {

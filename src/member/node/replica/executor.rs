@@ -63,9 +63,13 @@ impl Executor {
                     self.latest.set(self.application.reader());
                 }
                 ApplicationWork::Snapshot(base) => {
-                    let snapshot = self.application.snapshot(self.segment_bytes);
+                    let usage = self.application.reader().usage();
+                    let rules = base.register.rules_in_effect();
+                    let segment_bytes = usage.segment_bytes(rules, self.segment_bytes);
+
+                    let snapshot = self.application.snapshot(segment_bytes);
                     let paged = self.application.paged();
-                    let pieces = paged.map(|paged| paged.pieces(self.segment_bytes));
+                    let pieces = paged.map(|paged| paged.pieces(segment_bytes));
                     let taking = CheckpointWork::Take(base, snapshot, pieces);
                     if self.checkpointer.try_send(taking).is_err() {
                         tracing::warn!(

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_rules::{OPERATION_STEPS_MAX, Scratch};
@@ -55,8 +56,12 @@ const SHORT_RESULT_BYTES: u64 = 256;
 const STEP_NS: u64 = 80;
 const BYTE_NS: u64 = 1;
 
+/// The limits from format 5, which have room for 565 million keys of 24 bytes.
+const LARGE_KEY_BYTES: u64 = 80 << 30;
+const LARGE_STORED_BYTES: u64 = 1 << 40;
+
 /// How much of each resource the ledger has. Only tests use other limits than the default ones.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits(pub(crate) [(Resource, u64); 3]);
 
 impl Default for Limits {
@@ -72,6 +77,14 @@ impl Limits {
             (Resource::StoredBytes, stored_bytes),
             (Resource::Spaces, spaces),
         ])
+    }
+
+    /// Returns the limits that replace these from format 5. Those of a test stay the same.
+    pub(crate) fn large(self) -> Self {
+        if self != Self::default() {
+            return self;
+        }
+        Self::new(LARGE_KEY_BYTES, LARGE_STORED_BYTES, SPACES_MAX as u64)
     }
 }
 
@@ -160,6 +173,12 @@ pub(crate) struct Budget<'a> {
 impl<'a> Budget<'a> {
     /// Creates the budget for a block. `used` has the use of each resource in `limits`.
     pub(crate) fn new(limits: Limits, used: [&Tally; 3], signers: &'a Signers) -> Self {
+        let limits = if signers.rules().has(Feature::LargeStates) {
+            limits.large()
+        } else {
+            limits
+        };
+
         let resources = limits.0.into_iter().zip(used);
         let rooms = resources.map(|((resource, limit), used)| {
             let division = signers.division(resource, limit);

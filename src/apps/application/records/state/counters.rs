@@ -20,8 +20,7 @@ use crate::records::encoding::size_class::SizeClass;
 /// Identifies the way of counting in a saved state. If the charges or the counting ever change,
 /// this must change too, or members that reopen their state would disagree with those that recount.
 pub(crate) const COUNTING_VERSION: u8 = 1;
-/// The charge for a key's memory, in addition to its length. The map needs about 100 bytes for each
-/// key, and the inner nodes of the ordered tree need the rest.
+/// The charge for a key's place in the map and in the ordered tree, in addition to its length.
 const KEY_BYTES: u64 = 128;
 /// The charge for a version's metadata, in addition to its key and value.
 const VERSION_BYTES: u64 = 128;

@@ -48,6 +48,49 @@ fn the_default_limit_has_room_for_28_million_keys_of_24_bytes() {
 }
 
 #[test]
+fn format_5_has_room_for_500_million_keys_and_a_tebibyte_even_after_an_upgrade() {
+    for (index, before, after) in [(0, 4 << 30, 80 << 30), (1, 64 << 30, 1 << 40)] {
+        let mut ledger = Ledger::of(4, Records::new());
+        let used = ledger.records.usage().resources.remove(index);
+        let limits = [4, 5].map(|format| used.limit_under(LedgerRules::new(format, 0)));
+        assert_eq!(limits, [before, after]);
+
+        // Bob has only the common room, which Alice's share can take away.
+        ledger.shares.set(used.resource, "bob", Some(0));
+        for (format, share, said) in [
+            (4, before, "full"),
+            (5, after, "full"),
+            (5, after / 10 * 9, "done"),
+        ] {
+            ledger.format = format;
+            ledger.shares.set(used.resource, "alice", Some(share));
+            assert_eq!(ledger.says("bob", put("key", "1")), said);
+        }
+    }
+}
+
+#[test]
+fn from_format_5_the_segments_of_a_snapshot_grow_with_a_large_state() {
+    for (format, stored_gib, kib) in [
+        (4, 1024, 64),
+        (5, 0, 64),
+        (5, 64, 64),
+        (5, 65, 128),
+        (5, 1024, 1024),
+        (5, 2000, 1024),
+    ] {
+        let mut records = Records::new();
+        records
+            .draft
+            .counters
+            .stored_bytes
+            .add("bob", stored_gib << 30);
+        let rules = LedgerRules::new(format, 0);
+        assert_eq!(records.usage().segment_bytes(rules, 64 << 10), kib << 10);
+    }
+}
+
+#[test]
 fn a_member_gets_the_common_room_but_not_another_share() {
     let mut ledger = small(3);
     let (done, last) = flood(&mut ledger, "bob/app", 200, |it| put(&key("b", it), ""));
