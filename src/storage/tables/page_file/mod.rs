@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use consortium_util::fs::sync_dir;
 
-use self::free_space::FreeSpace;
+use self::free_space::{FreeSpace, SPARE_BLOCKS_MAX};
 use self::used_space::UsedSpace;
 use super::{TableError, damage, failed};
 
@@ -51,6 +51,8 @@ const BLOCK_BYTES: u64 = 4096;
 const READ_ATTEMPTS: u32 = 3;
 /// At startup, unused runs of at least this many blocks (1 MiB) are returned to the file system.
 const HOLE_BLOCKS_MIN: u64 = 256;
+/// With less free space on its disk, the file grows only if it must, and leaves the rest to the log.
+const ROOMY_DISK_BYTES: u64 = 4 * SPARE_BLOCKS_MAX * BLOCK_BYTES;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; _];
 
 /// An open page file. Clones refer to the same file, and any thread may use them.
@@ -196,11 +198,7 @@ impl PageFile {
             return Err(io::Error::other("the local database has been closed"));
         }
 
-        let mut free = lock(&self.0.free);
-        for address in &mut addresses {
-            address.block = free.take(address.blocks());
-        }
-        drop(free);
+        self.0.allocate(&mut addresses);
         let slots: Vec<_> = addresses
             .iter()
             .map(|address| self.slot(*address))
@@ -271,6 +269,25 @@ impl Unsynced {
 }
 
 impl Shared {
+    /// Sets the first block of each of `addresses`.
+    fn allocate(&self, addresses: &mut [Address]) {
+        let may_grow = rustix::fs::fstatvfs(&self.file)
+            .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= ROOMY_DISK_BYTES);
+
+        let mut free = lock(&self.free);
+        for alike in addresses.chunk_by_mut(|one, next| one.blocks() == 1 && next.blocks() == 1) {
+            if let [address] = alike {
+                address.block = free.take(address.blocks());
+                continue;
+            }
+
+            let singles = free.take_singles(alike.len() as u64, may_grow);
+            for (address, block) in alike.iter_mut().zip(singles) {
+                address.block = block;
+            }
+        }
+    }
+
     fn sync(&self, unsynced: &mut Unsynced) -> Result<(), TableError> {
         if std::mem::take(&mut unsynced.blocks) > 0
             && let Err(error) = self.file.sync_data()
