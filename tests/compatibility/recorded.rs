@@ -75,6 +75,9 @@ pub(crate) fn stop(place: &Place, dev: Dev) {
     place.agree(&["--dir", "ledger"], founders(place).len());
     assert_eq!(dev.0.end("INT"), Some(0));
     verify(place, "--dir", "ledger/alice");
+
+    let is_rebuilt = place.path("ledger/alice/data/tables/REMADE").exists();
+    assert!(!is_rebuilt, "the stored database must be converted");
 }
 
 pub(crate) fn words(line: &str) -> Vec<&str> {
