@@ -3,7 +3,8 @@
 //! Operations execute one at a time, but most of a block's time goes into rewriting and hashing
 //! independent parts of the Merkle trees. The applications of a process share one pool of threads
 //! for that. Waking a thread costs as much as several changes do, so a small block stays on the
-//! calling thread, and so does everything on a small machine.
+//! calling thread, and so does everything on a small machine. Rayon's usual environment variable,
+//! `RAYON_NUM_THREADS`, overrides the number of workers.
 //!
 //! A job may wait for the disk. If it unwinds, so does the call that started it. A worker that
 //! waits for its jobs runs others in the meantime, so never call these functions under a lock.
@@ -25,9 +26,16 @@ const WORKERS_MAX: usize = 8;
 type Pool = Option<Arc<ThreadPool>>;
 
 static SHARED: LazyLock<Pool> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     // Unit tests count the work of their own thread, so they get workers only if they ask.
-    if cores < CORES_MIN || cfg!(test) {
+    if cfg!(test) {
+        return None;
+    }
+    if let Ok(Ok(count @ 1..)) = std::env::var("RAYON_NUM_THREADS").map(|text| text.parse()) {
+        return start(count);
+    }
+
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if cores < CORES_MIN {
         return None;
     }
     start(cores.min(WORKERS_MAX))

@@ -11,6 +11,9 @@
 //! key, after which format 4 looks up each new one. `load=1` also times loading the state from its
 //! entries. The printed root must be the same in every release.
 //!
+//! `workers=4` shares large blocks between four threads, whatever the number of cores. The hashed
+//! and allocated bytes are complete only without workers, which is the default.
+//!
 //! To count instructions, run it under `valgrind --tool=callgrind` with the option
 //! `--toggle-collect='*execute_counted*'`.
 
@@ -24,6 +27,7 @@ use std::time::Instant;
 use consortium_application::records::{Image, Operation, Records, Transaction};
 use consortium_application::{
     Application, Block, LedgerRules, PageAddress, Paged, Signer, Signers, Store, Stored, kv,
+    with_workers,
 };
 
 use self::workload::{Costs, Order, Workload};
@@ -40,6 +44,11 @@ fn print(costs: &Costs, puts: u64) {
         each(costs.written_bytes),
         each(costs.reads),
         each(costs.unannounced_reads),
+    );
+    println!(
+        "processor time for each put: {:.2} µs in the calling thread, {:.2} µs in all with saving",
+        costs.thread_time.as_secs_f64() * 1e6 / puts as f64,
+        costs.process_time.as_secs_f64() * 1e6 / puts as f64
     );
 }
 
@@ -73,7 +82,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         Some(_) | None => Box::new(Records::new()),
     };
 
-    print(&workload.run(&mut *application), workload.puts);
+    let workers = number("workers", 1)? as usize;
+    let costs = with_workers(workers, || workload.run(&mut *application));
+    print(&costs, workload.puts);
     let root = application.state_digest();
     println!("root {root:?}");
 

@@ -4,7 +4,7 @@
 //! changes costs about as much as fetching them would, and saves a third of the map's memory.
 //!
 //! The layout is the number of entries (u8) and each entry's path and value digest, in path order.
-//! In a map with values, the entries' lengths (two u32), keys and values follow in the same order.
+//! The entries' lengths (two u32), keys and values follow in the same order.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const SHARED_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct Bucket(Arc<[u8]>);
 
-/// An entry of the map. Its key and value are empty if the map stores only digests.
+/// An entry of the map.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) path: &'a [u8; 32],
@@ -76,9 +76,28 @@ pub(super) fn hash_of(entries: &[Entry<'_>]) -> Digest {
     branch_hash(bit, [&hash_of(low), &hash_of(high)])
 }
 
+/// Adds the steps of the proof for `path` within `entries`, and returns the entry at their end.
+pub(super) fn prove<'a>(
+    mut entries: &[Entry<'a>],
+    path: &Digest,
+    steps: &mut Vec<(u8, Digest)>,
+) -> Entry<'a> {
+    while let Some((bit, low_count)) = fork(entries) {
+        let (low, high) = entries.split_at(low_count);
+        let (taken, other) = match side(path, bit) {
+            0 => (low, high),
+            _ => (high, low),
+        };
+        steps.push((bit, hash_of(other)));
+        entries = taken;
+    }
+
+    entries[0]
+}
+
 impl Bucket {
     /// Packs `entries`, which must be sorted by path and [fit](fits). `buffer` is temporary space.
-    pub(super) fn new(entries: &[Entry<'_>], has_values: bool, buffer: &mut Vec<u8>) -> Self {
+    pub(super) fn new(entries: &[Entry<'_>], buffer: &mut Vec<u8>) -> Self {
         buffer.clear();
         buffer.push(entries.len() as u8);
         for entry in entries {
@@ -86,15 +105,13 @@ impl Bucket {
             buffer.extend_from_slice(entry.digest);
         }
 
-        if has_values {
-            for entry in entries {
-                for length in [entry.key.len(), entry.value.len()] {
-                    let length = u32::try_from(length).expect("a key or value must be under 4 GiB");
-                    buffer.extend_from_slice(&length.to_le_bytes());
-                }
-                buffer.extend_from_slice(entry.key);
-                buffer.extend_from_slice(entry.value);
+        for entry in entries {
+            for length in [entry.key.len(), entry.value.len()] {
+                let length = u32::try_from(length).expect("a key or value must be under 4 GiB");
+                buffer.extend_from_slice(&length.to_le_bytes());
             }
+            buffer.extend_from_slice(entry.key);
+            buffer.extend_from_slice(entry.value);
         }
 
         Self(buffer[..].into())
@@ -126,13 +143,11 @@ impl Bucket {
         let pairs = digests.as_chunks::<32>().0.as_chunks::<2>().0;
 
         pairs.iter().map(move |[path, digest]| {
-            let mut key: &[u8] = &[];
-            let mut value: &[u8] = &[];
-            // In a map of digests, nothing follows the digests.
-            if let Some((&[a, b, c, d, e, f, g, h], after)) = rest.split_first_chunk() {
-                (key, rest) = after.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
-                (value, rest) = rest.split_at(u32::from_le_bytes([e, f, g, h]) as usize);
-            }
+            let lengths = rest.split_first_chunk();
+            let (&[a, b, c, d, e, f, g, h], after) = lengths.expect("an entry must have lengths");
+            let (key, after) = after.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
+            let (value, after) = after.split_at(u32::from_le_bytes([e, f, g, h]) as usize);
+            rest = after;
 
             Entry {
                 path,

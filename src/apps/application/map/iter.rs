@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
 
 use super::bucket::{Bucket, Entry, fork};
 use super::nodes::{Id, Node, Root};
@@ -147,12 +146,6 @@ pub struct Entries(Walk);
 impl Entries {
     pub(super) fn new(root: Option<&Arc<Root>>) -> Self {
         Self(Walk::new(root))
-    }
-
-    /// Returns the next entry's path and value digest.
-    pub(super) fn next_digests(&mut self) -> Option<(Digest, Digest)> {
-        self.0
-            .next(|_, entry| (entry.path(), Digest(*entry.digest)))
     }
 }
 

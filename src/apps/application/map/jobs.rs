@@ -6,7 +6,6 @@
 use consortium_crypto::{Digest, Domain};
 use smallvec::SmallVec;
 
-use super::bucket::{ENTRIES_MAX, Entry};
 use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference};
 
 #[derive(Clone, Copy)]
@@ -50,32 +49,41 @@ impl Hashes {
         &self.jobs[job as usize].input
     }
 
-    /// Adds the jobs for the bucket that consists of `entries`, and returns the top one.
-    pub(super) fn of_entries(&mut self, entries: &[Entry<'_>]) -> u32 {
+    /// Returns the computed hash of a job, unless it is the top one.
+    pub(super) fn output(&self, job: u32) -> Option<Digest> {
+        let Job { parent, side, .. } = self.jobs[job as usize];
+        let parent = self.jobs.get(parent as usize)?;
+        Some(Digest(parent.input[2..].as_chunks().0[usize::from(side)]))
+    }
+
+    /// Adds the jobs for a bucket, given its sorted paths and digests, and returns the top one.
+    pub(super) fn of_entries<'a>(
+        &mut self,
+        entries: impl Iterator<Item = (&'a [u8; 32], &'a [u8; 32])>,
+    ) -> u32 {
         // The branches whose high side is incomplete, each with its bit and its low side.
-        let mut open = [(0, 0); ENTRIES_MAX];
-        let mut open_count = 0;
+        let mut open = SmallVec::<[(u8, u32); 8]>::new();
         let mut top = 0;
 
-        for (index, entry) in entries.iter().enumerate() {
+        let mut entries = entries.peekable();
+        while let Some((path, digest)) = entries.next() {
             let (leaf, input) = self.add(0);
             input[0] = LEAF;
-            input[1..33].copy_from_slice(entry.path);
-            input[33..LEAF_BYTES].copy_from_slice(entry.digest);
+            input[1..33].copy_from_slice(path);
+            input[33..LEAF_BYTES].copy_from_slice(digest);
             top = leaf;
 
             // A branch is complete if the next entry differs in an earlier bit, or there is none.
-            let next = entries.get(index + 1);
-            let next_bit = next.and_then(|next| first_difference(&entry.path(), &next.path()));
-            while let [.., (bit, low)] = open[..open_count]
+            let next = entries.peek().map(|(next, _)| Digest(**next));
+            let next_bit = next.and_then(|next| first_difference(&Digest(*path), &next));
+            while let [.., (bit, low)] = open[..]
                 && Some(bit) > next_bit
             {
                 top = self.of_branch(bit, [low, top].map(Hash::Pending));
-                open_count -= 1;
+                open.pop();
             }
 
-            open[open_count] = (next_bit.unwrap_or_default(), top);
-            open_count += 1;
+            open.push((next_bit.unwrap_or_default(), top));
         }
 
         top

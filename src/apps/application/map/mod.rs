@@ -8,7 +8,8 @@
 //! Branches are slots in one array that all versions share (`nodes`), and hold the hashes of their
 //! children, so a change reads no sibling. Subtrees of up to six entries are packed into
 //! *buckets*. An entry then takes about 95 bytes besides its key and value. A block's edits are
-//! sorted, walk down together, and are hashed level by level (`update`).
+//! sorted, walk down together, and are hashed level by level (`update`). `records` needs only
+//! the digests, and keeps most of them on disk (`paged`).
 //!
 //! Invariants:
 //! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
@@ -16,11 +17,11 @@
 //! - Bit indexes strictly increase from the root down. Tested by `it_does_what_a_plain_map_does`.
 
 mod bucket;
-mod builder;
 mod hash;
 mod iter;
 mod jobs;
 mod nodes;
+pub(crate) mod paged;
 mod proof;
 mod update;
 mod value_cache;
@@ -33,8 +34,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use self::bucket::{Bucket, Entry, fork, hash_of};
-pub(crate) use self::builder::Builder;
+use self::bucket::{Bucket, Entry};
 pub(crate) use self::hash::key_path;
 pub use self::hash::value_digest;
 use self::hash::{empty_hash, key_paths, prefix, side, value_digests};
@@ -94,13 +94,29 @@ impl<'a> Edit<'a> {
     }
 }
 
+/// Returns the last edit of each key, sorted by path.
+fn last_edits<'a>(edits: impl Iterator<Item = &'a Edit<'a>>) -> Vec<&'a Edit<'a>> {
+    let mut sorted: Vec<(u32, &Edit<'_>)> = edits.map(|edit| (prefix(&edit.path), edit)).collect();
+    // The sort must be stable, so that the last edit of a key stays last.
+    sorted.sort_by(|(one_prefix, one), (other_prefix, other)| {
+        one_prefix
+            .cmp(other_prefix)
+            .then_with(|| one.path.cmp(&other.path))
+    });
+
+    let same_keys = sorted.chunk_by(|(one_prefix, one), (next_prefix, next)| {
+        one_prefix == next_prefix && one.path == next.path
+    });
+    same_keys
+        .filter_map(|edits| Some(edits.last()?.1))
+        .collect()
+}
+
 /// A Merkle map. Cloning it takes constant time, and the clone is an independent snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Map {
     root: Option<Arc<Root>>,
     size: Size,
-    /// Whether the map stores only the digests of its keys and values.
-    stores_only_digests: bool,
     value_cache: ValueCache,
 }
 
@@ -108,16 +124,6 @@ impl Map {
     /// Creates an empty map.
     pub fn new() -> Self {
         Self::default()
-    }
-
-    /// Creates an empty map that stores only digests, but has the same root as one with values.
-    /// Each value counts as 32 in [`Map::bytes`], and keys and values read as empty. Results of
-    /// formats 1 and 2 depend on that count, so it must not change.
-    pub(crate) fn of_digests() -> Self {
-        Self {
-            stores_only_digests: true,
-            ..Self::default()
-        }
     }
 
     /// Returns the number of keys.
@@ -208,30 +214,9 @@ impl Map {
 
     /// Applies `edits`. If several have the same key, the last one wins.
     pub(crate) fn apply(&mut self, edits: &[Edit<'_>]) {
-        let mut sorted: Vec<(u32, &Edit<'_>)> = edits
-            .iter()
-            .map(|edit| (prefix(&edit.path), edit))
-            .collect();
-        // The sort must be stable, so that the last edit of a key stays last.
-        sorted.sort_by(|(one_prefix, one), (other_prefix, other)| {
-            one_prefix
-                .cmp(other_prefix)
-                .then_with(|| one.path.cmp(&other.path))
-        });
-        let same_keys = sorted.chunk_by(|(one_prefix, one), (next_prefix, next)| {
-            one_prefix == next_prefix && one.path == next.path
-        });
-        let last_edits = same_keys.filter_map(|edits| Some(edits.last()?.1));
-
         let mut scratch = Scratch::new(edits.len().min(EDITS_AT_ONCE));
-        for edits in Vec::from_iter(last_edits).chunks(EDITS_AT_ONCE) {
-            let root = update(
-                self.root.as_deref(),
-                edits,
-                !self.stores_only_digests,
-                &mut self.size,
-                &mut scratch,
-            );
+        for edits in last_edits(edits.iter()).chunks(EDITS_AT_ONCE) {
+            let root = update(self.root.as_deref(), edits, &mut self.size, &mut scratch);
             self.root = root.map(Arc::new);
         }
 
@@ -245,12 +230,6 @@ impl Map {
 
     /// Returns a proof of the value or the absence of `key` under [`Map::root`].
     pub fn prove(&self, key: &[u8]) -> MapProof {
-        self.prove_with(key, None)
-    }
-
-    /// Like [`Map::prove`], for a map that stores only digests. The caller supplies the key's
-    /// `value`.
-    pub(crate) fn prove_with(&self, key: &[u8], value: Option<Bytes>) -> MapProof {
         let path = key_path(key);
         let Some(root) = &self.root else {
             return MapProof::nothing(path);
@@ -262,22 +241,9 @@ impl Map {
             steps.push((branch.bit(), Digest(*other)));
         }));
 
-        // A bucket does not store its branches, so compute the remaining steps from its entries.
-        let all = Vec::from_iter(bucket.entries());
-        let mut entries = &all[..];
-        while let Some((bit, low_count)) = fork(entries) {
-            let (low, high) = entries.split_at(low_count);
-            let (taken, other) = match side(&path, bit) {
-                0 => (low, high),
-                _ => (high, low),
-            };
-            steps.push((bit, hash_of(other)));
-            entries = taken;
-        }
-
-        let found = &entries[0];
+        let found = bucket::prove(&Vec::from_iter(bucket.entries()), &path, &mut steps);
         if found.path() == path {
-            return MapProof::present(value.unwrap_or_else(|| bucket.value(found)), steps);
+            return MapProof::present(bucket.value(&found), steps);
         }
         MapProof::other(path, found.path(), Digest(*found.digest), steps)
     }
@@ -293,12 +259,5 @@ impl Map {
     /// affect the iterator.
     pub fn entries(&self) -> Entries {
         Entries::new(self.root.as_ref())
-    }
-
-    /// Like [`Map::entries`], but returns each entry's path and value digest.
-    #[cfg_attr(not(test), allow(dead_code))]
-    pub(crate) fn digests(&self) -> impl Iterator<Item = (Digest, Digest)> + Send + use<> {
-        let mut entries = self.entries();
-        std::iter::from_fn(move || entries.next_digests())
     }
 }

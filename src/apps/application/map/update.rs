@@ -57,7 +57,6 @@ impl Scratch {
 pub(super) fn update(
     old: Option<&Root>,
     edits: &[&Edit<'_>],
-    has_values: bool,
     size: &mut Size,
     scratch: &mut Scratch,
 ) -> Option<Root> {
@@ -72,7 +71,6 @@ pub(super) fn update(
     hashes.clear();
     let mut update = Update {
         nodes: &nodes,
-        has_values,
         size,
         created,
         hashes,
@@ -183,7 +181,6 @@ enum Created {
 
 struct Update<'a, 's> {
     nodes: &'a Nodes,
-    has_values: bool,
     size: &'a mut Size,
     created: &'s mut Vec<Created>,
     hashes: &'s mut Hashes,
@@ -347,7 +344,7 @@ impl<'a> Update<'a, '_> {
 
                 if let Some(edit) = edits.next_if(|edit| edit.path == path) {
                     self.size.count -= 1;
-                    self.size.bytes -= self.entry_bytes(edit.key, entry.value);
+                    self.size.bytes -= entry.bytes() as u64;
                     entries.extend(self.add(edit));
                 } else {
                     unchanged = match old {
@@ -371,24 +368,14 @@ impl<'a> Update<'a, '_> {
     fn add(&mut self, edit: &'a Edit<'a>) -> Option<Entry<'a>> {
         let digest = &edit.digest.as_ref()?.0;
         self.size.count += 1;
-        self.size.bytes += self.entry_bytes(edit.key, edit.value);
+        self.size.bytes += (edit.key.len() + edit.value.len()) as u64;
 
-        let (key, value) = if self.has_values {
-            (edit.key, edit.value)
-        } else {
-            (&[][..], &[][..])
-        };
         Some(Entry {
             path: &edit.path.0,
             digest,
-            key,
-            value,
+            key: edit.key,
+            value: edit.value,
         })
-    }
-
-    fn entry_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        let value_bytes = if self.has_values { value.len() } else { 32 };
-        (key.len() + value_bytes) as u64
     }
 
     /// Builds the subtree for `entries`. `unchanged` is an old bucket with one unchanged entry, and
@@ -406,8 +393,9 @@ impl<'a> Update<'a, '_> {
         }
 
         if fits(entries) {
-            let hash = self.hashes.of_entries(entries);
-            let bucket = Bucket::new(entries, self.has_values, &mut self.buffer);
+            let pairs = entries.iter().map(|entry| (entry.path, entry.digest));
+            let hash = self.hashes.of_entries(pairs);
+            let bucket = Bucket::new(entries, &mut self.buffer);
             return self.create(Created::Bucket(bucket), hash);
         }
 

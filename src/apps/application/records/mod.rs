@@ -6,7 +6,7 @@
 //! and proves queries. An operation whose result code is not 0 changes nothing.
 //!
 //! ```text
-//! map (in memory)                 key           -> digest of its value
+//! map (leaves on disk)            key           -> digest of its value
 //!                                 ""            -> root of the ordered tree
 //! ordered tree (leaves on disk)   e key         -> newest version
 //!                                 h key number  -> earlier version
@@ -101,8 +101,8 @@ use self::state::spaces::Spaces;
 use self::state::stored::{self, Loaded};
 use crate::kv::json::check_error;
 use crate::kv::{self, Kv, ROOTS_MAX};
-use crate::map::Map;
-use crate::tree::{Cache, Piece, Tree};
+use crate::map::paged::MapCache;
+use crate::tree::{Cache, Piece};
 use crate::{
     Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, LedgerRules, Outcome,
     Paged, Pieces, Plugin, Reach, Reader, Registration, ResourceUse, RestoreError, SavedEntries,
@@ -153,7 +153,7 @@ impl Default for Records {
 impl Records {
     /// Creates an empty state at height 0.
     pub fn new() -> Self {
-        let state = State::new(Map::of_digests(), Tree::default());
+        let state = State::empty();
         Self {
             height: 0,
             draft: Draft::new(state, Cache::default(), Counters::default()),
@@ -227,9 +227,12 @@ impl Records {
 
     fn replace(&mut self, height: u64, loaded: Loaded) {
         let cache = std::mem::take(&mut self.draft.cache);
+        let mut draft = Draft::new(loaded.state, cache, loaded.counters);
+        draft.map_cache = std::mem::take(&mut self.draft.map_cache);
+
         *self = Self {
             height,
-            draft: Draft::new(loaded.state, cache, loaded.counters),
+            draft,
             spaces: loaded.spaces,
             removals: loaded.removals,
             limits: self.limits,
@@ -375,6 +378,7 @@ impl Application for Records {
     }
 
     fn use_store(&mut self, store: Arc<dyn Store>) {
+        self.draft.map_cache = MapCache::new(Arc::clone(&store));
         self.draft.cache = Cache::new(store);
     }
 
@@ -522,7 +526,8 @@ impl Application for Records {
     }
 
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError> {
-        let (height, loaded) = stored::restore(chunks, &mut self.draft.cache)?;
+        let (height, loaded) =
+            stored::restore(chunks, &mut self.draft.cache, &self.draft.map_cache)?;
         self.replace(height, loaded);
         Ok(())
     }
@@ -536,7 +541,7 @@ impl Application for Records {
     }
 
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
-        let loaded = stored::load(entries, &mut self.draft.cache)?;
+        let loaded = stored::load(entries, &mut self.draft.cache, &self.draft.map_cache)?;
         self.replace(height, loaded);
         Ok(())
     }
@@ -544,7 +549,7 @@ impl Application for Records {
 
 impl Paged for Records {
     fn use_pages(&mut self, store: Arc<dyn Store>) {
-        self.draft.cache = Cache::new(Arc::clone(&store));
+        self.use_store(Arc::clone(&store));
         self.pages = Some(store);
     }
 
@@ -564,13 +569,14 @@ impl Paged for Records {
     fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError> {
         let store = self.pages.as_ref();
         let store = store.ok_or_else(|| io::Error::other("the application has no page file"))?;
-        let loaded = reopen(entries, store)?;
+        let loaded = reopen(entries, store, &self.draft.map_cache)?;
 
         self.replace(height, loaded);
         Ok(())
     }
 
     fn claim_pages(&self) -> io::Result<()> {
+        self.draft.state.map.claim_all()?;
         self.draft.state.tree.claim_all()
     }
 }

@@ -18,10 +18,8 @@ use super::super::saving::{Storable, store_all};
 use super::leaf::Leaf;
 use super::page::{NewPage, Page};
 use super::slots::{Frame, Slots, memory_bytes};
+use crate::store::CacheShares;
 
-/// The approximate total size of the leaves that stay in memory, unless the store asks for another.
-/// Tests use a small size, so that their few leaves are evicted too.
-const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
 /// The size of one eviction. It makes a write worth its system call, but does not delay the log.
 const EVICTED_BYTES_MAX: usize = 256 << 10;
 /// One eviction frees at most the cache's size divided by this number.
@@ -55,7 +53,7 @@ impl Cache {
     /// Creates a cache that evicts leaves to `store`.
     pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         Self {
-            bytes_max: store.cache_bytes().unwrap_or(MEMORY_BYTES),
+            bytes_max: CacheShares::of(&*store).tree_bytes,
             store: Some(store),
             ..Self::default()
         }

@@ -210,7 +210,7 @@ impl Cutter<'_> {
             self.cache.retire(leaf);
         }
 
-        let mut child = |low: &Bytes, rows: &[u8]| {
+        let child = |low: &Bytes, rows: &[u8]| {
             let leaf = if !rows.is_empty() && rows.len() == page.row_bytes().len() {
                 Arc::clone(leaf)
             } else {

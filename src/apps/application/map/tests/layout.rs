@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::Change;
+use crate::map::paged::{MapCache, PagedMap};
 
 fn key(number: u32) -> Bytes {
     format!("key {number}").into()
@@ -47,14 +48,14 @@ fn slots(map: &Map) -> (usize, usize) {
 fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut versions = vec![(Map::new(), Map::of_digests(), previous::Map::default())];
+        let mut versions = vec![(Map::new(), PagedMap::default(), previous::Map::default())];
         for round in 0..50 {
             // Continue from any of the retained versions, so that their histories fork.
             let from = rng.random_range(0..versions.len());
             let (mut map, mut digests, mut oracle) = versions[from].clone();
             let changes = any_changes(&mut rng, if round < 25 { 0.1 } else { 0.9 });
             map.change_all(&changes);
-            digests.apply(&Edit::all(&changes));
+            digests.apply(&changes, &MapCache::default());
             oracle.apply(&changes);
             assert_eq!(map.root(), oracle.root(), "seed {seed}");
             assert_eq!(digests.root(), oracle.root(), "seed {seed}");
@@ -79,23 +80,6 @@ fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
 }
 
 #[test]
-fn a_builder_gives_the_same_map_for_sorted_and_unsorted_paths() {
-    let mut map = Map::new();
-    set_all(&mut map, (0..3000).chain(ALIKE), Some(1));
-    let mut entries = Vec::from_iter(map.digests());
-    for sorted_count in [entries.len(), 1500, 0] {
-        entries[sorted_count..].shuffle(&mut ChaCha8Rng::seed_from_u64(1));
-        let mut builder = Builder::default();
-        for (path, digest) in &entries {
-            builder.push(*path, *digest);
-        }
-        let built = builder.finish(7);
-        assert_eq!(built.root(), map.root());
-        assert_eq!((built.len(), built.bytes()), (map.len(), 7));
-    }
-}
-
-#[test]
 fn paths_that_share_every_possible_prefix_need_two_nodes_each() {
     // These paths give the deepest possible trie. Finding keys that hash to them is infeasible.
     let path = |bit: usize| {
@@ -105,11 +89,15 @@ fn paths_that_share_every_possible_prefix_need_two_nodes_each() {
     };
     let mut paths: Vec<Digest> = (0..256).map(path).chain([Digest::ZERO]).collect();
     paths.shuffle(&mut ChaCha8Rng::seed_from_u64(1));
-    let mut builder = Builder::default();
+    let mut map = Map::new();
     for path in &paths {
-        builder.push(*path, value_digest(b"value"));
+        map.apply(&[Edit {
+            path: *path,
+            digest: Some(value_digest(b"value")),
+            key: &[],
+            value: b"value",
+        }]);
     }
-    let map = builder.finish(0);
     paths.sort();
     let entries = paths.iter().map(|path| (*path, &b"value"[..]));
     assert_eq!(map.root(), naive(&Vec::from_iter(entries)));

@@ -10,19 +10,20 @@
 //!   pages, and the tree's root under the empty key. It contains nothing else. Tested by
 //!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
+use std::io;
 use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_blocks::{Feature, LedgerRules};
-use consortium_crypto::Digest;
 
 use super::counters::{Counters, Position};
 use super::lookahead::{DropsOldest, Lookahead};
 use super::ranges::{self, Retired};
 use super::waiting::{RowBuffer, Waiting};
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
-use crate::map::{Edit, Map};
+use crate::map::paged::{Builder, DIGEST_BYTES, MapCache, PagedMap};
+use crate::map::{key_path, value_digest};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, Version};
 use crate::records::encoding::size_class::SizeClass;
@@ -43,30 +44,41 @@ pub(crate) const DROPPED_MAX: u64 = 16;
 /// The work of visiting a row, in addition to the size of its page.
 const ROW_WORK: u64 = 256;
 
-/// The path of a changed key, and the digest of its value or `None` if it has none.
-pub(crate) type ChangedDigest = (Digest, Option<Digest>);
-
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    pub(crate) map: Map,
+    pub(crate) map: PagedMap,
     pub(crate) tree: Tree,
 }
 
 impl State {
-    /// Creates the state from a B+ tree and the Merkle map of the tree's current values.
-    pub(crate) fn new(map: Map, tree: Tree) -> Self {
-        let mut state = Self { map, tree };
-        state.map.apply(&Edit::all(&[state.binding()]));
-        state
+    pub(crate) fn empty() -> Self {
+        let tree = Tree::default();
+        let mut map = PagedMap::default();
+        map.apply(&[binding(&tree)], &MapCache::default());
+        Self { map, tree }
     }
 
-    /// Returns the change that stores the B+ tree's root hash in the map under the empty key. No
-    /// operation can write the empty key.
-    fn binding(&self) -> Change {
-        let root = Bytes::copy_from_slice(&self.tree.root().0);
-        (Bytes::new(), Some(root))
+    /// Creates the state from a B+ tree and the digests of its current values. `map_bytes` is the
+    /// size of those digests and their keys.
+    pub(crate) fn build(mut map: Builder<'_>, map_bytes: u64, tree: Tree) -> io::Result<Self> {
+        map.push(key_path(&[]), value_digest(&tree.root().0));
+        let map = map.finish(map_bytes + DIGEST_BYTES)?;
+        Ok(Self { map, tree })
     }
+
+    /// Returns whether the map contains the tree's root, so that the state root covers both.
+    pub(crate) fn is_bound(&self) -> bool {
+        let (key, root) = binding(&self.tree);
+        let proof = self.map.prove_with(&key, root);
+        matches!(proof.verify(&self.map.root(), &key), Ok(Some(_)))
+    }
+}
+
+/// Returns the change that stores the B+ tree's root hash in the map under the empty key. No
+/// operation can write the empty key.
+fn binding(tree: &Tree) -> Change {
+    (Bytes::new(), Some(Bytes::copy_from_slice(&tree.root().0)))
 }
 
 /// The state together with its buffered changes.
@@ -74,6 +86,7 @@ impl State {
 pub(crate) struct Draft {
     pub(crate) state: State,
     pub(crate) cache: Cache,
+    pub(crate) map_cache: MapCache,
     pub(crate) counters: Counters,
     pub(crate) ahead: Lookahead,
     /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
@@ -89,8 +102,8 @@ pub(crate) struct Draft {
     /// The changes that the local database has not received yet, in the order in which they were
     /// made.
     changes: Vec<Change>,
-    /// The changes to the map since the last image, if the member saves images.
-    pub(crate) digests: Option<Vec<ChangedDigest>>,
+    /// The number of changes to the map since the last image, if the member saves images.
+    pub(crate) changed_keys: Option<usize>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(crate) rows_bytes_max: u64,
     /// The rules of the block that is executing.
@@ -105,6 +118,7 @@ impl Draft {
         Self {
             state,
             cache,
+            map_cache: MapCache::default(),
             counters,
             ahead: Lookahead::default(),
             applications: 0,
@@ -114,7 +128,7 @@ impl Draft {
             edits: Vec::new(),
             waiting: 0,
             changes: Vec::new(),
-            digests: None,
+            changed_keys: None,
             rows_bytes_max: ROWS_BYTES_MAX,
             rules: LedgerRules::default(),
             retired: Retired::default(),
@@ -485,21 +499,18 @@ impl Draft {
             return;
         }
 
-        let rows = self.rows.take();
         self.retired.on_apply();
-        let tree = &mut self.state.tree;
-        tree.apply(&rows, &mut self.cache, &mut self.changes);
-        self.changes.extend(rows);
-
-        let mut values = mem::take(&mut self.edits);
-        values.push(self.state.binding());
-        let edits = Edit::all(&values);
-        self.state.map.apply(&edits);
-        if let Some(digests) = &mut self.digests
-            && let [of_keys @ .., _binding] = &edits[..]
-        {
-            digests.extend(of_keys.iter().map(|edit| (edit.path, edit.digest)));
+        if let Some(count) = &mut self.changed_keys {
+            *count += self.edits.len();
         }
+
+        let State { map, tree } = &mut self.state;
+        map.apply_beside(mem::take(&mut self.edits), &self.map_cache, || {
+            let rows = self.rows.take();
+            tree.apply(&rows, &mut self.cache, &mut self.changes);
+            self.changes.extend(rows);
+            binding(tree)
+        });
 
         self.waiting = 0;
         self.applications += 1;

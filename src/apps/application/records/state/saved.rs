@@ -1,12 +1,13 @@
 //! Saves the state of `records` so that a member can start without reading its rows.
 //!
-//! The rows stay in the leaves of the ordered tree, which are written to a durable store. The
-//! member's local database gets only these entries:
+//! The rows stay in the leaves of the ordered tree, and their digests in the pages of the map. Both
+//! are written to a durable store. The member's local database gets only these entries:
 //!
 //! ```text
 //! e              the counting version, the size of the map, and each account's use of resources
 //! f              the version of this layout, which release 0.4.0 and earlier did not write
-//! m path         the digest of a current value, in the order in which the map is built
+//! m path         the digest of a current value, which only those releases wrote
+//! n position     a group of the map (see `map::paged`)
 //! t level low    a node of the ordered tree (see `tree::saved`)
 //! u digest       the accounts that pay for a key's earlier forgettable values
 //! z key          a part of the store's record of the space that the image's pages use
@@ -26,12 +27,12 @@ use consortium_crypto::Digest;
 use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::{COUNTING_VERSION, Counters, Tally};
-use super::draft::{ChangedDigest, Draft, State};
+use super::draft::{Draft, State};
 use super::removals::Removals;
 use super::rule_sets::is_superseded;
 use super::spaces::Spaces;
 use super::stored::Loaded;
-use crate::map::{self, Map, key_path};
+use crate::map::paged::{Builder, DIGEST_BYTES, GROUP, MapCache, PagedMap, SavedGroups};
 use crate::read::{ReadError, check_end, cursor_over, unknown};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{
@@ -48,21 +49,17 @@ const DIGEST: u8 = b'm';
 const UNERASED: u8 = b'u';
 const USED_SPACE: u8 = b'z';
 const LAYOUT_VERSION: u8 = 2;
-/// The size of the map's entry for the tree's root. It follows from the tree, so it is not saved.
-const ROOT_BYTES: u64 = 32;
 
 /// The state at one height, with what has changed since the previous image. Later execution does
 /// not affect it, and any thread can save it.
 #[derive(Debug)]
 pub struct Image {
     tree: Tree,
-    map_bytes: u64,
+    map: PagedMap,
     /// The accounts' key bytes and stored bytes.
     tallies: [Tally; 2],
-    /// The map, if all of its digests must be saved.
-    map: Option<Map>,
-    /// Lists of changed digests, in the order of the changes.
-    digests: Vec<Vec<ChangedDigest>>,
+    is_whole: bool,
+    changed_keys: usize,
     /// The changed [`UNERASED`] entries. An empty value means that the entry is removed.
     unerased: BTreeMap<Digest, Vec<u8>>,
 }
@@ -81,36 +78,37 @@ impl Image {
 
         Self {
             tree: state.tree.clone(),
-            map_bytes: state.map.bytes() - ROOT_BYTES,
+            map: state.map.clone(),
             tallies: [counters.key_bytes.clone(), counters.stored_bytes.clone()],
-            map: is_whole.then(|| state.map.clone()),
-            digests: Vec::from_iter(draft.digests.replace(Vec::new())),
+            is_whole,
+            changed_keys: draft.changed_keys.replace(0).unwrap_or(0),
             unerased,
         }
     }
 
     /// Returns the number of changes to keys.
     pub fn changed_keys(&self) -> usize {
-        self.digests.iter().map(Vec::len).sum()
+        self.changed_keys
     }
 
     /// Takes over the changes of the previous image, which then need not be saved.
     pub fn include(&mut self, mut earlier: Self) {
-        assert!(earlier.map.is_none(), "a whole image must be saved itself");
+        assert!(!earlier.is_whole, "a whole image must be saved itself");
 
-        earlier.digests.append(&mut self.digests);
+        self.changed_keys += earlier.changed_keys;
         earlier.unerased.extend(std::mem::take(&mut self.unerased));
-        self.digests = earlier.digests;
         self.unerased = earlier.unerased;
     }
 
     /// Returns the pages that [`Image::save`] would write after the image `saved`.
     pub fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
-        self.tree.unstored(saved.map(|image| &image.tree))
+        let mut pages = self.tree.unstored(saved.map(|image| &image.tree));
+        self.map.unstored(saved.map(|image| &image.map), &mut pages);
+        pages
     }
 
-    /// Writes the leaves that are not in `store` yet, and passes the entries that have changed
-    /// since the image `saved` to `put`. The image then holds only its leaves.
+    /// Writes the pages that are not in `store` yet, and passes the entries that have changed
+    /// since the image `saved` to `put`. The image then holds only its two trees.
     ///
     /// # Errors
     ///
@@ -121,7 +119,9 @@ impl Image {
         store: &dyn Store,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
-        let mut totals = [&[COUNTING_VERSION], &self.map_bytes.to_le_bytes()[..]].concat();
+        // The saved size leaves out the map's entry for the tree's root.
+        let map_bytes = self.map.bytes() - DIGEST_BYTES;
+        let mut totals = [&[COUNTING_VERSION], &map_bytes.to_le_bytes()[..]].concat();
         for tally in &self.tallies {
             totals.extend_from_slice(&(tally.iter().count() as u64).to_le_bytes());
             write_amounts(tally.iter(), &mut totals);
@@ -132,7 +132,8 @@ impl Image {
         }
 
         let mut references = References::default();
-        self.save_digests(put);
+        let saved_map = saved.map(|image| &image.map);
+        self.map.save(saved_map, store, &mut references, put)?;
         let saved_tree = saved.map(|image| &image.tree);
         self.tree.save(saved_tree, store, &mut references, put)?;
         for (key, value) in std::mem::take(&mut self.unerased) {
@@ -144,45 +145,6 @@ impl Image {
         store.save_used_space(removed, &references.added, &mut |key, value| {
             put(&[&[USED_SPACE], key].concat(), value);
         })
-    }
-
-    fn save_digests(&mut self, put: PutEntry<'_>) {
-        let mut key = [DIGEST; 33];
-        let mut put = |path: &Digest, digest: Option<&Digest>| {
-            key[1..].copy_from_slice(path.as_bytes());
-            put(&key, digest.map(|digest| &digest.0[..]));
-        };
-
-        if let Some(map) = self.map.take() {
-            let root = key_path(&[]);
-            let digests = map.digests().filter(|(path, _)| *path != root);
-            for (path, digest) in digests {
-                put(&path, Some(&digest));
-            }
-            return;
-        }
-
-        // Sorting the first bytes of the paths is several times faster than moving whole changes.
-        let lists = std::mem::take(&mut self.digests);
-        let first_bytes = |path: &Digest| {
-            path.0
-                .first_chunk()
-                .map_or(0, |bytes| u64::from_be_bytes(*bytes))
-        };
-        let changes = lists.iter().flatten();
-        let mut changes = Vec::from_iter(changes.map(|change| (first_bytes(&change.0), change)));
-        changes.sort_by(|(one_start, one), (other_start, other)| {
-            one_start.cmp(other_start).then_with(|| one.0.cmp(&other.0))
-        });
-
-        // The sort is stable, so the last change in each group is the latest one.
-        let groups = changes.chunk_by(|(one_start, one), (next_start, next)| {
-            one_start == next_start && one.0 == next.0
-        });
-        for same in groups {
-            let (_, (path, digest)) = same[same.len() - 1];
-            put(path, digest.as_ref());
-        }
     }
 }
 
@@ -219,8 +181,10 @@ fn read_digest(bytes: &[u8]) -> Result<Digest, ReadError> {
 pub(crate) fn reopen(
     entries: &mut dyn SavedEntries,
     store: &Arc<dyn Store>,
+    map_cache: &MapCache,
 ) -> Result<Loaded, RestoreError> {
-    let mut map = map::Builder::default();
+    let mut groups = SavedGroups::default();
+    let mut digests = Builder::new(map_cache);
     let mut directory = Directory::default();
     let mut counters = Counters::default();
     let mut map_bytes = None;
@@ -244,7 +208,8 @@ pub(crate) fn reopen(
                 check_end(value)?;
             }
             [LAYOUT] if value == [LAYOUT_VERSION] => {}
-            [DIGEST, path @ ..] => map.push(read_digest(path)?, read_digest(value)?),
+            [DIGEST, path @ ..] => digests.push(read_digest(path)?, read_digest(value)?),
+            [GROUP, position @ ..] => groups.add(position, value, store)?,
             [NODE, key @ ..] => directory.add(key, value, store)?,
             [UNERASED, key @ ..] => {
                 while !value.is_empty() {
@@ -257,17 +222,26 @@ pub(crate) fn reopen(
         }
     }
 
-    let map = map.finish(map_bytes.ok_or(ReadError::Short)?);
+    let map_bytes = map_bytes.ok_or(ReadError::Short)?;
     let tree = directory.finish()?;
+    let state = if groups.is_empty() {
+        State::build(digests, map_bytes, tree)?
+    } else {
+        let map = groups.finish(map_bytes.saturating_add(DIGEST_BYTES))?;
+        State { map, tree }
+    };
+    if !state.is_bound() {
+        return Err(io::Error::other("the saved map does not belong to the saved records").into());
+    }
 
     let mut removals = Removals::default();
-    for (row, body) in rows_of(&tree, REMOVAL) {
+    for (row, body) in rows_of(&state.tree, REMOVAL) {
         removals.load(row, body);
     }
 
     Ok(Loaded {
-        spaces: read_spaces(&tree)?,
-        state: State::new(map, tree),
+        spaces: read_spaces(&state.tree)?,
+        state,
         counters,
         removals,
     })

@@ -19,7 +19,8 @@ use super::removals::Removals;
 use super::rule_sets::is_superseded;
 use super::size_classes;
 use super::spaces::Spaces;
-use crate::map::{self, Edit, KEY};
+use crate::map::paged::{Builder, DIGEST_BYTES, MapCache};
+use crate::map::{Edit, KEY};
 use crate::read::{Cursor, ReadError, check_end, cursor_over, unknown};
 use crate::records::encoding::paid::{PAID_KINDS, Paid};
 use crate::records::encoding::rows::{
@@ -61,6 +62,7 @@ pub(crate) fn write(
 pub(crate) fn restore(
     chunks: Chunks<'_>,
     cache: &mut Cache,
+    map_cache: &MapCache,
 ) -> Result<(u64, Loaded), RestoreError> {
     let mut stream = Stream {
         chunks,
@@ -71,7 +73,7 @@ pub(crate) fn restore(
         value => Err(unknown("snapshot version", value)),
     })?;
 
-    let mut builder = StateBuilder::new(cache);
+    let mut builder = StateBuilder::new(cache, map_cache);
     loop {
         let (key, body) = stream.read(|cursor| {
             let (key, body) = read_row(cursor)?;
@@ -90,8 +92,12 @@ pub(crate) fn restore(
 
 /// Rebuilds the state from `entries`. Sorted input, which the local database provides, is streamed.
 /// Unsorted input is collected in memory first.
-pub(crate) fn load(entries: TableEntries<'_>, cache: &mut Cache) -> Result<Loaded, RestoreError> {
-    let mut builder = StateBuilder::new(cache);
+pub(crate) fn load(
+    entries: TableEntries<'_>,
+    cache: &mut Cache,
+    map_cache: &MapCache,
+) -> Result<Loaded, RestoreError> {
+    let mut builder = StateBuilder::new(cache, map_cache);
     while let Some((key, body)) = entries.next().transpose()? {
         if key <= builder.last {
             let seen = builder.into_entries();
@@ -99,7 +105,7 @@ pub(crate) fn load(entries: TableEntries<'_>, cache: &mut Cache) -> Result<Loade
             let mut all: Vec<_> = seen.into_iter().chain([(key, body)]).chain(rest).collect();
             all.sort_unstable();
 
-            let mut builder = StateBuilder::new(cache);
+            let mut builder = StateBuilder::new(cache, map_cache);
             for (key, body) in all {
                 builder.add(key, body)?;
             }
@@ -117,7 +123,7 @@ struct StateBuilder<'a> {
     /// loading can start over if the input turns out to be unsorted. This is cheap, because there
     /// are far fewer boundaries than rows.
     fences: Vec<(Bytes, Bytes)>,
-    map: map::Builder,
+    map: Builder<'a>,
     /// The size of the keys and digests in the map.
     map_bytes: u64,
     /// The keys and values that have not been hashed yet.
@@ -134,11 +140,11 @@ struct StateBuilder<'a> {
 }
 
 impl<'a> StateBuilder<'a> {
-    fn new(cache: &'a mut Cache) -> Self {
+    fn new(cache: &'a mut Cache, map_cache: &'a MapCache) -> Self {
         Self {
             loader: Loader::new(cache),
             fences: Vec::new(),
-            map: map::Builder::default(),
+            map: Builder::new(map_cache),
             map_bytes: 0,
             values: Vec::new(),
             spaces: Spaces::default(),
@@ -167,7 +173,7 @@ impl<'a> StateBuilder<'a> {
                         .insert(Bytes::copy_from_slice(name), head.forgotten);
                 }
                 if head.version.value.is_some() {
-                    self.map_bytes += name.len() as u64 + 32;
+                    self.map_bytes += name.len() as u64 + DIGEST_BYTES;
                     self.values.push((key.slice(1..), head.version.value));
                 }
             }
@@ -263,7 +269,7 @@ impl<'a> StateBuilder<'a> {
         size_classes::recount(&tree, &mut self.counters);
 
         Ok(Loaded {
-            state: State::new(self.map.finish(self.map_bytes), tree),
+            state: State::build(self.map, self.map_bytes, tree)?,
             spaces: self.spaces,
             counters: self.counters,
             removals: self.removals,

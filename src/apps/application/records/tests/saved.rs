@@ -10,6 +10,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::map::{key_path, value_digest};
 use crate::{Image, PageAddress, Paged, SavedEntries, SavedEntry, Stored};
 
 /// A store in memory that loses a page as soon as its last handle is dropped.
@@ -193,12 +194,14 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     ledger.records = disk.reopen(1);
     disk.image = ledger.records.image();
     // Reopening reads one page for each kind of row that it keeps in memory, such as spaces
-    // and requests for closings.
-    assert!(written > 200 && disk.counts().0 <= reads + 6);
+    // and requests for closings. It also reads their two outlines, and the journal and the page of
+    // the map that lead to the tree's root.
+    assert!(written > 200 && disk.counts().0 <= reads + 10);
     assert_eq!(disk.counts().1, written);
     ledger.block(&[put("1000", &[8; 400])]);
     let entries = disk.save(ledger.records.image().expect("it has pages"));
-    assert!(entries <= 6 && disk.counts().1 <= written + 4, "{entries}");
+    // These are up to four leaves, their outlines, and the patches of two groups of the map.
+    assert!(entries <= 6 && disk.counts().1 <= written + 8, "{entries}");
 }
 
 #[test]
@@ -216,4 +219,67 @@ fn counters_that_were_counted_in_another_way_are_rejected() {
     totals[0] += 1;
     let reopened = disk.empty_records().reopen(&mut disk.entries.iter(), 2);
     assert!(reopened.is_err());
+}
+
+/// Returns a disk with one block that has set the keys below `count` to `value`, and that state.
+fn saved_puts(count: u32, value: &[u8]) -> (Disk, Ledger) {
+    let mut disk = Disk::default();
+    let mut ledger = Ledger::new();
+    ledger.records = disk.empty_records();
+    let puts = (0..count).map(|number| put(&number.to_string(), value));
+    ledger.block(&Vec::from_iter(puts));
+    disk.save(ledger.records.whole_image());
+    (disk, ledger)
+}
+
+#[test]
+fn the_digests_that_earlier_releases_saved_become_the_same_map() {
+    let (mut disk, ledger) = saved_puts(3000, b"value");
+    disk.entries.retain(|key, _| key[0] != b'n');
+    for number in 0..3000 {
+        let path = key_path(number.to_string().as_bytes());
+        let key = [b"m", &path.0[..]].concat();
+        disk.entries.insert(key, value_digest(b"value").0.into());
+    }
+
+    assert_same(&disk.reopen(1), &ledger.records);
+}
+
+#[test]
+fn a_map_that_was_saved_with_other_rows_is_rejected() {
+    let (mut disk, mut ledger) = saved_puts(10, b"value");
+    let _earlier_pages = ledger.records.reader();
+    let earlier_map = disk.entries[&b"n"[..]].clone();
+    ledger.block(&[put("1", b"other")]);
+    disk.save(ledger.records.image().expect("it has pages"));
+    disk.entries.insert(b"n".into(), earlier_map);
+
+    let reopened = disk.empty_records().reopen(&mut disk.entries.iter(), 2);
+    let error = reopened.expect_err("the roots differ");
+    assert!(format!("{error:?}").contains("does not belong"), "{error}");
+}
+
+#[test]
+fn workers_save_the_same_state_as_one_thread() {
+    let [(_, alone), (disk, _)] = [1, 4].map(|count| {
+        let (mut disk, mut ledger) = saved_puts(1500, b"value");
+        crate::with_workers(count, || {
+            for step in 2..6 {
+                let keys = (0..2000).step_by(step).map(|number| number.to_string());
+                let change = |key: String| {
+                    if step == 3 {
+                        delete(&key)
+                    } else {
+                        put(&key, &[7; 90])
+                    }
+                };
+                ledger.block(&Vec::from_iter(keys.map(change)));
+                ledger.records.release(ledger.records.height);
+                disk.save(ledger.records.image().expect("it has pages"));
+            }
+        });
+        (disk, ledger)
+    });
+
+    assert_same(&disk.reopen(5), &alone.records);
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey, hashed_bytes_in_thread};
+use rustix::time::{ClockId, clock_gettime};
 
 use super::{
     Application, Block, Image, LedgerRules, Operation, PageAddress, Paged, Signer, Signers, Store,
@@ -49,10 +50,14 @@ pub(crate) struct Workload {
 }
 
 /// The costs of all counted puts. A member saves on another thread, so saving counts only towards
-/// `written_bytes`.
+/// `written_bytes` and `process_time`. Hashes and allocations are those of the calling thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Costs {
     pub(crate) time: Duration,
+    /// The processor time of the thread that executes the blocks.
+    pub(crate) thread_time: Duration,
+    /// The processor time of all threads, including that for encoding the puts.
+    pub(crate) process_time: Duration,
     pub(crate) hashed_bytes: u64,
     pub(crate) allocations: u64,
     pub(crate) allocated_bytes: u64,
@@ -120,6 +125,10 @@ impl Stored for CountedPage {
     }
 }
 
+fn read_clock(clock: ClockId) -> Duration {
+    Duration::try_from(clock_gettime(clock)).expect("a processor time is not negative")
+}
+
 /// Maps consecutive numbers to different numbers that look random.
 fn scatter(number: u64) -> u64 {
     let mixed = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -167,7 +176,9 @@ impl Workload {
             Order::New => scatter(self.keys + index),
             Order::Old => scatter(scatter(index) % self.keys),
         });
+        let process_start = read_clock(ClockId::ProcessCPUTime);
         member.execute_counted(&Vec::from_iter(numbers));
+        member.costs.process_time += read_clock(ClockId::ProcessCPUTime) - process_start;
         member.take_costs()
     }
 
@@ -230,6 +241,7 @@ impl Member<'_> {
             sealed: true,
         };
         let (start, hashed_bytes) = (Instant::now(), hashed_bytes_in_thread());
+        let thread_start = read_clock(ClockId::ThreadCPUTime);
         let memory = allocation_counter::measure(|| {
             let results = application.execute_signed(&block, &signers).results;
             assert!(results.iter().all(|outcome| outcome.code == 0));
@@ -242,6 +254,7 @@ impl Member<'_> {
             }
         });
         self.costs.time += start.elapsed();
+        self.costs.thread_time += read_clock(ClockId::ThreadCPUTime) - thread_start;
         self.costs.hashed_bytes += hashed_bytes_in_thread() - hashed_bytes;
         self.costs.allocations += memory.count_total;
         self.costs.allocated_bytes += memory.bytes_total;
