@@ -88,8 +88,7 @@ impl SnapshotStore {
     /// Stores a snapshot of a ledger and its application.
     pub(crate) fn take(&mut self, base: Base, ledger: &Ledger, app: &dyn Application) -> Taken {
         let bytes = ledger.parameters().checkpoints.segment_bytes as usize;
-        let rules = base.register.rules_in_effect();
-        let pieces = app.snapshot(app.reader().usage().segment_bytes(rules, bytes));
+        let pieces = app.snapshot(bytes);
         let memory: BTreeMap<u64, _> = ledger
             .all_executed()
             .map(|(name, executed)| (executed.sequence, (name, executed)))

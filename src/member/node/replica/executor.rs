@@ -12,6 +12,7 @@ use consortium_committee::Height;
 use consortium_datadir::store::saved_state::StateChanges;
 use consortium_host::{execute, extra_work};
 use consortium_replica::Execute;
+use consortium_replica::ledger::Base;
 
 use crate::forgettable::Watch;
 use crate::status::latest::Latest;
@@ -63,10 +64,7 @@ impl Executor {
                     self.latest.set(self.application.reader());
                 }
                 ApplicationWork::Snapshot(base) => {
-                    let usage = self.application.reader().usage();
-                    let rules = base.register.rules_in_effect();
-                    let segment_bytes = usage.segment_bytes(rules, self.segment_bytes);
-
+                    let segment_bytes = self.segment_bytes_at(&base);
                     let snapshot = self.application.snapshot(segment_bytes);
                     let paged = self.application.paged();
                     let pieces = paged.map(|paged| paged.pieces(segment_bytes));
@@ -79,6 +77,17 @@ impl Executor {
                 }
             }
         }
+    }
+
+    /// Returns the size of the application's segments in the snapshot of `base`.
+    fn segment_bytes_at(&self, base: &Base) -> usize {
+        // A member that does not support the new format still takes a snapshot at the switch.
+        if base.register.rules_since() > base.parts.tip.height {
+            return self.segment_bytes;
+        }
+
+        let usage = self.application.reader().usage();
+        usage.segment_bytes(base.register.rules_in_effect(), self.segment_bytes)
     }
 
     /// Executes a block. Returns false if the other threads have stopped.
