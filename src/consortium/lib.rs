@@ -36,6 +36,7 @@ mod message;
 #[doc(hidden)]
 pub mod newcomer_overlay;
 mod overview;
+mod own_delays;
 pub mod pool;
 mod replica;
 mod views;
@@ -58,6 +59,7 @@ pub use message::{
 };
 pub use overview::{Overview, PoolOverview};
 pub use pool::Pool;
+pub use pool::weight::transactions_within;
 pub use replica::{Consortium, Options, Restored};
 
 pub use self::blocks::plugins::{PlugError, check_committee_engine};

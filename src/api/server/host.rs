@@ -159,6 +159,12 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Returns how many transactions of `bytes_each` a client should sign together, if larger
+    /// groups are delaying other clients. Must respond from memory.
+    fn suggested_group_size(&self, _bytes_each: usize) -> Option<usize> {
+        None
+    }
+
     /// Returns the problems that an operator should fix, each with a remedy. Must respond from
     /// memory.
     fn warnings(&self) -> Vec<String> {

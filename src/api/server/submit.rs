@@ -28,6 +28,9 @@ use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
 /// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;
 
+/// The response header that suggests how many transactions to sign together.
+const GROUP_SIZE: &str = "consortium-group-size";
+
 /// The usual sizes in a response of one transaction, and of the certificate and the proof. They
 /// only serve to allocate the response's buffer once.
 const JSON_BYTES: usize = 400;
@@ -90,10 +93,17 @@ pub(super) async fn submit(
             })?;
 
             pass.remember(&deferred.answers.transactions);
-            if deferred.results.len() > 1 {
-                return Ok(deferred.stream(host.chance()));
+            let bytes_each = body.len() / deferred.answers.transactions.len().max(1);
+            let mut response = if deferred.results.len() > 1 {
+                deferred.stream(host.chance())
+            } else {
+                list(&member, &deferred.load().await?)
+            };
+
+            if let Some(size) = host.suggested_group_size(bytes_each) {
+                response.headers_mut().insert(GROUP_SIZE, size.into());
             }
-            Ok(list(&member, &deferred.load().await?))
+            Ok(response)
         }
         Media::Json => {
             let operation: Operation = json::parse(&body)

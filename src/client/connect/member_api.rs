@@ -32,6 +32,7 @@ use super::challenge::{Attested, Challenge};
 use super::credentials::Token;
 use super::denial;
 use super::discovery::Slot;
+use super::group_size::GroupSize;
 use super::http::{ConnectionPool, broken};
 use crate::error::malformed;
 use crate::{AskError, ClientError, Credentials, EventStream, Roots, lock};
@@ -93,6 +94,7 @@ pub struct Api {
     rejected_short_at: Arc<Mutex<Option<Instant>>>,
     /// When the member last rejected a challenge, as release 0.4.0 and earlier ones do.
     rejected_challenge_at: Arc<Mutex<Option<Instant>>>,
+    pub(crate) group_size: GroupSize,
 }
 
 impl Api {
@@ -140,6 +142,7 @@ impl Api {
             wants_short_proofs: false,
             rejected_short_at: Arc::default(),
             rejected_challenge_at: Arc::default(),
+            group_size: GroupSize::default(),
         }
     }
 
@@ -666,6 +669,7 @@ impl Api {
             let response = response.await?;
             let status = response.status().as_u16();
             if status == 200 {
+                self.group_size.note(response.headers(), Instant::now());
                 return Ok(Reply::Success(response));
             }
 

@@ -9,6 +9,7 @@ pub(crate) mod denial;
 pub(crate) mod discovery;
 pub(crate) mod event_stream;
 pub(crate) mod gather;
+mod group_size;
 pub(crate) mod hedge;
 pub(crate) mod http;
 pub(crate) mod member_api;

@@ -93,6 +93,7 @@ impl Session {
         let mut is_open = true;
         loop {
             while in_flight.len() < in_flight_max && !self.waiting.is_empty() {
+                let bounds = self.suggested(bounds);
                 let group = take_group(&mut self.waiting, bounds);
                 in_flight.push(sign_and_send(Arc::clone(&self.shared), group));
             }
@@ -110,6 +111,19 @@ impl Session {
                     None => is_open = false,
                 },
             }
+        }
+    }
+
+    /// Lowers `bounds` to the size that members suggest while large groups delay other clients.
+    fn suggested(&self, bounds: GroupBounds) -> GroupBounds {
+        let now = Instant::now();
+        let link = self.shared.link();
+        let apis = link.transport.doors().iter();
+        let sizes = apis.filter_map(|api| api.group_size.suggested(now));
+
+        GroupBounds {
+            transactions_max: sizes.fold(bounds.transactions_max, usize::min),
+            ..bounds
         }
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Executing {
     pub(crate) is_sealed: bool,
     /// If the block was fetched from a peer, the header digest that our execution must reproduce.
     pub(crate) expected: Option<Digest>,
+    /// Whether the block has transactions, so that it will count as progress.
+    pub(crate) has_transactions: bool,
 }
 
 /// An applied block's header digest, and whether the committee signs it.
@@ -264,6 +266,7 @@ impl Chain {
         self.under_way = Some(Executing {
             is_sealed: execute.is_sealed,
             expected,
+            has_transactions: !names.is_empty(),
         });
 
         out.emit(Event::Ordered(execute.height, names));
@@ -283,6 +286,7 @@ impl Chain {
         let Executing {
             is_sealed,
             expected,
+            ..
         } = executing.ok_or(None)?;
 
         let height = applied.block.header.height;

@@ -47,7 +47,7 @@ mod recent_digests;
 mod reserved_lanes;
 mod signers;
 mod unheld;
-mod weight;
+pub(super) mod weight;
 
 #[cfg(test)]
 mod duplicates_tests;
@@ -96,6 +96,7 @@ use self::overtaken::{OvertakenBatches, Passing};
 use self::ready_batches::{ReadyBatches, Waiting};
 use self::recent_digests::RecentDigests;
 use self::reserved_lanes::Lane;
+pub(crate) use self::signers::FLOOD_COST;
 use self::signers::Signers;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
@@ -550,6 +551,7 @@ impl Pool {
             let waiting = Waiting {
                 digest: *digest,
                 bytes,
+                other_cost: self.signers.other_cost(&entry.batch),
                 is_inline: !is_ready,
             };
             self.ready_batches.insert(origin, arrival, waiting);

@@ -16,6 +16,8 @@ use consortium_crypto::Digest;
 pub(super) struct Waiting {
     pub(super) digest: Digest,
     pub(super) bytes: usize,
+    /// The batch's cost, or 0 if it has only light signers.
+    pub(super) other_cost: usize,
     /// Whether the batch can only be included inline, because fewer than a quorum hold it.
     pub(super) is_inline: bool,
 }
@@ -34,6 +36,8 @@ pub(super) struct ReadyBatches {
     lines: BTreeMap<MemberId, Line>,
     /// The total size of the queued batches.
     bytes: usize,
+    /// The total cost of those that are not light.
+    other_cost: usize,
 }
 
 /// The position in one sender's queue while batches are selected for a proposal, and the bytes
@@ -87,8 +91,10 @@ impl ReadyBatches {
         };
 
         let gone = [line.ready.remove(&arrival), line.small.remove(&arrival)];
-        let gone = gone.iter().flatten().map(|waiting| waiting.bytes);
-        self.bytes -= gone.sum::<usize>();
+        for waiting in gone.iter().flatten() {
+            self.bytes -= waiting.bytes;
+            self.other_cost -= waiting.other_cost;
+        }
 
         if line.ready.is_empty() && line.small.is_empty() {
             self.lines.remove(origin);
@@ -106,6 +112,13 @@ impl ReadyBatches {
 
         self.bytes += waiting.bytes;
         self.bytes -= before.map_or(0, |before| before.bytes);
+        self.other_cost += waiting.other_cost;
+        self.other_cost -= before.map_or(0, |before| before.other_cost);
+    }
+
+    /// Returns the total cost of the queued batches that are not light.
+    pub(super) fn other_cost(&self) -> usize {
+        self.other_cost
     }
 
     /// Returns the total size of the queued batches.

@@ -27,14 +27,15 @@ use super::{BLOCK_BATCHES_MAX, BLOCK_BYTES_TARGET, INLINE_BYTES_MAX, Pool};
 const LIGHT_COST_MAX: u64 = 4 << 10;
 /// The load at which a signer floods the pool. It is well above [`LIGHT_COST_MAX`], so that signers
 /// with similar loads do not end up on opposite sides.
-const FLOOD_COST: u64 = 16 << 10;
+pub(crate) const FLOOD_COST: u64 = 16 << 10;
 /// The minimum time to remember a high load. A heavy signer has no load between the commit
 /// of one group and the arrival of the next, and must not count as light then.
 const MEMORY: Span = Span::from_ms(1_000);
 /// The maximum number of heavy signers in each of the two generations that are remembered.
 const HEAVY_MAX: usize = 4096;
-/// How long after a light batch we expect another one.
-const LIGHT_EXPECTED: Span = Span::from_ms(100);
+/// How long after a light batch we expect another one. It must outlast a large block, during which
+/// the light signer only waits.
+const LIGHT_EXPECTED: Span = Span::from_ms(250);
 /// If there are more light batches than this, none of them gets priority.
 const LIGHT_BATCHES_MAX: usize = 64;
 
@@ -127,6 +128,14 @@ impl Signers {
         }
     }
 
+    /// Returns the cost of a batch in the pool, or 0 if it is light.
+    pub(super) fn other_cost(&self, batch: &CheckedBatch) -> usize {
+        if self.light.contains(&batch.digest) {
+            return 0;
+        }
+        cost(Weight::of_batch(batch)) as usize
+    }
+
     /// Returns whether `signer` is light, and stays so if its load grows by `more`.
     fn is_light(&self, signer: &PublicKey, more: u64) -> bool {
         let load = self.loads.get(signer).copied().unwrap_or_default();
@@ -146,6 +155,35 @@ impl Signers {
 }
 
 impl Pool {
+    /// Looks for light signers in the batches of a proposal. Their batches go only to the leader,
+    /// so the other members first see them there.
+    pub(crate) fn notice_light_signers(&mut self, digests: &[Digest], now: Time) {
+        let is_light = |group: &Group| self.signers.deserves_priority(group, now);
+        let mut inline = digests
+            .iter()
+            .filter_map(|digest| self.inline_batch(digest));
+        if inline.any(|batch| batch.groups.iter().all(is_light)) {
+            self.signers.light_until = now + LIGHT_EXPECTED;
+            self.is_contested = true;
+        }
+    }
+
+    /// Returns whether light signers are competing with a flood, and get priority.
+    pub(crate) fn favours_light_signers(&self, now: Time) -> bool {
+        self.signers.is_contested(now) && self.signers.light.len() <= LIGHT_BATCHES_MAX
+    }
+
+    /// Returns the cost of the batches that can be proposed and are not light.
+    pub(crate) fn other_cost(&self) -> usize {
+        self.ready_batches.other_cost()
+    }
+
+    /// Returns the cost of the given batches that are not light.
+    pub(crate) fn other_cost_among(&self, digests: &[Digest]) -> usize {
+        let batches = digests.iter().filter_map(|digest| self.get(digest));
+        batches.map(|batch| self.signers.other_cost(batch)).sum()
+    }
+
     /// Returns the total size of the light batches that can be proposed. Returns `None` if they get
     /// no priority, because the pool is not flooded or because there are too many of them.
     pub(crate) fn light_bytes(&self, now: Time) -> Option<usize> {
@@ -163,9 +201,9 @@ impl Pool {
         (bytes <= INLINE_BYTES_MAX).then_some(bytes)
     }
 
-    /// Selects the light batches, followed by at most `other_bytes` of the others. Unless
-    /// `other_bytes` is 0, at least one of the others is selected, however large it is.
-    pub(crate) fn pick_light_first(&self, other_bytes: usize) -> Vec<BatchRef> {
+    /// Selects the light batches, followed by others that cost at most `other_cost`. Unless
+    /// `other_cost` is 0, at least one of the others is selected, however large it is.
+    pub(crate) fn pick_light_first(&self, other_cost: usize) -> Vec<BatchRef> {
         let pick = |is_light: bool, bytes: usize, count: usize, inline_bytes: usize| {
             self.ready_batches
                 .pick(bytes, count, inline_bytes, |digest| {
@@ -174,14 +212,23 @@ impl Pool {
         };
 
         let mut picked = pick(true, INLINE_BYTES_MAX, LIGHT_BATCHES_MAX, INLINE_BYTES_MAX);
-        if other_bytes > 0 {
+        if other_cost > 0 {
             let light_bytes: usize = picked.iter().map(|waiting| waiting.bytes).sum();
-            picked.extend(pick(
+            let others = pick(
                 false,
-                other_bytes.min(BLOCK_BYTES_TARGET - light_bytes),
+                other_cost.min(BLOCK_BYTES_TARGET - light_bytes),
                 BLOCK_BATCHES_MAX - picked.len(),
                 INLINE_BYTES_MAX - light_bytes,
-            ));
+            );
+
+            let mut total = 0;
+            for waiting in others {
+                if total > 0 && total + waiting.other_cost > other_cost {
+                    break;
+                }
+                total += waiting.other_cost;
+                picked.push(waiting);
+            }
         }
 
         picked

@@ -15,8 +15,8 @@ fn receive(pool: &mut Pool, groups: Vec<(SignedGroup, Group)>, now: Time) -> Dig
     digest
 }
 
-fn picked(pool: &Pool, other_bytes: usize) -> Vec<Digest> {
-    let picked = pool.pick_light_first(other_bytes);
+fn picked(pool: &Pool, other_cost: usize) -> Vec<Digest> {
+    let picked = pool.pick_light_first(other_cost);
     picked.iter().map(BatchRef::digest).collect()
 }
 

@@ -85,3 +85,8 @@ impl Weight {
 pub(super) fn cost(weight: Weight) -> u64 {
     weight.bytes as u64 + TRANSACTION_COST * weight.transactions as u64
 }
+
+/// Returns how many transactions of `bytes_each` it takes to reach the cost `total`.
+pub fn transactions_within(total: u64, bytes_each: usize) -> usize {
+    total.div_ceil(bytes_each as u64 + TRANSACTION_COST) as usize
+}

@@ -10,8 +10,8 @@
 //! - If our header differs from the certified one, the member halts. Tested by
 //!   `a_seat_that_executed_the_loser_halts_and_calls_nothing_final`.
 
-use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, PROPOSAL_BYTES_MAX, Proposal};
-use consortium_committee::Height;
+use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, Feature, PROPOSAL_BYTES_MAX, Proposal};
+use consortium_committee::{Height, MemberId};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_fsm as fsm;
@@ -20,7 +20,9 @@ use consortium_machine::{Span, Time, To, mutants};
 
 use super::{Consortium, Out};
 use crate::blocks::chain::{Executing, named};
-use crate::blocks::pacing::{Backlog, OVERDUE_SHARE, PIPELINE_BYTES, Plan, Proposed};
+use crate::blocks::pacing::{
+    Backlog, EXPIRY_BLOCKS_MIN, OVERDUE_SHARE, PIPELINE_BYTES, Plan, Proposed,
+};
 use crate::catchup::machine::Input;
 use crate::contract::{Change, Event, Execution, Record, Timer, Verdict};
 use crate::message::Message;
@@ -51,7 +53,8 @@ impl Consortium {
                 return;
             }
 
-            let is_alone = height == self.ordering.decided().next();
+            let undecided = height.0 - self.ordering.decided().next().0;
+            let is_alone = undecided == 0;
             let may_wait = control.is_none() && !must_close;
             let rest = self.choose_resting(now, may_wait);
             let backlog = Backlog {
@@ -62,7 +65,9 @@ impl Consortium {
                     None
                 },
                 oldest: self.pool.oldest_wait(now).unwrap_or_default(),
-                is_pipelined: !is_alone,
+                other_cost: self.pool.other_cost(),
+                undecided,
+                must_save_blocks: self.must_save_blocks(height),
             };
             let plan = if may_wait {
                 self.pacing.plan(now, backlog, self.ordering.timeout())
@@ -73,9 +78,9 @@ impl Consortium {
             let batches = match plan {
                 Plan::AwaitDecision => return,
                 Plan::Wait(wait) => return out.arm(Timer::Propose, wait),
-                Plan::Small { other_bytes } => self.pool.pick_light_first(other_bytes),
+                Plan::Small { other_cost } => self.pool.pick_light_first(other_cost),
                 Plan::Full if control.is_some() => Vec::new(),
-                Plan::Full => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
+                Plan::Full | Plan::Timed => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
             };
 
             let bytes = batches.iter().map(|batch| self.pool.bytes_of(batch)).sum();
@@ -83,7 +88,7 @@ impl Consortium {
                 control.is_some()
                     || (is_alone && (self.needs_successor() || self.handover.may_pass()))
             } else {
-                is_alone || bytes >= PIPELINE_BYTES
+                is_alone || plan == Plan::Timed || bytes >= PIPELINE_BYTES
             };
             if !is_worth_it && !must_close {
                 // If the waiting batches belong to resting accounts, try again when a rest ends.
@@ -140,11 +145,41 @@ impl Consortium {
                 at: now,
                 batches: digests.len(),
                 light_bytes,
+                other_cost: self.pool.other_cost_among(&digests),
                 bytes,
                 is_sealed,
             });
             self.handover.on_proposed(height, is_control, ends_view);
         }
+    }
+
+    /// Returns whether a deadline that is counted in blocks forbids proposing by time at `height`.
+    /// Such deadlines apply to the next committee's keys, to transactions, and in older formats to
+    /// the ballots on which people vote.
+    fn must_save_blocks(&self, height: Height) -> bool {
+        let register = self.ledger().register();
+        self.ordering.assembly().is_some()
+            || register.is_generating(height)
+            || self.options.genesis.parameters.expiry_blocks_max < EXPIRY_BLOCKS_MIN
+            || !register.rules_in_effect().has(Feature::TimedBallots)
+    }
+
+    /// Records the network's shortest recent round trip to each peer, which must not include any
+    /// time for disks. Until this is called, the members count as near each other.
+    #[doc(hidden)]
+    pub fn set_round_trips(&mut self, round_trip: impl Fn(&MemberId) -> Option<Span>) {
+        let seats = self.view.seats().iter();
+        let peers = seats.filter(|seat| seat.member != self.options.me);
+        let known = peers.filter_map(|seat| round_trip(&seat.member)).collect();
+        self.pacing.set_round_trips(known, self.view.sizes().q - 1);
+    }
+
+    /// Returns the cost to which clients should limit their signed groups, if light signers are
+    /// waiting behind them.
+    #[doc(hidden)]
+    pub fn suggested_group_cost(&self, now: Time) -> Option<u64> {
+        let is_useful = self.leaderless.is_none() && self.pool.favours_light_signers(now);
+        is_useful.then(|| self.pacing.group_cost())
     }
 
     /// Decides which costly accounts are left out of the next proposal (see
@@ -218,6 +253,10 @@ impl Consortium {
         let bounds = self.options.genesis.parameters.bounds();
         self.pool
             .add_inline_batches(&proposal.body, self.view.chain(), &bounds);
+        self.pool.notice_light_signers(&all, now);
+        if !self.ordering.is_leading() {
+            self.pacing.received(height, now);
+        }
 
         let missing = self.pool.missing(&digests);
         if missing.is_empty() {
@@ -242,6 +281,7 @@ impl Consortium {
         let Some(Executing {
             is_sealed,
             expected,
+            ..
         }) = self.chain.executing()
         else {
             return;

@@ -49,6 +49,7 @@ use crate::hosted_overlay::HostedOverlay;
 use crate::leaderless::Leaderless;
 use crate::log_replay::held_by;
 use crate::message::{Heard, Message};
+use crate::own_delays::OwnDelays;
 use crate::pool::Pool;
 use crate::pool::dissemination::Dissemination;
 use crate::views::Handover;
@@ -66,6 +67,7 @@ pub struct Consortium {
     dissemination: Dissemination,
     seals: Seals,
     pacing: Pacing,
+    own_delays: OwnDelays,
     /// What the driver has reported about the executing block with [`Consortium::charge`].
     extra_work: Vec<(PublicKey, Span)>,
     /// When a block last began to execute, and when one was last applied.
@@ -236,7 +238,12 @@ impl Consortium {
                     };
                     out.send(to, Message::Order(message));
                 }
-                Output::Arm { timer, after } => out.arm(Timer::Order(timer), after),
+                Output::Arm { timer, after } => {
+                    if matches!(timer, fsm::Timer::Progress(_)) {
+                        self.own_delays.restart(now);
+                    }
+                    out.arm(Timer::Order(timer), after);
+                }
                 Output::Cancel(timer) => out.cancel(Timer::Order(timer)),
                 Output::Emit(event) => self.on_event(now, event, out),
             }
@@ -283,7 +290,7 @@ impl Consortium {
         out.emit(Event::Changed(Change::Regency(regency.0, leader)));
 
         // A running pacing timer is harmless.
-        self.pacing = Pacing::new(self.options.genesis.parameters.window);
+        self.pacing.restart();
         self.handover.unpropose_control();
 
         let closed = self.ordering.decided().max(self.chain.reach());
@@ -366,6 +373,14 @@ impl Consortium {
 
     fn on_timer(&mut self, now: Time, timer: Timer, out: &mut Out) {
         match timer {
+            Timer::Order(progress @ fsm::Timer::Progress(_)) => {
+                let executing = self.chain.executing();
+                let is_executing = executing.is_some_and(|block| block.has_transactions);
+                match self.own_delays.extension(now, is_executing) {
+                    Some(extension) => out.arm(timer, extension),
+                    None => self.drive_fsm(now, Input::Timer(progress), out),
+                }
+            }
             Timer::Order(timer) => self.drive_fsm(now, Input::Timer(timer), out),
             Timer::Flush => {
                 self.dissemination.on_flush_timer();

@@ -30,6 +30,7 @@ use crate::leaderless::Leaderless;
 use crate::ledger::Ledger;
 use crate::log_replay::held_by;
 use crate::message::FrameChecker;
+use crate::own_delays::OwnDelays;
 use crate::pool::Pool;
 use crate::pool::dissemination::Dissemination;
 use crate::views::Handover;
@@ -200,6 +201,7 @@ impl Consortium {
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
             pacing: Pacing::new(options.genesis.parameters.window),
+            own_delays: OwnDelays::default(),
             extra_work: Vec::new(),
             began_at: now,
             applied_at: now,
@@ -369,6 +371,13 @@ impl Consortium {
     #[doc(hidden)]
     pub fn set_trusted_time(&mut self, trusted: Time) {
         self.wall.set_trusted(trusted);
+    }
+
+    /// Records that the log has begun its next write, or has none left. If a write stalls, we give
+    /// the leader that much longer.
+    #[doc(hidden)]
+    pub fn on_log(&mut self, now: Time, is_writing: bool) {
+        self.own_delays.on_log(now, is_writing);
     }
 
     /// Returns the leader and its clock skew, if the last new proposal was rejected for its

@@ -247,6 +247,7 @@ impl Consortium {
             leaderless.enter(&self.view, &listed);
         }
 
+        self.pacing.restart();
         self.seals = Seals::default();
         self.witnessed = Witnessed::default();
 

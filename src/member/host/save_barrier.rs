@@ -166,8 +166,13 @@ impl<P> SaveBarrier<P> {
         }
     }
 
+    /// Returns how many groups of records the log is writing.
+    pub fn writing(&self) -> u64 {
+        self.group - 1 - self.durable
+    }
+
     fn has_room(&self) -> bool {
-        self.group - 1 - self.durable < GROUPS_MAX as u64
+        self.writing() < GROUPS_MAX as u64
     }
 
     /// Returns the buffered records even if the log is already writing the maximum number of

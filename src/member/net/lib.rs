@@ -419,6 +419,14 @@ impl Net {
             .collect()
     }
 
+    /// Returns the shortest recent round trip to each connected peer that has responded to a ping.
+    pub fn round_trips(&self) -> BTreeMap<PeerId, Duration> {
+        let peer_list = self.shared.peer_list();
+        let up = peer_list.all().filter(|link| link.is_up());
+        up.filter_map(|link| Some((link.id, lock(&link.reports).round_trip()?)))
+            .collect()
+    }
+
     /// Returns the peers that recently reported another process with our identity.
     pub fn twins(&self) -> Vec<PeerId> {
         let peer_list = self.shared.peer_list();

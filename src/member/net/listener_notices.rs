@@ -22,6 +22,8 @@ use super::presence::Contact;
 const PINGS_MAX: usize = 64;
 /// Responses that take longer than this are too imprecise for estimating the clock offset.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
+/// How many round trips are remembered. By default, two connections measure them in half a minute.
+const ROUND_TRIPS_KEPT: usize = 32;
 /// A duplicate identity warning expires if it is not repeated within this time.
 const WARNING_LASTS: Duration = Duration::from_secs(30);
 
@@ -36,6 +38,8 @@ pub(super) fn wall_us() -> u64 {
 pub(super) struct PeerReports {
     /// How far the peer's clock is ahead of ours, in microseconds.
     pub(super) ahead_us: Option<i64>,
+    /// The round-trip times of the latest pings.
+    round_trips: VecDeque<Duration>,
     /// When the peer last warned of a second process with our identity.
     twin: Option<Instant>,
     /// The error from the last lookup of the peer's name, if that failed.
@@ -55,6 +59,16 @@ pub(super) struct PeerReports {
 }
 
 impl PeerReports {
+    fn note_round_trip(&mut self, round_trip: Duration) {
+        self.round_trips.push_front(round_trip);
+        self.round_trips.truncate(ROUND_TRIPS_KEPT);
+    }
+
+    /// Returns the shortest recent round trip, which is the one that queues have affected least.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.iter().min().copied()
+    }
+
     /// Records the peer's warning that another process is using our identity.
     pub(super) fn warn(&mut self) {
         self.twin = Some(Instant::now());
@@ -136,6 +150,7 @@ impl NoticeReader {
                         && round_trip <= ROUND_TRIP_MAX
                     {
                         reports.ahead_us = Some(ahead_us(shown_us, now_us, round_trip));
+                        reports.note_round_trip(round_trip);
                     }
                 }
                 (Kind::Twin, _) => reports.warn(),

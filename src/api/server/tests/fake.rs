@@ -289,6 +289,10 @@ impl ForgettableHost for Fake {
 }
 
 impl Host for Fake {
+    fn suggested_group_size(&self, bytes_each: usize) -> Option<usize> {
+        (bytes_each > 200).then_some(32)
+    }
+
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views> {
         self.asked().views.push((from, limit));
         let header = header(Height(9));

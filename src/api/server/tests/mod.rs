@@ -303,6 +303,17 @@ async fn every_refusal_has_its_status_its_code_and_its_help() {
 }
 
 #[tokio::test]
+async fn a_response_suggests_a_group_size_only_if_the_host_does() {
+    let server = Running::start(Script::default(), Limits::default()).await;
+    for (bytes, expected) in [(100, None), (200, Some(&b"32"[..]))] {
+        let body = codec::encode(&group(&[1, 2, 3], bytes));
+        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let size = answer.headers().get("consortium-group-size");
+        assert_eq!(size.map(|size| size.as_bytes()), expected);
+    }
+}
+
+#[tokio::test]
 async fn busy_says_when_to_try_again_in_whole_seconds() {
     let script = Script {
         refusal: Some(Refusal::Busy {

@@ -7,12 +7,17 @@
 //!
 //! - **Fewer blocks.** If processors or disks are the bottleneck, larger blocks give more
 //!   throughput. The leader then waits for its previous block to complete, and for the clients of
-//!   that block to submit again. If network latency dominates, waiting would only add delay.
+//!   that block to submit again. If network latency dominates, waiting would only add delay, and
+//!   the leader proposes at even intervals instead (see `distance`).
 //! - **Smaller blocks.** A transaction waits for the current block and then for its own, so a fair
 //!   order alone does not help a light signer beside a flood (see `pool::signers`). The leader then
 //!   proposes one block at a time, with the light batches first. The *budget* for the other batches
 //!   is the size that doubles the base latency, so that the flood keeps about half of the time. If
 //!   the members are far apart, the budget is large and blocks stay as they are.
+//!
+//! The budget limits the *cost* of batches (see `pool::weight`), because short transactions take
+//! much longer than their bytes suggest. The leader cannot split a signed group, so every member
+//! also suggests a size for groups to its clients. Followers time blocks only for that purpose.
 //!
 //! These rules bound what a hostile light signer can take from the others:
 //! - One light batch shrinks only its own block and the next [`FOLLOWING_BLOCKS`].
@@ -24,8 +29,12 @@ use std::collections::VecDeque;
 use consortium_committee::Height;
 use consortium_machine::{Span, Time};
 
+use self::distance::Distance;
+pub(crate) use self::distance::EXPIRY_BLOCKS_MIN;
 use super::lap_times::LapTimes;
-use crate::pool::{BLOCK_BYTES_TARGET, TURN_BLOCKS_LEAST};
+use crate::pool::{BLOCK_BYTES_TARGET, FLOOD_COST, TURN_BLOCKS_LEAST};
+
+mod distance;
 
 #[cfg(test)]
 mod tests;
@@ -34,7 +43,7 @@ mod tests;
 /// block hardly matters, and it is better to order it while the previous one executes.
 const BLOCK_BYTES_GOAL: usize = 192 << 10;
 /// While an earlier proposal is undecided, the leader proposes again only if it has at least this
-/// many bytes to order.
+/// many bytes to order, or if the members are far apart.
 pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
 /// The longest time that a proposal waits for the previous block to complete. Making a block takes
 /// about a tenth of this time.
@@ -52,7 +61,11 @@ const QUICK: Span = Span::from_ms(50);
 /// them may be twice as large as the one before.
 const FOLLOWING_BLOCKS: usize = 2;
 /// The lowest budget. Smaller blocks would not be noticeably faster.
-const BUDGET_BYTES_MIN: usize = 16 << 10;
+const BUDGET_MIN: usize = 24 << 10;
+/// The highest budget, which is about the cost of a full block of ordinary transactions.
+const BUDGET_MAX: usize = 2 * BLOCK_BYTES_TARGET;
+/// The cost that a modest machine orders and executes in a microsecond.
+const COST_PER_US: u64 = 4;
 /// A batch is overdue once it has waited for this fraction of the progress timeout. Members start
 /// to count a backlog against the leader at one half.
 pub(crate) const OVERDUE_SHARE: u64 = 3;
@@ -66,10 +79,14 @@ pub(crate) struct Backlog {
     pub(crate) bytes: usize,
     /// The size of the light batches, or `None` if they get no priority.
     pub(crate) light_bytes: Option<usize>,
+    /// The cost of the batches that are not light.
+    pub(crate) other_cost: usize,
     /// How long the oldest batch has waited.
     pub(crate) oldest: Span,
-    /// Whether an earlier proposal is still undecided.
-    pub(crate) is_pipelined: bool,
+    /// How many earlier proposals are above the decided prefix.
+    pub(crate) undecided: u64,
+    /// Whether additional blocks would shorten a deadline that is counted in blocks too much.
+    pub(crate) must_save_blocks: bool,
 }
 
 /// The leader's decision about its next proposal.
@@ -79,8 +96,10 @@ pub(crate) enum Plan {
     AwaitDecision,
     /// Propose nothing yet, and check again after this time at the latest.
     Wait(Span),
-    /// Propose the light batches now, with at most this many bytes of others.
-    Small { other_bytes: usize },
+    /// Propose the light batches now, with others of at most this cost.
+    Small { other_cost: usize },
+    /// Propose as much as fits into a block, even if that is little and others are undecided.
+    Timed,
     /// Propose as much as fits into a block.
     Full,
 }
@@ -93,6 +112,8 @@ pub(crate) struct Proposed {
     pub(crate) batches: usize,
     pub(crate) bytes: usize,
     pub(crate) light_bytes: usize,
+    /// The cost of the batches that have no priority.
+    pub(crate) other_cost: usize,
     pub(crate) is_sealed: bool,
 }
 
@@ -114,8 +135,11 @@ pub(crate) struct Pacing {
     passes_max: usize,
     completed: Completed,
     laps: LapTimes,
-    /// It is `None` until a large block has been slow.
-    budget_bytes: Option<usize>,
+    /// It is `None` until a large block has been measured.
+    budget: Option<usize>,
+    distance: Distance,
+    /// How many heights may be open.
+    window: u32,
 }
 
 impl Pacing {
@@ -129,8 +153,38 @@ impl Pacing {
             passes_max: passes.min(RECENT_MAX),
             completed: Completed::default(),
             laps: LapTimes::default(),
-            budget_bytes: None,
+            budget: None,
+            distance: Distance::default(),
+            window,
         }
+    }
+
+    /// Forgets the blocks of the previous leader.
+    pub(crate) fn restart(&mut self) {
+        *self = Self {
+            distance: self.distance,
+            ..Self::new(self.window)
+        };
+    }
+
+    /// Records the round trips to the other committee members, of which a quorum needs `needed`.
+    pub(crate) fn set_round_trips(&mut self, round_trips: Vec<Span>, needed: usize) {
+        self.distance.set_round_trips(round_trips, needed);
+    }
+
+    /// Returns the cost of a signed group that about doubles the latency of a block.
+    pub(crate) fn group_cost(&self) -> u64 {
+        let base = self.laps.fastest().max(self.distance.network_lap());
+        base.0.saturating_mul(COST_PER_US).max(BUDGET_MIN as u64)
+    }
+
+    /// Starts to time the leader's proposal for `height`, as a follower.
+    pub(crate) fn received(&mut self, height: Height, at: Time) {
+        self.proposed(Proposed {
+            height,
+            at,
+            ..Proposed::default()
+        });
     }
 
     /// Records a proposal of ours.
@@ -155,33 +209,45 @@ impl Pacing {
         };
         let before = std::mem::replace(&mut self.completed, completed);
         self.laps.note(now - block.at, now);
+        self.distance.note_lap(now - block.at);
 
         // If a block also waited for an earlier one, its size does not explain its latency.
         let was_alone = before.height.next() == block.height && before.at <= block.at;
-        if block.is_sealed && was_alone && block.bytes > block.light_bytes.max(CROWD_BYTES) {
-            self.adjust_budget(block.bytes);
+        // A flood alone may never show the base latency, and would inflate the budget.
+        let is_contested = self.recent.iter().any(|block| block.light_bytes > 0);
+        if block.is_sealed && was_alone && is_contested && block.other_cost > CROWD_BYTES {
+            self.adjust_budget(block.other_cost);
         }
     }
 
-    /// Learns from the latency of the last block, whose size was `bytes`.
-    fn adjust_budget(&mut self, bytes: usize) {
+    /// Returns the budget. Between near members it starts low, because blocks follow each other so
+    /// fast that it soon grows. Between distant ones there is none until a large block is slow.
+    fn budget(&self) -> Option<usize> {
+        match self.budget {
+            None if !self.distance.is_distant() => Some(BUDGET_MIN),
+            budget => budget,
+        }
+    }
+
+    /// Learns from the latency of the last block, which had this `cost`.
+    fn adjust_budget(&mut self, cost: usize) {
         let base_us = self.laps.fastest().0;
         let added_us = self.laps.queued().0.max(1);
-        let sample = (bytes as u64 * base_us / added_us).min(BLOCK_BYTES_TARGET as u64) as usize;
+        let sample = (cost as u64 * base_us / added_us).min(BUDGET_MAX as u64) as usize;
 
-        let budget = match self.budget_bytes {
+        let budget = match self.budget() {
             // If a small block is slow, the cause is probably a stalled disk and not its size.
-            None if added_us < base_us || bytes < BUDGET_BYTES_MIN => return,
+            None if added_us < base_us || cost < BUDGET_MIN => return,
             None => sample,
             // A fast block says little about much larger ones, but never lowers the budget. The
             // other limits keep one stall of a disk from changing much.
             Some(old) => {
-                let sample = sample.min(old.max(2 * bytes));
+                let sample = sample.min(old.max(2 * cost));
                 (3 * old + sample.clamp(old / 2, old + old / 2)) / 4
             }
         };
 
-        self.budget_bytes = Some(budget.max(BUDGET_BYTES_MIN));
+        self.budget = Some(budget.max(BUDGET_MIN));
     }
 
     /// Returns our proposals that have not completed, oldest first.
@@ -213,7 +279,10 @@ impl Pacing {
         if backlog.bytes == 0 || backlog.bytes >= BLOCK_BYTES_GOAL {
             return Plan::Full;
         }
-        if backlog.is_pipelined && backlog.bytes < PIPELINE_BYTES {
+        if let Some(plan) = self.plan_by_time(now, backlog) {
+            return plan;
+        }
+        if backlog.undecided > 0 && backlog.bytes < PIPELINE_BYTES {
             return Plan::AwaitDecision;
         }
 
@@ -224,6 +293,22 @@ impl Pacing {
             Span(0) => Plan::Full,
             rest => Plan::Wait(rest),
         }
+    }
+
+    /// Decides about the next block if blocks mostly wait for the network.
+    fn plan_by_time(&self, now: Time, backlog: Backlog) -> Option<Plan> {
+        // A quarter of the window stays free, because a member that lags drops votes beyond it.
+        let undecided_max = u64::from(self.window) * 3 / 4;
+        if backlog.must_save_blocks || backlog.undecided >= undecided_max {
+            return None;
+        }
+
+        let interval = self.distance.interval(undecided_max)?;
+        let rest = (self.recent.back()?.at + interval) - now;
+        if rest > Span(0) && backlog.undecided > 0 && backlog.bytes < PIPELINE_BYTES {
+            return Some(Plan::Wait(rest));
+        }
+        Some(Plan::Timed)
     }
 
     /// Returns from when and for how long the leader should collect more than `ready` bytes.
@@ -262,8 +347,8 @@ impl Pacing {
         let doublings = if light_bytes > 0 { 0 } else { since_light? };
 
         // An occasional large transaction must not switch off the pacing of many small clients.
-        let ordered: usize = latest().map(|block| block.bytes - block.light_bytes).sum();
-        if ordered + backlog.bytes < light_bytes + BUDGET_BYTES_MIN {
+        let ordered: usize = latest().map(|block| block.other_cost).sum();
+        if ordered + backlog.other_cost < FLOOD_COST as usize {
             return None;
         }
 
@@ -273,21 +358,21 @@ impl Pacing {
 
         // A long or old backlog needs larger blocks, or its batches would become overdue.
         let is_old = backlog.oldest.0 >= patience.0 / 2;
-        let budget = self.budget_bytes.unwrap_or(BLOCK_BYTES_TARGET);
-        let budget = budget.max(2 * backlog.bytes / self.passes_max);
+        let budget = self.budget().unwrap_or(BUDGET_MAX);
+        let budget = budget.max(2 * backlog.other_cost / self.passes_max);
         let budget = budget << (doublings + usize::from(is_old));
 
         if let Some(last) = self.open().next_back() {
-            let open_bytes: usize = self.open().map(|block| block.bytes).sum();
+            let open_cost: usize = self.open().map(|block| block.other_cost).sum();
             let rest = (last.at + patience) - now;
-            let must_wait = open_bytes + backlog.bytes > budget && rest > Span(0);
+            let must_wait = open_cost + backlog.other_cost > budget && rest > Span(0);
             return must_wait.then_some(Plan::Wait(rest));
         }
 
         if light_bytes > 0 {
             // The first light block gets no other batches, so that it measures the base latency.
-            let other_bytes = if since_light.is_some() { budget } else { 0 };
-            return Some(Plan::Small { other_bytes });
+            let other_cost = if since_light.is_some() { budget } else { 0 };
+            return Some(Plan::Small { other_cost });
         }
 
         // A client often sends its next transaction as soon as it has a result. As in anticipatory
@@ -297,8 +382,6 @@ impl Pacing {
             return Some(Plan::Wait(rest));
         }
 
-        Some(Plan::Small {
-            other_bytes: budget,
-        })
+        Some(Plan::Small { other_cost: budget })
     }
 }

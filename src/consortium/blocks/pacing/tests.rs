@@ -34,6 +34,7 @@ impl Leader {
             batches: bytes / 1_000,
             bytes,
             light_bytes,
+            other_cost: bytes - light_bytes,
             is_sealed: true,
         });
     }
@@ -47,6 +48,7 @@ impl Leader {
         let backlog = Backlog {
             bytes,
             light_bytes,
+            other_cost: bytes - light_bytes.unwrap_or(0),
             ..Backlog::default()
         };
         self.pacing.plan(self.now, backlog, TIMEOUT)
@@ -90,26 +92,70 @@ fn under_load_a_proposal_waits_for_the_previous_block_unless_it_is_large() {
 }
 
 #[test]
-fn only_slow_blocks_lower_the_budget() {
-    let (near, slow, fast) = ((500, 5), (200_000, 25), (4_000, 5));
-    for (blocks, other_bytes) in [
-        (&[near, slow][..], 50_000),
-        (&[near, slow, fast], 50_000),
-        (&[near, (4_000, 200)], BLOCK_BYTES_TARGET),
-        (&[(500, 120), (200_000, 140)], BLOCK_BYTES_TARGET),
+fn the_budget_approaches_the_cost_that_doubles_the_latency() {
+    let slow = (200_000, 600);
+    let fast = (4_000, 120);
+    for (round_trip_ms, blocks, expected) in [
+        (60, &[slow][..], 50_000..=51_000),
+        (60, &[slow, fast], 50_000..=51_000),
+        (60, &[(4_000, 4_800)], BUDGET_MAX..=BUDGET_MAX),
+        (60, &[(200_000, 140)], BUDGET_MAX..=BUDGET_MAX),
+        (0, &[], BUDGET_MIN..=BUDGET_MIN),
+        (0, &[slow; 20], 49_000..=51_000),
     ] {
-        let mut leader = Leader::after(blocks);
-        let plan = leader.plan(100_000, Some(500));
-        assert_eq!(
-            plan,
-            Plan::Small { other_bytes: 0 },
-            "the first light block"
-        );
-        leader.propose(500, 500);
-        leader.complete(blocks[0].1, 0);
-        let plan = leader.plan(100_000, Some(500));
-        assert_eq!(plan, Plan::Small { other_bytes }, "{blocks:?}");
+        // The blocks of a flood alone must not count.
+        let mut leader = Leader::after(&[slow; 8]);
+        let round_trips = vec![Span::from_ms(round_trip_ms)];
+        leader.pacing.set_round_trips(round_trips, 1);
+        let first = leader.plan(100_000, Some(500));
+        assert_eq!(first, Plan::Small { other_cost: 0 });
+
+        for &(bytes, latency_ms) in [(0, 120)].iter().chain(blocks) {
+            leader.propose(500, 500);
+            leader.complete(120, 0);
+            leader.propose(500 + bytes, 500);
+            leader.complete(latency_ms, 0);
+        }
+        let Plan::Small { other_cost } = leader.plan(100_000, Some(500)) else {
+            panic!("a light batch must get a small block");
+        };
+        assert!(expected.contains(&other_cost), "{blocks:?}: {other_cost}");
     }
+}
+
+#[test]
+fn timed_proposals_leave_room_in_the_window_and_keep_a_minimum_interval() {
+    for (round_trip_ms, undecided, plan) in [
+        (60, 0, Plan::Timed),
+        (60, 5, wait(20)),
+        (60, 6, Plan::AwaitDecision),
+        (10, 1, wait(10)),
+        (5, 1, Plan::AwaitDecision),
+    ] {
+        let mut leader = Leader::after(&[]);
+        let round_trips = vec![Span::from_ms(round_trip_ms)];
+        leader.pacing.set_round_trips(round_trips, 1);
+        leader.propose(500, 0);
+        leader.complete(2 * round_trip_ms, 0);
+        leader.propose(500, 0);
+
+        let backlog = Backlog {
+            bytes: 500,
+            undecided,
+            ..Backlog::default()
+        };
+        assert_eq!(leader.pacing.plan(leader.now, backlog, TIMEOUT), plan);
+    }
+}
+
+#[test]
+fn slow_disks_and_long_links_allow_larger_groups() {
+    let mut near = Leader::after(&[(500, 3)]).pacing;
+    assert_eq!(near.group_cost(), BUDGET_MIN as u64);
+    assert_eq!(Leader::after(&[(500, 50)]).pacing.group_cost(), 200_000);
+
+    near.set_round_trips(vec![Span::from_ms(40)], 1);
+    assert_eq!(near.group_cost(), 320_000);
 }
 
 #[test]

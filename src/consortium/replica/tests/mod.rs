@@ -1,11 +1,13 @@
 //! Four replicas, moved step by step: what the simulator found, each as a test of its own.
 
+mod bulk_loads;
 mod checkpoints;
 mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
 mod costly_accounts;
 mod costs;
+mod distances;
 mod ended_views;
 mod floods;
 mod gate;
@@ -13,6 +15,7 @@ mod halts;
 mod lagging;
 mod lost_seats;
 mod newcomers;
+mod own_delays;
 mod prefetched_blocks;
 mod repeats;
 mod saved_again;

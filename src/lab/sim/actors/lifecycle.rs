@@ -252,6 +252,8 @@ impl World {
             return;
         };
         running.replica.set_wall(now, member.clock.wall(self.now));
+        let round_trip = Span(2 * self.net.weather.delay_us);
+        running.replica.set_round_trips(|_| Some(round_trip));
         running.handle(now, input, &mut leaving);
 
         let most = MemoryUse::most(&self.ground.genesis.parameters);

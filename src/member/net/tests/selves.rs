@@ -25,6 +25,9 @@ fn members_learn_how_far_their_clocks_are_apart() {
         member.until_net("clocks are compared", |net| {
             net.clocks().get(&id(other)).is_some_and(is_near)
         });
+        member.until_net("the round trip is known", |net| {
+            net.round_trips().contains_key(&id(other))
+        });
     }
 }
 

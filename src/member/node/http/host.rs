@@ -152,6 +152,11 @@ impl api::Host for Handle {
         overview.finality.chance(overview.participants)
     }
 
+    fn suggested_group_size(&self, bytes_each: usize) -> Option<usize> {
+        let cost = self.parts.shared_status.suggested_group_cost()?;
+        Some(consortium_replica::transactions_within(cost, bytes_each))
+    }
+
     fn not_listed(&self, client: &PublicKey) -> consortium_api::Problem {
         super::signers::not_listed(&self.parts, client)
     }

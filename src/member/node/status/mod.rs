@@ -90,6 +90,8 @@ struct State {
     remembered: (Option<Height>, Vec<Remembered>),
     /// The accounts' numbers of ids at the same height.
     ids: BTreeMap<String, u64>,
+    /// The cost to which clients should limit their signed groups at the moment.
+    group_cost: Option<u64>,
 }
 
 impl State {
@@ -178,6 +180,7 @@ impl SharedStatus {
                 uncertified: BTreeMap::new(),
                 remembered: Default::default(),
                 ids: BTreeMap::new(),
+                group_cost: None,
             }),
             lag: Lag::new(Instant::now()),
             findings: Findings::default(),
@@ -561,6 +564,15 @@ impl SharedStatus {
             state.remembered = (height, counted);
             state.ids = ids;
         }
+    }
+
+    /// Publishes the cost to which clients should limit their signed groups, if there is one.
+    pub(crate) fn suggest_group_cost(&self, cost: Option<u64>) {
+        self.state().group_cost = cost;
+    }
+
+    pub(crate) fn suggested_group_cost(&self) -> Option<u64> {
+        self.state().group_cost
     }
 
     /// Returns the number of ids of each account that has any.

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_committee::MemberId;
 use consortium_host::links::{CONNECT_MAX, Links, PLAN_EVERY, Plan, Situation, needed_by};
-use consortium_machine::{Time, To};
+use consortium_machine::{Span, Time, To};
 use consortium_replica::{Change, Command, Event, Message, Overview};
 
 use super::Driver;
 use crate::threads::messages::News;
+
+/// How often the replica is told the round trips to its peers.
+const ROUND_TRIPS_EVERY: Span = Span::from_ms(250);
 
 /// The state of a member whose overlay works without links to all peers.
 pub(crate) struct SparseLinks {
@@ -40,6 +43,21 @@ impl SparseLinks {
 }
 
 impl Driver {
+    /// Periodically tells the replica how far away its peers are.
+    pub(super) fn report_round_trips(&mut self) {
+        let now = self.clock.now();
+        if now < self.round_trips_at {
+            return;
+        }
+        self.round_trips_at = now + ROUND_TRIPS_EVERY;
+
+        let round_trips = self.ports.net.round_trips();
+        self.replica.set_round_trips(|peer| {
+            let round_trip_us = round_trips.get(&peer.0)?.as_micros();
+            u64::try_from(round_trip_us).ok().map(Span)
+        });
+    }
+
     /// Returns whether this member keeps links to only some of its peers.
     fn is_sparse(&self) -> bool {
         let sparse = self.sparse.as_ref();

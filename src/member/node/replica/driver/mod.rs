@@ -80,6 +80,8 @@ pub(crate) struct Driver {
     surplus_votes: SurplusVotes,
     /// The applied and the certified height at the last check for membership changes.
     tended: (Height, Height),
+    /// When the replica is next told the round trips to its peers.
+    round_trips_at: Time,
 }
 
 impl Driver {
@@ -112,6 +114,7 @@ impl Driver {
             deferred: Deferred::default(),
             surplus_votes: SurplusVotes::default(),
             tended: Default::default(),
+            round_trips_at: Time(0),
         }
     }
 
@@ -140,6 +143,7 @@ impl Driver {
         self.shared_status.lag.beat(Instant::now(), height);
 
         self.tend_overlay();
+        self.report_round_trips();
         let has_planned = self.tend_links();
 
         let drained = match self.drain(sources, runner.inputs_max())? {
@@ -318,6 +322,8 @@ impl Driver {
             ToReplica::StallLog(until) => self.ports.log.stall(until),
             ToReplica::Durable(number, positions) => {
                 self.barrier.durable(number, positions?, &mut self.released);
+                let is_writing = self.barrier.writing() > 0;
+                self.replica.on_log(self.clock.now(), is_writing);
                 self.carry_out();
             }
         }
@@ -536,9 +542,14 @@ impl Driver {
 
         let now = self.clock.now();
         self.ports.is_quiet = self.replica.is_quiet();
+        self.shared_status
+            .suggest_group_cost(self.replica.suggested_group_cost(now));
         self.pass_deferred(if self.ports.is_quiet { now } else { AT_ONCE }, runner);
         if let Some(group) = self.barrier.take_group(now) {
             self.ports.log.save(group);
+            if self.barrier.writing() == 1 {
+                self.replica.on_log(now, true);
+            }
         }
 
         self.shared_status.set(self.overview(), self.barrier.held());
