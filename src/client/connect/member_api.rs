@@ -669,7 +669,10 @@ impl Api {
             let response = response.await?;
             let status = response.status().as_u16();
             if status == 200 {
-                self.group_size.note(response.headers(), Instant::now());
+                // A member that only serves our reads must not be able to slow down our writes.
+                if path.starts_with("/v1/transactions?") {
+                    self.group_size.note(response.headers(), Instant::now());
+                }
                 return Ok(Reply::Success(response));
             }
 
