@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consortium_blocks::receipts::Receipt;
-use consortium_blocks::{Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
+use consortium_blocks::{Body, FORMAT_VERSION, Feature, Header, Link, ReceiptRoot};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_machine::mutants::{self, Mutant};
@@ -112,6 +112,13 @@ impl Ledger {
             self.memory.len() <= remembered_most(&self.parameters, &self.register),
             "the table that detects duplicate transactions must stay within its size limit"
         );
+
+        // This comes before the upgrades, because the block with a switch follows the old rules.
+        if self.rules_in_effect().has(Feature::ProportionalCheckpoints) {
+            self.parts
+                .snapshots
+                .track_sizes(self.register.seats().len());
+        }
 
         self.memory.move_out();
         self.apply_upgrades(block.height, std::mem::take(&mut block.upgrades));

@@ -7,6 +7,9 @@
 //! latest snapshot, called the *open* snapshot, can be certified. It stops being open when it is
 //! certified, when the next snapshot is due or when the view ends. A checkpoint block for any other
 //! snapshot is treated as an empty block.
+//!
+//! From format 5, `snapshot_sizes` delays the automatic snapshots of a large state, and such a
+//! snapshot stays open in the next view.
 
 use std::sync::Arc;
 
@@ -15,8 +18,8 @@ use consortium_blocks::{Body, CheckpointRules, Group, Link};
 use consortium_committee::Height;
 use consortium_crypto::Hasher;
 use consortium_membership::register::Register;
-use serde::{Deserialize, Serialize};
 
+use super::snapshot_sizes::Sizes;
 use super::{IdChunk, Ledger, Parts};
 
 /// The minimum number of blocks between the last snapshot and one that a member requests, so that a
@@ -28,7 +31,7 @@ const ASKED_BLOCKS_MIN: u64 = 8;
 const TRY_BLOCKS: u64 = 1024;
 
 /// The state of the snapshot schedule.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshots {
     /// The height of the last snapshot that was due, or 0 before the first.
     pub last: Height,
@@ -40,6 +43,8 @@ pub struct Snapshots {
     /// The block at which the latest snapshot was taken. This is `None` once that snapshot can no
     /// longer become a checkpoint, or already is one.
     pub open: Option<Link>,
+    /// This is `None` before the first block of format 5.
+    pub(super) sizes: Option<Sizes>,
 }
 
 /// The ledger's part of a snapshot, apart from the remembered transactions.
@@ -64,26 +69,56 @@ pub(super) fn weigh(group: &Group) -> u64 {
 }
 
 impl Snapshots {
+    /// Makes the schedule follow the sizes of the state and the log, with this many `seats`.
+    pub(super) fn track_sizes(&mut self, seats: usize) {
+        self.sizes.get_or_insert_default().set_seats(seats);
+    }
+
     /// Advances the schedule past the block that `link` identifies. `bytes` is how much the block's
     /// transactions count towards the next snapshot.
     pub(super) fn apply(&mut self, link: Link, body: &Body, bytes: u64, rules: &CheckpointRules) {
-        if matches!(body, Body::Checkpoint(_) | Body::Reconfiguration(_)) {
+        if let Body::Checkpoint(checkpoint) = body {
+            self.open = None;
+            if let Some(sizes) = &mut self.sizes {
+                sizes.on_checkpoint(checkpoint.bytes);
+            }
+        }
+
+        // A large snapshot can take longer than a view lasts, so the next committee votes for it.
+        let is_large = self.sizes.is_some_and(|sizes| sizes.is_large(rules));
+        if matches!(body, Body::Reconfiguration(_)) && !is_large {
             self.open = None;
         }
-        self.bytes = self.bytes.saturating_add(bytes);
 
+        self.bytes = self.bytes.saturating_add(bytes);
         let age = link.height.0.saturating_sub(self.last.0);
+        let log_bytes = self
+            .bytes
+            .saturating_add(age.saturating_mul(self.block_bytes()));
+
         let is_old = rules.every_blocks > 0 && age >= rules.every_blocks.into();
-        let is_large = rules.every_bytes > 0 && self.bytes >= rules.every_bytes;
+        let is_full = rules.every_bytes > 0 && self.bytes >= rules.every_bytes;
+        let is_automatic = (is_old || is_full) && log_bytes >= self.interval_bytes(rules);
         let is_requested = self.is_asked && age >= self.spacing();
-        if is_old || is_large || is_requested {
-            *self = Self {
-                last: link.height,
-                bytes: 0,
-                is_asked: false,
-                open: Some(link),
-            };
+        if !is_automatic && !is_requested {
+            return;
         }
+
+        if let Some(sizes) = &mut self.sizes {
+            sizes.on_snapshot(log_bytes, is_requested && self.open.is_some());
+        }
+        self.last = link.height;
+        self.bytes = 0;
+        self.is_asked = false;
+        self.open = Some(link);
+    }
+
+    fn block_bytes(&self) -> u64 {
+        self.sizes.unwrap_or_default().block_bytes()
+    }
+
+    fn interval_bytes(&self, rules: &CheckpointRules) -> u64 {
+        self.sizes.map_or(0, |sizes| sizes.interval_bytes(rules))
     }
 
     /// Returns the minimum number of blocks between the last snapshot and a requested one.
@@ -91,7 +126,7 @@ impl Snapshots {
         match (self.last, self.open) {
             (Height(0), _) => 1,
             // Give the previous snapshot time to become a checkpoint first.
-            (_, Some(_)) => TRY_BLOCKS,
+            (_, Some(_)) => TRY_BLOCKS * self.sizes.map_or(1, |sizes| sizes.request_factor()),
             (_, None) => ASKED_BLOCKS_MIN,
         }
     }
@@ -108,14 +143,21 @@ impl Snapshots {
     /// Returns when the next snapshot is due. The first value is a height, and the second is the
     /// number of further bytes of operations. Whichever is reached first triggers the snapshot, and
     /// a value is `None` if that trigger is inactive. A member can also request an earlier snapshot
-    /// once the previous one has become a checkpoint.
+    /// once the previous one has become a checkpoint. For a large state, both values are upper
+    /// bounds, because blocks and operations together make up the log that it waits for.
     pub fn due(&self, rules: &CheckpointRules) -> (Option<Height>, Option<u64>) {
-        let count = u64::from(rules.every_blocks);
-        let by_count = (count > 0).then(|| self.last.plus(count));
+        let missing_bytes = self.interval_bytes(rules).saturating_sub(self.bytes);
+        let count = missing_bytes
+            .div_ceil(self.block_bytes())
+            .max(rules.every_blocks.into());
+        let by_count = (rules.every_blocks > 0).then(|| self.last.plus(count));
         let by_asking = self.is_asked.then(|| self.last.plus(self.spacing()));
         let height = [by_count, by_asking].into_iter().flatten().min();
 
-        let left = rules.every_bytes.saturating_sub(self.bytes);
+        let left = rules
+            .every_bytes
+            .saturating_sub(self.bytes)
+            .max(missing_bytes);
         (height, (rules.every_bytes > 0).then_some(left))
     }
 
@@ -132,6 +174,10 @@ impl Snapshots {
             hasher.update(&number.to_le_bytes());
         }
         hasher.update(open.digest.as_bytes());
+
+        for number in self.sizes.iter().flat_map(Sizes::numbers) {
+            hasher.update(&number.to_le_bytes());
+        }
     }
 }
 
@@ -177,7 +223,7 @@ mod tests {
             last: Height(last),
             bytes,
             is_asked,
-            open: None,
+            ..Snapshots::default()
         };
         for (snapshots, rules, height, bytes) in [
             (at(0, 0, false), rules(16, 0), Some(16), None),

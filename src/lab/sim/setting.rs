@@ -71,6 +71,17 @@ pub(crate) struct Setting {
     parameters: Parameters,
 }
 
+/// Draws how many of a thousand values are large. In some runs with checkpoints all are, so that
+/// the state becomes large enough to delay its snapshots.
+fn large_values(rng: &mut Rng, options: &Options) -> u64 {
+    let drawn = [0, 5, 40, 400][rng.index(4)];
+    if options.checkpoint_blocks > 0 && options.seed % 13 == 10 {
+        1_000
+    } else {
+        drawn
+    }
+}
+
 impl Setting {
     /// Returns the extra work that the first signer of the block at `height` is said to have
     /// caused. In a quarter of the runs, this makes accounts rest again and again.
@@ -141,7 +152,7 @@ impl Setting {
                 patience => (delay_us * 10).max(200_000) * patience,
             }),
             resend_us: (delay_us * 4).max(50_000),
-            large: [0, 5, 40, 400][rng.index(4)],
+            large: large_values(&mut rng, options),
             history: checkpoint_hints::HistorySettings::draw(options),
             parameters: parameters(&mut rng, options),
         }

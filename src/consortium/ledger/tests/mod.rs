@@ -6,6 +6,7 @@ mod ids_of_names;
 mod own;
 mod shares;
 mod signers;
+mod snapshot_sizes;
 mod upgrade;
 mod views;
 
@@ -399,12 +400,17 @@ fn the_state_root_stands_in_sealed_headers_alone() {
 
 /// A checkpoint body of the snapshot at `link`, which is signed by nobody.
 fn checkpoint(link: Link) -> Body {
+    checkpoint_of(link, 0)
+}
+
+/// Like [`checkpoint`], for a snapshot of this size.
+fn checkpoint_of(link: Link, bytes: u64) -> Body {
     Body::Checkpoint(Checkpoint {
         height: link.height,
         header: link.digest,
         manifest: Digest::ZERO,
         state: Digest::ZERO,
-        bytes: 0,
+        bytes,
         segments: 0,
         signers: SeatSet::default(),
         votes: Vec::new(),

@@ -1,11 +1,12 @@
 //! Lets simulated members take, certify, delete and serve snapshots, as `host::snapshots` decides.
 
+use consortium_blocks::Body;
 use consortium_bootstrap::{self as bootstrap, Answer, Ask, snapshot_source};
 use consortium_committee::{Height, MemberId};
 use consortium_host::snapshots::{self, Retained, Server};
 use consortium_machine::{Time, To};
 use consortium_replica::ledger::Base;
-use consortium_replica::{Command, Message, Standing, Wanted, serve};
+use consortium_replica::{Applied, Command, Message, Standing, Wanted, serve};
 
 use super::member::{Leaving, Member};
 use crate::disks::log::Disk;
@@ -13,6 +14,8 @@ use crate::world::World;
 
 /// The typical time until a snapshot is durable.
 const TAKE_US: u64 = 200_000;
+/// What each whole MiB of a snapshot adds to that, so that a large one outlasts a period or a view.
+const TAKE_MIB_US: u64 = 5_000_000;
 
 impl World {
     /// Takes the snapshot that a member's replica has requested, and schedules the moment when it
@@ -36,8 +39,27 @@ impl World {
             member.disk.snapshot_store.retain(&retained.snapshots);
         }
 
-        let after = self.rng.delay(TAKE_US);
+        let after = self.rng.delay(TAKE_US + (taken.bytes >> 20) * TAKE_MIB_US);
         self.command_later(after, index, Command::Taken(taken));
+    }
+
+    /// Counts the cases in which the schedule treats a large state differently from a small one.
+    pub(crate) fn count_large_snapshots(&mut self, applied: &Applied) {
+        let schedule = applied.snapshots;
+        let header = &applied.block.header;
+        let period = u64::from(self.ground.options.checkpoint_blocks);
+        if period > 0 && header.height == schedule.last.plus(period) {
+            self.count(match schedule.open {
+                Some(_) => "snapshots that waited for the previous one",
+                None => "snapshots that waited for more log",
+            });
+        }
+
+        if let Body::Checkpoint(body) = &applied.block.body
+            && body.height < header.reconfiguration.height
+        {
+            self.count("snapshots certified in a later view");
+        }
     }
 
     /// Stores new proofs and prunes, if a certificate has made that due. As in a real member,

@@ -489,6 +489,7 @@ impl World {
         self.compare_with_anchor(index, height, applied.digest);
         self.send_false_hint(index);
         self.count_abuse(applied);
+        self.count_large_snapshots(applied);
         self.record(index, applied);
 
         if self.has_membership_plan && !self.oracle.is_faulty(index) {

@@ -30,6 +30,21 @@ fn worlds_with_checkpoints_and_faults_order_and_settle() {
 }
 
 #[test]
+fn a_large_state_is_pruned_although_its_snapshots_outlast_periods_and_views() {
+    let report = assert_clean(&Options {
+        rotation_blocks: 8,
+        ..checkpoints(10, "crash", 8)
+    });
+    for name in [
+        "snapshots that waited for the previous one",
+        "snapshots certified in a later view",
+        "snapshots fetched",
+    ] {
+        assert!(times(&report, name) > 0, "{name}: {:?}", report.faults);
+    }
+}
+
+#[test]
 fn wiped_members_fetch_a_snapshot_beside_liars() {
     let mut fetched = 0;
     for &seed in tiered(&[5, 15][..], &[3, 5, 15, 29, 33]) {
