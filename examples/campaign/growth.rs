@@ -23,6 +23,7 @@ use consortium::application::kv::Operation;
 use consortium::application::records;
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::committee::Sizes;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -84,18 +85,9 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         members.start_under(number, &WITH_FIXED_CACHE);
     }
     members.leader();
-    if plan.application == "records" && words.format.is_none_or(|format| format >= 3) {
-        // Clients without a name may otherwise use less than half of the room for keys.
-        let dir = folder.path().join("ledger").display().to_string();
-        members.json(&[
-            "quota",
-            "share",
-            "--unnamed",
-            "--key-bytes",
-            "64GiB",
-            "--dir",
-            &dir,
-        ]);
+    let has_quotas = plan.application == "records" && words.format.is_none_or(|format| format >= 3);
+    if has_quotas {
+        raise_key_quota(&members);
     }
     let writers = Writers::new(&members, words);
     let entries = writers.keys.entries;
@@ -149,6 +141,15 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     }
     members.end();
     Ok(json!({ "campaign": "growth", "facts": facts, "violations": violations }))
+}
+
+/// Votes for more room, because clients without a name may use less than half of the limit on keys.
+fn raise_key_quota(members: &Members) {
+    let command = ["quota", "share", "--unnamed", "--key-bytes", "64GiB"];
+    for number in 0..Sizes::of(members.count()).q {
+        let dir = members.folder(number).display().to_string();
+        members.json(&[&command[..], &["--dir", &dir]].concat());
+    }
 }
 
 /// Compares the measurements of a small and a large state.
