@@ -1,7 +1,7 @@
 //! The parts of saving an image that the map and the ordered tree share.
 
 use std::collections::VecDeque;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io;
 use std::sync::Arc;
 
@@ -44,10 +44,25 @@ pub(crate) fn store_all<'a, P: Storable + ?Sized + 'a>(
     Ok(())
 }
 
+type WriteJob = Box<dyn Fn(&dyn Store) -> io::Result<()> + Send + Sync>;
+
+/// Writes pages that can be encoded only when other pages have their addresses.
+struct LaterWrite {
+    estimated_bytes: usize,
+    job: WriteJob,
+}
+
+impl Debug for LaterWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LaterWrite").finish_non_exhaustive()
+    }
+}
+
 /// The pages that saving an image would write, for a member that writes them gradually first.
 #[derive(Debug, Default)]
 pub struct UnstoredPages {
     pages: VecDeque<Arc<dyn Storable>>,
+    later: VecDeque<LaterWrite>,
     bytes: usize,
 }
 
@@ -60,14 +75,29 @@ impl UnstoredPages {
         }
     }
 
-    /// Returns the size of the remaining pages, including any that an eviction has stored since.
+    /// Adds a job that runs after all pages and all earlier jobs. It is repeated if it fails.
+    pub(crate) fn push_write(
+        &mut self,
+        estimated_bytes: usize,
+        job: impl Fn(&dyn Store) -> io::Result<()> + Send + Sync + 'static,
+    ) {
+        let job = Box::new(job);
+        self.bytes += estimated_bytes;
+        self.later.push_back(LaterWrite {
+            estimated_bytes,
+            job,
+        });
+    }
+
+    /// Returns the approximate size of the remaining pages, including any that an eviction has
+    /// stored since.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns whether no page remains.
     pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
+        self.pages.is_empty() && self.later.is_empty()
     }
 
     /// Writes the next pages together: as many as fit in `bytes_max`, but at least one.
@@ -76,6 +106,10 @@ impl UnstoredPages {
     ///
     /// Fails if the store does. The pages then remain.
     pub fn write(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()> {
+        if self.pages.is_empty() {
+            return self.run_jobs(bytes_max, store);
+        }
+
         let mut count = 0;
         let mut written = 0;
         for page in &self.pages {
@@ -94,6 +128,19 @@ impl UnstoredPages {
         store_all(self.pages.range(..count).map(|page| &**page), store)?;
         let done = self.pages.drain(..count);
         self.bytes -= done.map(|page| page.page_bytes()).sum::<usize>();
+        Ok(())
+    }
+
+    fn run_jobs(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()> {
+        let mut written = 0;
+        while let Some(next) = self.later.front()
+            && (written == 0 || written + next.estimated_bytes <= bytes_max)
+        {
+            (next.job)(store)?;
+            written += next.estimated_bytes;
+            self.bytes -= next.estimated_bytes;
+            self.later.pop_front();
+        }
         Ok(())
     }
 }

@@ -36,6 +36,9 @@ use super::page::{rows_in, write_row};
 /// many entries. One level higher, saving a single put would write about 100 KB.
 pub(super) const OUTLINE_LEVEL: u8 = 2;
 
+/// The size of the description of a leaf that is not oversized.
+const DESCRIPTION_BYTES: usize = 32 + 4 + size_of::<PageAddress>();
+
 /// A stored outline.
 #[derive(Debug)]
 pub(super) struct Outline {
@@ -86,6 +89,14 @@ impl Outline {
         *unclaimed = None;
         Ok(())
     }
+}
+
+/// Estimates the size of the outline of `inner`, without looking at its leaves.
+pub(super) fn estimated_bytes(inner: &Inner) -> usize {
+    let parents = inner.below().iter().filter_map(Node::as_inner);
+    parents
+        .map(|parent| parent.bounds().bytes().len() + parent.below().len() * DESCRIPTION_BYTES)
+        .sum()
 }
 
 /// Appends the list of the children of `inner`, whose leaves must have been stored.

@@ -28,14 +28,16 @@ use super::super::{PageAddress, PutEntry, RestoreError, Store};
 use super::Tree;
 use super::load::{Fences, dropped_digest, root_of};
 use super::node::{Child, Inner, Leaf, Node};
-use super::outline::{OUTLINE_LEVEL, Outline, read_leaf, write_children, write_leaf};
+use super::outline::{
+    OUTLINE_LEVEL, Outline, estimated_bytes, read_leaf, write_children, write_leaf,
+};
 
 /// The first byte of the key of a directory entry.
 pub(crate) const NODE: u8 = b't';
 /// The first byte of the entry of a node with an outline. No [`Node::mark`] starts with it.
 const OUTLINED: u8 = 3;
-/// The number of leaves or outlines that are written together, which is 1 or 2 MiB.
-const PAGES_AT_ONCE: usize = 256;
+/// The number of leaves that are written together, which is about 1 MiB.
+const LEAVES_AT_ONCE: usize = 256;
 
 /// The different nodes that two trees have at one level and lower bound.
 struct Difference<'a> {
@@ -45,11 +47,20 @@ struct Difference<'a> {
 }
 
 impl Tree {
-    /// Returns the leaves that [`Tree::save`] would write, in key order.
+    /// Returns the pages that [`Tree::save`] would write: the leaves and then the outlines.
     pub(crate) fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
         let mut pages = UnstoredPages::default();
-        for leaf in new_leaves(&self.differences_from(saved)[0]) {
-            pages.push(Arc::<Leaf>::clone(leaf));
+        for difference in self.differences_from(saved).iter().flatten() {
+            match difference.new {
+                Some(Node::Leaf(leaf)) => pages.push(Arc::<Leaf>::clone(leaf)),
+                Some(Node::Inner(inner)) if lacks_outline(inner) => {
+                    let inner = Arc::clone(inner);
+                    pages.push_write(estimated_bytes(&inner), move |store| {
+                        store_outline(&inner, store)
+                    });
+                }
+                Some(Node::Inner(_) | Node::Dropped(_) | Node::Missing) | None => {}
+            }
         }
         pages
     }
@@ -68,13 +79,14 @@ impl Tree {
             let had_entries = saved.is_some_and(|saved| saved.has_entries_on(level));
             let has_entries = self.has_entries_on(level);
 
-            for differences in differences.chunks(PAGES_AT_ONCE) {
-                store_all(new_leaves(differences).map(|leaf| &**leaf), store)?;
-                if level == OUTLINE_LEVEL {
-                    store_outlines(differences, store)?;
-                }
+            for differences in differences.chunks(LEAVES_AT_ONCE) {
+                let leaves = differences.iter().filter_map(|nodes| nodes.new?.as_leaf());
+                store_all(leaves.map(|leaf| &**leaf), store)?;
 
                 for &Difference { low, old, new } in differences {
+                    if let Some(Node::Inner(inner)) = new {
+                        store_outline(inner, store)?;
+                    }
                     references.removed.extend(page_of(old)?);
                     references.added.extend(page_of(new)?);
 
@@ -170,22 +182,16 @@ fn compare<'a>(
     }
 }
 
-fn new_leaves<'a>(differences: &[Difference<'a>]) -> impl Iterator<Item = &'a Arc<Leaf>> {
-    differences.iter().filter_map(|nodes| nodes.new?.as_leaf())
+fn lacks_outline(inner: &Inner) -> bool {
+    inner.level == OUTLINE_LEVEL && inner.outline.get().is_none()
 }
 
-/// Writes the outlines of the new nodes that have none yet.
-fn store_outlines(differences: &[Difference<'_>], store: &dyn Store) -> io::Result<()> {
-    let nodes = differences.iter().filter_map(|nodes| nodes.new?.as_inner());
-    let nodes = Vec::from_iter(nodes.filter(|inner| inner.outline.get().is_none()));
-
-    let mut pages = vec![Vec::new(); nodes.len()];
-    for (inner, page) in nodes.iter().zip(&mut pages) {
-        write_children(inner, page)?;
-    }
-
-    let handles = store.put_all(&Vec::from_iter(pages.iter().map(Vec::as_slice)))?;
-    for (inner, handle) in nodes.iter().zip(handles) {
+/// Writes the outline of `inner` if it needs one. Its leaves must have been stored.
+fn store_outline(inner: &Inner, store: &dyn Store) -> io::Result<()> {
+    if lacks_outline(inner) {
+        let mut page = Vec::with_capacity(estimated_bytes(inner));
+        write_children(inner, &mut page)?;
+        let handle = store.put(&page)?;
         inner.outline.get_or_init(|| Outline::written(handle));
     }
     Ok(())

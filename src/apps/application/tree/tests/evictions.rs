@@ -73,7 +73,8 @@ fn the_editor_writes_nothing_itself_and_a_failed_eviction_is_repeated_later() {
 #[test]
 fn unstored_pages_are_written_in_portions_and_only_once() {
     let (store, mut subject) = (Counted::default(), Subject::default());
-    subject.apply((0..200).map(|number| set(number, 500)));
+    // This tree is too low for an outline, whose size is only estimated.
+    subject.apply((0..100).map(|number| set(number, 500)));
     let mut pages = subject.tree.unstored(None);
     let total = pages.bytes();
     store.is_full.store(true, Ordering::Relaxed);
@@ -102,7 +103,7 @@ fn earlier_versions_keep_their_rows_while_other_threads_evict_save_and_drop() {
             for (count, version) in versions.into_iter().enumerate() {
                 kept.push(version);
                 let (tree, entries) = kept.swap_remove(count % kept.len());
-                let mut pages = tree.unstored(kept.first().map(|it| &it.0));
+                let mut pages = tree.unstored(None);
                 pages.write(20_000, &*reader_store).expect("it has room");
                 assert!(tree.entries().eq(entries.clone()), "seed {seed}");
                 kept.extend((kept.len() < 4).then_some((tree, entries)));

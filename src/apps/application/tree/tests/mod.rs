@@ -14,7 +14,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::super::read::{check_end, cursor_over};
-use super::super::{Store, Stored};
+use super::super::{PageAddress, Store, Stored};
 use super::bounds::Bounds;
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
 use super::*;
@@ -61,6 +61,10 @@ impl Stored for Held {
         self.reads.fetch_add(1, Ordering::Relaxed);
         // A disk returns a new copy each time.
         Ok(Bytes::copy_from_slice(&self.page))
+    }
+
+    fn address(&self) -> Option<PageAddress> {
+        Some(PageAddress::default())
     }
 
     fn announce(&self) {

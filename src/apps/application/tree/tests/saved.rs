@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use super::*;
-use crate::PageAddress;
 use crate::saving::References;
 
 /// A store that, like a page file, loses a page when its one handle is dropped.
@@ -78,6 +77,12 @@ impl Disk {
 
     /// Saves `tree`, and checks that exactly the pages of a reopened copy count as used.
     pub(super) fn save(&mut self, tree: &Tree) {
+        let mut pages = tree.unstored(self.saved.as_ref());
+        while !pages.is_empty() {
+            pages.write(20_000, &self.process).expect("it has room");
+        }
+        let writes = self.process.file().writes;
+
         let mut references = References::default();
         let mut put = |key: &[u8], value: Option<&[u8]>| {
             match value {
@@ -92,6 +97,10 @@ impl Disk {
             &mut put,
         );
         saved.expect("the store has room");
+        assert!(
+            self.process.file().writes == writes,
+            "a write was not paced"
+        );
         assert!(references.removed.iter().all(|page| self.used.remove(page)));
         assert!(references.added.iter().all(|page| self.used.insert(*page)));
         self.saved = Some(tree.clone());
