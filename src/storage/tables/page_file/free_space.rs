@@ -52,9 +52,10 @@ impl FreeSpace {
         self.end
     }
 
-    /// Allocates `count` single blocks. Unless `may_grow` is set, it uses up all gaps first.
+    /// Allocates `count` single blocks. Unless `may_grow` is set, they go into the smallest gaps.
     pub(super) fn take_singles(&mut self, count: u64, may_grow: bool) -> Vec<u64> {
-        if count < RUN_BLOCKS
+        if !may_grow
+            || count < RUN_BLOCKS
             || self.used_blocks() < LARGE_FILE_BLOCKS
             || self.packed_blocks_left > 0
         {
@@ -64,10 +65,10 @@ impl FreeSpace {
         let mut singles = Vec::with_capacity(count as usize);
         let mut left = count;
         while left > 0 {
-            let length_min = if may_grow && !self.has_spare_space() {
-                RUN_BLOCKS
-            } else {
+            let length_min = if self.has_spare_space() {
                 1
+            } else {
+                RUN_BLOCKS
             };
             let (first, blocks) = match self.by_length.last() {
                 Some(&(length, first)) if length >= length_min => {

@@ -115,7 +115,9 @@ pub fn save_whole(
     let mut batch = Batch::new();
     let store = PageStore::new(pages.clone());
     runs.replace(tables, &mut batch, |put| {
-        image.save(None, &store, put).map_err(not_written)
+        image
+            .save(None, &store, put)
+            .map_err(|error| not_written(pages, &error))
     })?;
 
     // The pages must be durable before the commit that refers to them.
@@ -130,7 +132,12 @@ pub fn save_whole(
     Ok(image)
 }
 
-fn not_written(error: io::Error) -> TableError {
+fn not_written(pages: &PageFile, error: &io::Error) -> TableError {
+    // Saving can also find damage, which a restart repairs.
+    if let Some(damage) = pages.damage() {
+        return damage.clone();
+    }
+
     TableError::Engine {
         engine: PAGE_FILE,
         act: "write",
@@ -258,7 +265,9 @@ impl SavedState {
         };
 
         let store = PageStore::new(pages.clone());
-        self.unstored.write(bytes_max, &store).map_err(not_written)
+        self.unstored
+            .write(bytes_max, &store)
+            .map_err(|error| not_written(pages, &error))
     }
 
     /// Adds the changes that [`SavedState::begin`] set aside to `batch`, after making the pages
@@ -278,7 +287,9 @@ impl SavedState {
         let saved = self.images.last();
         let store = PageStore::new(pages.clone());
         self.runs.add_sorted(tables, batch, |put| {
-            image.save(saved, &store, put).map_err(not_written)
+            image
+                .save(saved, &store, put)
+                .map_err(|error| not_written(pages, &error))
         })?;
 
         self.images.push(image);
