@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 
 use consortium_application::Application;
+use consortium_blocks::Feature;
 use consortium_committee::Height;
 use consortium_datadir::store::saved_state::StateChanges;
 use consortium_host::{execute, extra_work};
@@ -81,13 +82,15 @@ impl Executor {
 
     /// Returns the size of the application's segments in the snapshot of `base`.
     fn segment_bytes_at(&self, base: &Base) -> usize {
-        // A member that does not support the new format still takes a snapshot at the switch.
-        if base.register.rules_since() > base.parts.tip.height {
+        // A member that does not support format 5 still takes a snapshot at the switch to it.
+        let rules = base.register.rules_in_effect();
+        let is_switch = base.register.rules_since() > base.parts.tip.height;
+        if is_switch && rules.format() == Feature::LargeStates.first_format() {
             return self.segment_bytes;
         }
 
         let usage = self.application.reader().usage();
-        usage.segment_bytes(base.register.rules_in_effect(), self.segment_bytes)
+        usage.segment_bytes(rules, self.segment_bytes)
     }
 
     /// Executes a block. Returns false if the other threads have stopped.
