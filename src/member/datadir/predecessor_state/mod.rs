@@ -236,8 +236,14 @@ impl PredecessorState {
         mut application: Box<dyn Application>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Option<Self>, PredecessorStateError> {
-        if application.paged().is_some() {
-            application.use_store(page_store::discarding());
+        // Loading reads some pages again. If no temporary file can be created for them, they stay
+        // in memory. The file has no name, so its directory can be removed at once.
+        if genesis.successor_of.is_some()
+            && application.paged().is_some()
+            && let Ok(dir) = tempfile::tempdir()
+            && let Ok(store) = page_store::temporary(dir.path())
+        {
+            application.use_store(page_store::with_small_cache(store));
         }
 
         Self::open(genesis, document, |entries| {

@@ -56,11 +56,6 @@ pub fn with_small_cache(store: Arc<dyn Store>) -> Arc<dyn Store> {
     Arc::new(SmallCache(store))
 }
 
-/// Returns a store that keeps nothing, for an application that only has to compute a digest.
-pub(crate) fn discarding() -> Arc<dyn Store> {
-    with_small_cache(Arc::new(Discarded))
-}
-
 /// The size of a small cache. The operating system caches the other pages if it has room.
 const SMALL_CACHE_BYTES: usize = 8 << 20;
 
@@ -78,21 +73,6 @@ impl Store for SmallCache {
 
     fn cache_bytes(&self) -> Option<usize> {
         Some(SMALL_CACHE_BYTES)
-    }
-}
-
-#[derive(Debug)]
-struct Discarded;
-
-impl Store for Discarded {
-    fn put(&self, _: &[u8]) -> io::Result<Box<dyn Stored>> {
-        Ok(Box::new(Self))
-    }
-}
-
-impl Stored for Discarded {
-    fn read(&self) -> io::Result<Bytes> {
-        Err(io::Error::other("the page was not stored"))
     }
 }
 
