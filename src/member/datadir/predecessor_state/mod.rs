@@ -237,13 +237,12 @@ impl PredecessorState {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Option<Self>, PredecessorStateError> {
         // Loading reads some pages again. If no temporary file can be created for them, they stay
-        // in memory. The file has no name, so its directory can be removed at once.
+        // in memory.
         if genesis.successor_of.is_some()
             && application.paged().is_some()
-            && let Ok(dir) = tempfile::tempdir()
-            && let Ok(store) = page_store::temporary(dir.path())
+            && let Ok(store) = page_store::scratch()
         {
-            application.use_store(page_store::with_small_cache(store));
+            application.use_store(store);
         }
 
         Self::open(genesis, document, |entries| {

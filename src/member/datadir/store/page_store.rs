@@ -3,9 +3,11 @@
 //! `records` gets the durable page file of the local database (see `saved_state`). Any other
 //! application gets a temporary one.
 
-use std::io;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::{env, io};
 
 use bytes::Bytes;
 use consortium_application::{PageAddress, PutEntry, Store, Stored};
@@ -43,6 +45,27 @@ impl PageStore {
 /// Returns a store whose file is in the private directory `dir`, and disappears when it is dropped.
 pub fn temporary(dir: &Path) -> io::Result<Arc<dyn Store>> {
     Ok(Arc::new(PageStore::new(PageFile::temporary(dir)?)))
+}
+
+/// Returns a [`temporary`] store with a small cache in `TMPDIR`. Without that variable, `/var/tmp`
+/// is preferred, because many systems keep `/tmp` in memory.
+pub fn scratch() -> io::Result<Arc<dyn Store>> {
+    if env::var_os("TMPDIR").is_none()
+        && let Ok(store) = scratch_below(Path::new("/var/tmp"))
+    {
+        return Ok(store);
+    }
+    scratch_below(&env::temp_dir())
+}
+
+fn scratch_below(parent: &Path) -> io::Result<Arc<dyn Store>> {
+    let dir = parent.join(format!("consortium-{:016x}", rand::random::<u64>()));
+    DirBuilder::new().mode(0o700).create(&dir)?;
+
+    // The file has no name, so the directory can be removed at once.
+    let store = temporary(&dir);
+    fs::remove_dir(dir)?;
+    store.map(with_small_cache)
 }
 
 /// Returns a store that reads the page file of the database in `dir`, and that file.

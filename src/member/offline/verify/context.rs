@@ -10,7 +10,6 @@ use consortium_datadir::PredecessorState;
 use consortium_datadir::store::page_store;
 
 use super::VerifyError;
-use super::files::Scratch;
 use super::meter::OnBytes;
 
 /// A genesis file, and everything that follows from it.
@@ -48,12 +47,8 @@ impl Context {
     /// be created, for example in a read-only container, they stay in memory.
     pub(super) fn application(&self) -> Box<dyn Application> {
         let mut application = (self.make)();
-
-        // The file has no name, so the directory can be removed at once.
-        if let Ok(scratch) = Scratch::new()
-            && let Ok(store) = page_store::temporary(&scratch.folder(""))
-        {
-            application.use_store(page_store::with_small_cache(store));
+        if let Ok(store) = page_store::scratch() {
+            application.use_store(store);
         }
         application
     }

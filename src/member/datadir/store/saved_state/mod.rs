@@ -358,8 +358,9 @@ mod tests {
                 flushed = records.state_digest();
             }
         }
+        // Four images have a leaf and a part of the journal each, and share the page of the map.
         let file = std::fs::metadata(dir.path().join(PAGE_FILE));
-        assert_eq!(file.expect("it exists").len(), 4 * 4096, "space is reused");
+        assert_eq!(file.expect("it exists").len(), 9 * 4096, "space is reused");
         drop(state);
         let evicted = pages.write(&[&[7; 4096][..]; 4]);
 
