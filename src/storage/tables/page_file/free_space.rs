@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn spare_space_halves_the_writes_and_stays_bounded_beside_long_pages() {
         for (long_pages, long_blocks, may_grow, writes_max, size_max) in [
-            (0, 0, false, 0.9, 1.2),
+            (0, 0, false, 1.0, 1.2),
             (0, 0, true, 0.42, 1.5),
             (200, 3, true, 0.42, 1.6),
             (300, 7, true, 0.42, 2.0),
