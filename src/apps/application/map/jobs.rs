@@ -25,6 +25,7 @@ struct Job {
     side: u8,
 }
 
+#[derive(Default)]
 pub(super) struct Hashes {
     jobs: Vec<Job>,
     /// The indexes of the jobs on each level.
@@ -156,6 +157,10 @@ impl Hashes {
     pub(super) fn compute(&mut self) -> Digest {
         let mut top = Digest::ZERO;
         for (level, indexes) in self.levels.iter().enumerate() {
+            if indexes.is_empty() {
+                continue;
+            }
+
             let length = if level == 0 { LEAF_BYTES } else { BRANCH_BYTES };
             let input = |index: &u32| &self.jobs[*index as usize].input[..length];
             let inputs = indexes.iter().map(input);

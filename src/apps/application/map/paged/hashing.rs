@@ -1,5 +1,7 @@
 //! Hashes subtrees that may be empty, in vector lanes (see `jobs`).
 
+use std::cell::RefCell;
+
 use consortium_crypto::Digest;
 
 use super::super::hash::branch_hash;
@@ -20,10 +22,23 @@ pub(super) struct Hashing {
     top: Digest,
 }
 
+thread_local! {
+    /// The space of finished hashings, which is probably still in the processor's cache. There are
+    /// only as many as the thread has used at once.
+    static SPARE: RefCell<Vec<Hashes>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Drop for Hashing {
+    fn drop(&mut self) {
+        self.jobs.clear();
+        SPARE.with_borrow_mut(|spare| spare.push(std::mem::take(&mut self.jobs)));
+    }
+}
+
 impl Hashing {
-    pub(super) fn with_capacity(jobs_count: usize) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            jobs: Hashes::with_capacity(jobs_count),
+            jobs: SPARE.with_borrow_mut(Vec::pop).unwrap_or_default(),
             top: ABSENT,
         }
     }

@@ -67,7 +67,7 @@ impl Subtree {
             return Self::branch(sides.into(), depth);
         }
 
-        let mut hashing = Hashing::with_capacity(2 * entries.len());
+        let mut hashing = Hashing::new();
         let buckets = by_bucket(entries, depth).map(|entries| hashing.of_entries(entries));
         let hash = hashing.of_buckets(buckets, depth);
         hashing.compute();

@@ -20,8 +20,7 @@ use crate::workers;
 /// The maximum number of edits in a batch, unless they all reach the same leaf. They keep a disk
 /// busy, and their pages fit in the processor's cache.
 const BATCH_EDITS_MAX: usize = 64;
-/// The numbers of hashes and of steps that are enough for most edits.
-const HASHES_PER_EDIT: usize = 48;
+/// The number of steps that is enough for most edits.
 const STEPS_PER_EDIT: usize = 16;
 /// Neighbouring leaves are joined if they have at most this many entries together. It is far from
 /// a full page, so that a few changes cannot split and join them repeatedly.
@@ -172,7 +171,7 @@ impl<'a> Batch<'a> {
         let mut batch = Batch {
             opened: &opened,
             cache,
-            hashing: Hashing::with_capacity(HASHES_PER_EDIT * leaves_max),
+            hashing: Hashing::new(),
             steps: Vec::with_capacity(STEPS_PER_EDIT * leaves_max),
             leaves: Vec::with_capacity(leaves_max),
             added_bytes: 0,

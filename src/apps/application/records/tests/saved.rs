@@ -192,6 +192,8 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     disk.save(ledger.records.whole_image());
     let (reads, written) = disk.counts();
     ledger.records = disk.reopen(1);
+    // A real store reserves the pages that have not been claimed yet.
+    let _unclaimed_pages = disk.image.take();
     disk.image = ledger.records.image();
     // Reopening reads one page for each kind of row that it keeps in memory, such as spaces
     // and requests for closings. It also reads their two outlines, and the journal and the page of
