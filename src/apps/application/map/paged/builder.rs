@@ -16,6 +16,9 @@ use crate::{Store, Stored};
 
 /// The number of entries in a chunk. All bins together keep at most 16 MiB in memory.
 const CHUNK_ENTRIES: usize = if cfg!(test) { 16 } else { 1024 };
+/// The most entries that are sorted in memory, which take 128 MiB. Writers can choose keys that all
+/// fall into one bin, so a larger bin is divided again by the next byte.
+const SORTED_ENTRIES_MAX: usize = if cfg!(test) { 1 << 11 } else { 1 << 21 };
 
 #[derive(Default)]
 struct Bin {
@@ -27,6 +30,20 @@ impl Bin {
     fn len(&self) -> usize {
         self.chunks.len() * CHUNK_ENTRIES + self.entries.len()
     }
+
+    /// Passes all entries to `take`. This frees the chunks, so pages can reuse their space.
+    fn drain(&mut self, mut take: impl FnMut(&[Entry])) -> io::Result<()> {
+        let Self { chunks, entries } = std::mem::take(self);
+        for chunk in chunks.iter().take(SORTED_ENTRIES_MAX / CHUNK_ENTRIES) {
+            chunk.announce();
+        }
+
+        for chunk in chunks {
+            take(chunk.read()?.as_chunks().0.as_chunks().0);
+        }
+        take(&entries);
+        Ok(())
+    }
 }
 
 /// A map under construction.
@@ -35,6 +52,8 @@ pub(crate) struct Builder<'a> {
     /// The store for chunks, until it fails.
     store: Option<&'a dyn Store>,
     bins: Vec<Bin>,
+    /// The byte of a path that selects its bin.
+    byte_index: usize,
 }
 
 impl<'a> Builder<'a> {
@@ -43,12 +62,13 @@ impl<'a> Builder<'a> {
             cache,
             store: cache.store(),
             bins: (0..=u8::MAX).map(|_| Bin::default()).collect(),
+            byte_index: 0,
         }
     }
 
     /// Adds an entry, given its key's path and its value's digest. The path must be new.
     pub(crate) fn push(&mut self, path: Digest, digest: Digest) {
-        let bin = &mut self.bins[usize::from(path.0[0])];
+        let bin = &mut self.bins[usize::from(path.0[self.byte_index])];
         bin.entries.push([path.0, digest.0]);
         let Some(store) = self.store else { return };
         if bin.entries.len() < CHUNK_ENTRIES {
@@ -82,14 +102,20 @@ fn build_bins(bins: &mut [Bin], depth: u8, cache: &MapCache) -> io::Result<Subtr
         return Ok(Subtree::branch([low, high], depth));
     }
 
-    // The chunks are freed here, so the pages can take their space.
+    if count > SORTED_ENTRIES_MAX {
+        let mut finer = Builder::new(cache);
+        finer.byte_index = usize::from(depth / 8);
+        bins[0].drain(|entries| {
+            for [path, digest] in entries {
+                finer.push(Digest(*path), Digest(*digest));
+            }
+        })?;
+        return build_bins(&mut finer.bins, depth, cache);
+    }
+
     let mut entries: Vec<Entry> = Vec::with_capacity(count);
-    for bin in bins.iter_mut().map(std::mem::take) {
-        bin.chunks.iter().for_each(|chunk| chunk.announce());
-        for chunk in bin.chunks {
-            entries.extend_from_slice(chunk.read()?.as_chunks().0.as_chunks().0);
-        }
-        entries.extend(bin.entries);
+    for bin in bins {
+        bin.drain(|chunk| entries.extend_from_slice(chunk))?;
     }
 
     entries.sort_unstable_by(|[one, _], [other, _]| {

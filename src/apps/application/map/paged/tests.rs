@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::super::{Map, value_digest};
 use super::page::PAGE_BYTES_MAX;
 use super::*;
-use crate::saving::References;
+use crate::saving::{References, UnstoredPages};
 use crate::{PageAddress, Store, Stored, with_workers};
 
 const CACHE_BYTES: usize = 128 << 10;
@@ -360,6 +360,42 @@ fn a_builder_gives_the_same_map_with_a_working_a_full_and_a_discarding_store() {
             .expect("the chunks are intact");
         disk.file().is_unreadable = false;
         assert_same(&map, &oracle, &mut seeded(0));
+    }
+}
+
+#[test]
+fn a_builder_divides_a_bin_that_has_all_the_paths() {
+    let changes = puts(0..5000, 1);
+    let mut edits = Edit::all(&changes);
+    let cache = Disk::default().cache();
+    let mut builder = Builder::new(&cache);
+    for edit in &mut edits {
+        edit.path.0[..2].fill(7);
+        builder.push(edit.path, value_digest(edit.value));
+    }
+    let mut oracle = Map::new();
+    oracle.apply(&edits);
+
+    let map = builder.finish(oracle.bytes()).expect("intact");
+    assert_same(&map, &oracle, &mut seeded(0));
+}
+
+#[test]
+fn a_save_writes_nothing_after_the_unstored_pages_have_been_written() {
+    let mut database = Database::default();
+    let mut map = PagedMap::default();
+    for count in [3000, 100, 6000] {
+        map.apply(&puts(0..count, count as u8), &MapCache::default());
+        let mut pages = UnstoredPages::default();
+        map.unstored(database.map.as_ref(), &mut pages);
+        while !pages.is_empty() {
+            pages.write(20_000, &database.disk).expect("there is room");
+        }
+
+        let writes = database.disk.file().writes;
+        database.save(&map).expect("there is room");
+        assert_eq!(database.disk.file().writes, writes);
+        database.clone().restart().claim_all().expect("intact");
     }
 }
 
