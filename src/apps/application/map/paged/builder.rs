@@ -75,14 +75,12 @@ impl<'a> Builder<'a> {
             return;
         }
 
-        // A caller that wants only the root provides a store that discards everything, so the
-        // first chunk is read back.
         match store.put(bin.entries.as_flattened().as_flattened()) {
-            Ok(chunk) if !bin.chunks.is_empty() || chunk.read().is_ok() => {
+            Ok(chunk) => {
                 bin.chunks.push(chunk);
                 bin.entries.clear();
             }
-            Ok(_) | Err(_) => self.store = None,
+            Err(_) => self.store = None,
         }
     }
 

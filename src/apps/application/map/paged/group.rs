@@ -21,6 +21,8 @@ use crate::{Store, Stored};
 
 /// The page file stores whole blocks of this size, so short patches share a chunk.
 const BLOCK_BYTES: usize = 4096;
+/// About what a changed leaf adds to a journal, with its share of replacing the journal.
+const CHANGED_LEAF_BYTES: usize = 400;
 
 /// The stored patches that lead to one version of a group.
 #[derive(Clone)]
@@ -160,6 +162,12 @@ impl Group {
         self.journal.get()
     }
 
+    /// Estimates how much [`Group::save`] writes.
+    pub(super) fn estimated_bytes(&self, earlier: Option<&Self>) -> usize {
+        let leaves = changed_leaves(self.content(), earlier.map_or(&NOTHING, Self::content));
+        BLOCK_BYTES.max(leaves * CHANGED_LEAF_BYTES)
+    }
+
     /// Writes the journal, which continues that of the `earlier` version if it has room. The pages
     /// must have been stored.
     pub(super) fn save(&self, earlier: Option<&Self>, store: &dyn Store) -> io::Result<&Journal> {
@@ -183,4 +191,16 @@ impl Group {
         let journal = Journal::of_content(content, store)?;
         Ok(self.journal.get_or_init(|| journal))
     }
+}
+
+fn changed_leaves(new: &Subtree, old: &Subtree) -> usize {
+    if new.count == 0 || new.is_same(old) {
+        return 0;
+    }
+    if new.leaf().is_some() {
+        return 1;
+    }
+
+    let sides = new.sides().into_iter().zip(old.sides());
+    sides.map(|(new, old)| changed_leaves(new, old)).sum()
 }

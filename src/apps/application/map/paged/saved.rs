@@ -29,13 +29,22 @@ pub(crate) const GROUP: u8 = b'n';
 const WRITTEN_AT_ONCE: usize = 128;
 
 /// Groups by the keys of their entries.
-type Groups<'a> = BTreeMap<Vec<u8>, &'a Group>;
+type Groups<'a> = BTreeMap<Vec<u8>, &'a Arc<Group>>;
 
 impl PagedMap {
-    /// Adds the pages of leaves that [`PagedMap::save`] would write after `saved`.
+    /// Adds the pages and journals that [`PagedMap::save`] would write after `saved`.
     pub(crate) fn unstored(&self, saved: Option<&Self>, pages: &mut UnstoredPages) {
         for cell in own_cells(&self.top, top_of(saved)) {
             pages.push(Arc::<PageCell>::clone(cell));
+        }
+
+        let mut old_groups = own_groups(top_of(saved), &self.top);
+        for (key, group) in own_groups(&self.top, top_of(saved)) {
+            let group = Arc::clone(group);
+            let earlier = old_groups.remove(&key).cloned();
+            pages.push_write(group.estimated_bytes(earlier.as_deref()), move |store| {
+                group.save(earlier.as_deref(), store).map(|_| ())
+            });
         }
     }
 
@@ -66,7 +75,7 @@ impl PagedMap {
         }
 
         for key in BTreeSet::from_iter(new_groups.keys().chain(old_groups.keys())) {
-            let earlier = old_groups.get(key).copied();
+            let earlier = old_groups.get(key).map(|group| group.as_ref());
             let before = match earlier.and_then(Group::journal) {
                 Some(journal) => addresses(journal)?,
                 None => Vec::new(),

@@ -339,26 +339,24 @@ fn a_damaged_page_or_journal_unwinds_from_a_worker_with_its_error() {
 }
 
 #[test]
-fn a_builder_gives_the_same_map_with_a_working_a_full_and_a_discarding_store() {
+fn a_builder_gives_the_same_map_even_if_the_disk_fills_up() {
     let changes = puts(0..10_000, 1);
     let mut oracle = Map::new();
     oracle.change_all(&changes);
 
-    for (writes_max, is_unreadable) in [(None, false), (Some(100), false), (None, true)] {
+    for writes_max in [None, Some(100), Some(0)] {
         let disk = Disk::default();
         disk.file().writes_max = writes_max;
-        disk.file().is_unreadable = is_unreadable;
         let cache = disk.cache();
         let mut builder = Builder::new(&cache);
         for (key, _) in &changes {
             builder.push(key_path(key), value_digest(&[1; 32]));
         }
-        assert_eq!(disk.file().pages.is_empty(), is_unreadable);
+        assert_eq!(disk.file().pages.is_empty(), writes_max == Some(0));
 
         let map = builder
             .finish(oracle.bytes())
             .expect("the chunks are intact");
-        disk.file().is_unreadable = false;
         assert_same(&map, &oracle, &mut seeded(0));
     }
 }
