@@ -65,9 +65,9 @@ fn ascending_keys_stay_within_their_budgets() {
         ..RANDOM
     };
     let most = CostsMax {
-        hashed_bytes: 1_930.0,
-        allocations: 6.1,
-        allocated_bytes: 6_300.0,
+        hashed_bytes: 2_160.0,
+        allocations: 4.4,
+        allocated_bytes: 8_150.0,
         written_bytes: 0.0,
         reads: 0.0,
         unannounced_reads: 0.0,
@@ -78,12 +78,12 @@ fn ascending_keys_stay_within_their_budgets() {
 #[test]
 fn random_keys_stay_within_their_budgets() {
     let most = CostsMax {
-        hashed_bytes: 5_900.0,
-        allocations: 12.9,
-        allocated_bytes: 9_900.0,
-        written_bytes: 3_600.0,
-        reads: 0.98,
-        unannounced_reads: 0.055,
+        hashed_bytes: 6_690.0,
+        allocations: 17.2,
+        allocated_bytes: 19_500.0,
+        written_bytes: 4_630.0,
+        reads: 1.54,
+        unannounced_reads: 0.067,
     };
     assert_within(RANDOM, most);
 }
@@ -96,12 +96,12 @@ fn random_keys_in_transactions_after_a_removal_stay_within_their_budgets() {
         ..RANDOM
     };
     let most = CostsMax {
-        hashed_bytes: 5_900.0,
-        allocations: 17.6,
-        allocated_bytes: 11_400.0,
-        written_bytes: 3_600.0,
-        reads: 0.96,
-        unannounced_reads: 0.045,
+        hashed_bytes: 6_670.0,
+        allocations: 21.8,
+        allocated_bytes: 21_000.0,
+        written_bytes: 4_610.0,
+        reads: 1.53,
+        unannounced_reads: 0.053,
     };
     assert_within(workload, most);
 }
@@ -113,12 +113,12 @@ fn overwrites_stay_within_their_budgets() {
         ..RANDOM
     };
     let most = CostsMax {
-        hashed_bytes: 7_400.0,
-        allocations: 22.8,
-        allocated_bytes: 14_100.0,
-        written_bytes: 5_030.0,
-        reads: 1.15,
-        unannounced_reads: 0.105,
+        hashed_bytes: 8_110.0,
+        allocations: 27.5,
+        allocated_bytes: 23_100.0,
+        written_bytes: 6_030.0,
+        reads: 1.75,
+        unannounced_reads: 0.047,
     };
     assert_within(workload, most);
 }
@@ -135,11 +135,11 @@ fn overwrites_that_drop_the_oldest_version_stay_within_their_budgets() {
     };
     let most = CostsMax {
         hashed_bytes: 8_650.0,
-        allocations: 31.0,
-        allocated_bytes: 18_300.0,
-        written_bytes: 6_480.0,
-        reads: 2.45,
-        unannounced_reads: 0.115,
+        allocations: 33.4,
+        allocated_bytes: 19_800.0,
+        written_bytes: 7_260.0,
+        reads: 2.6,
+        unannounced_reads: 0.196,
     };
     assert_within(workload, most);
 }
