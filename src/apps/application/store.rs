@@ -177,7 +177,7 @@ pub trait Paged {
     /// unchanged.
     fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError>;
 
-    /// Claims the pages that [`Paged::reopen`] has left for later, so that the store can verify them.
+    /// Claims the pages that [`Paged::reopen`] has deferred, so that the store can verify them.
     ///
     /// # Errors
     ///

@@ -46,7 +46,7 @@ fn print(costs: &Costs, puts: u64) {
         each(costs.unannounced_reads),
     );
     println!(
-        "processor time for each put: {:.2} µs in the calling thread, {:.2} µs in all with saving",
+        "processor time: {:.2} µs in the calling thread, {:.2} µs in all with saving",
         costs.thread_time.as_secs_f64() * 1e6 / puts as f64,
         costs.process_time.as_secs_f64() * 1e6 / puts as f64
     );

@@ -9,9 +9,9 @@
 //!
 //! Versions share their nodes by reference counts. After a start, the two lowest levels are loaded
 //! on first use (`outline`). The pages of leaves occupy the slots of a cache (`slots`), or are only
-//! on disk. A block finds the leaves of its keys together (`lookup`), and its edits rewrite the tree
-//! one level at a time (`edit`). Both tell the store which pages they will read, so that the reads
-//! overlap.
+//! on disk. A block finds the leaves of its keys together (`lookup`), and its edits rewrite the
+//! tree one level at a time (`edit`). Both tell the store which pages they will read, so that the
+//! reads overlap.
 //!
 //! Invariants:
 //! - The same batches of edits give the same pages on every member. Tested by

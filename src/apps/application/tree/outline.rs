@@ -1,11 +1,11 @@
 //! Describes the nodes below an inner node in one stored page, called its *outline*.
 //!
 //! Each saved node of [`OUTLINE_LEVEL`] has an outline, which covers about 120 leaves. A reopened
-//! tree ends at those nodes. It reads an outline when the node's children are first needed, and only
-//! then claims the pages of its leaves.
+//! tree ends at those nodes. It reads an outline when the node's children are first needed, and
+//! only then claims the pages of its leaves.
 //!
-//! An outline lists the node's children, encoded like the rows of a page. A row's key is the child's
-//! lower bound, and its body depends on the child:
+//! An outline lists the node's children, encoded like the rows of a page. A row's key is the
+//! child's lower bound, and its body depends on the child:
 //!
 //! ```text
 //! a leaf           digest, size of the rows (u32), address, and its row's key if it is oversized
