@@ -14,21 +14,24 @@ use crate::lock;
 const HEADER: &str = "consortium-group-size";
 /// How long a suggestion is followed. Each response renews it while it is needed.
 const LASTS: Duration = Duration::from_millis(100);
-/// The smallest size that is followed, which limits how much a faulty member can slow us down.
+/// The smallest size that is followed, and the lowest rate to which a suggestion may reduce us.
+/// They limit how much a faulty member can slow us down, especially if the members are far apart.
 const SIZE_MIN: usize = 8;
+const PER_SECOND_MIN: f64 = 250.0;
 
 /// One member's latest suggestion, and when it arrived. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSize(Arc<Mutex<Option<(usize, Instant)>>>);
 
 impl GroupSize {
-    /// Records the suggestion in the `headers` of a response, if there is one.
-    pub(super) fn note(&self, headers: &HeaderMap, now: Instant) {
+    /// Records the suggestion in the `headers` of the response to a request that was `sent`.
+    pub(super) fn note(&self, headers: &HeaderMap, sent: Instant, now: Instant) {
         if let Some(header) = headers.get(HEADER)
             && let Ok(text) = header.to_str()
             && let Ok(size) = text.parse()
         {
-            *lock(&self.0) = Some((SIZE_MIN.max(size), now));
+            let by_rate = ((now - sent).as_secs_f64() * PER_SECOND_MIN) as usize;
+            *lock(&self.0) = Some((SIZE_MIN.max(by_rate).max(size), now));
         }
     }
 
@@ -47,12 +50,18 @@ mod tests {
 
     #[test]
     fn a_suggestion_is_followed_briefly_and_not_below_the_minimum() {
-        for (text, expected) in [("32", Some(32)), ("0", Some(SIZE_MIN)), ("-1", None)] {
+        for (text, took_ms, expected) in [
+            ("32", 10, Some(32)),
+            ("32", 500, Some(125)),
+            ("0", 10, Some(SIZE_MIN)),
+            ("-1", 10, None),
+        ] {
             let mut headers = HeaderMap::new();
             headers.insert(HEADER, HeaderValue::from_static(text));
             let size = GroupSize::default();
-            let now = Instant::now();
-            size.note(&headers, now);
+            let sent = Instant::now();
+            let now = sent + Duration::from_millis(took_ms);
+            size.note(&headers, sent, now);
 
             assert_eq!(size.suggested(now), expected);
             assert_eq!(size.suggested(now + LASTS), None);

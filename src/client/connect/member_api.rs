@@ -671,7 +671,8 @@ impl Api {
             if status == 200 {
                 // A member that only serves our reads must not be able to slow down our writes.
                 if path.starts_with("/v1/transactions?") {
-                    self.group_size.note(response.headers(), Instant::now());
+                    self.group_size
+                        .note(response.headers(), start, Instant::now());
                 }
                 return Ok(Reply::Success(response));
             }

@@ -20,7 +20,8 @@
 //! also suggests a size for groups to its clients. Followers time blocks only for that purpose.
 //!
 //! These rules bound what a hostile light signer can take from the others:
-//! - One light batch shrinks only its own block and the next [`FOLLOWING_BLOCKS`].
+//! - One light batch shrinks only its own block and the next [`FOLLOWING_BLOCKS`]. All blocks stay
+//!   small only while light batches follow each other within [`STEADY`].
 //! - Blocks are not shrunk while a batch is overdue. That happens well before any member would
 //!   suspect censorship or a slow leader, whichever release it runs.
 
@@ -60,6 +61,12 @@ const QUICK: Span = Span::from_ms(50);
 /// How many blocks after a light one are also kept small, in case its signer returns late. Each of
 /// them may be twice as large as the one before.
 const FOLLOWING_BLOCKS: usize = 2;
+/// Light batches that follow each other within this time are a steady stream, so the next one is
+/// expected as soon. It allows for ten transactions a second.
+const STEADY: Span = Span::from_ms(125);
+/// How many of the remembered blocks should have only light batches. One is not enough, because
+/// the flood's next batches arrive during it and slow it down.
+const BARE_BLOCKS: usize = 2;
 /// The lowest budget. Smaller blocks would not be noticeably faster.
 const BUDGET_MIN: usize = 24 << 10;
 /// The highest budget, which is about the cost of a full block of ordinary transactions.
@@ -137,6 +144,9 @@ pub(crate) struct Pacing {
     laps: LapTimes,
     /// It is `None` until a large block has been measured.
     budget: Option<usize>,
+    /// When we last proposed a light batch, and until when a steady stream of them is expected.
+    light_at: Option<Time>,
+    steady_until: Time,
     distance: Distance,
     /// How many heights may be open.
     window: u32,
@@ -154,6 +164,8 @@ impl Pacing {
             completed: Completed::default(),
             laps: LapTimes::default(),
             budget: None,
+            light_at: None,
+            steady_until: Time(0),
             distance: Distance::default(),
             window,
         }
@@ -189,6 +201,13 @@ impl Pacing {
 
     /// Records a proposal of ours.
     pub(crate) fn proposed(&mut self, block: Proposed) {
+        if block.light_bytes > 0 {
+            if self.light_at.is_some_and(|at| block.at - at <= STEADY) {
+                self.steady_until = block.at + STEADY;
+            }
+            self.light_at = Some(block.at);
+        }
+
         if self.recent.len() == self.passes_max {
             self.recent.pop_front();
         }
@@ -344,7 +363,8 @@ impl Pacing {
         let light_bytes = backlog.light_bytes?;
         let latest = || self.recent.iter().rev().take(FOLLOWING_BLOCKS);
         let since_light = latest().position(|block| block.light_bytes > 0);
-        let doublings = if light_bytes > 0 { 0 } else { since_light? };
+        let is_expected = light_bytes > 0 || now < self.steady_until;
+        let doublings = if is_expected { 0 } else { since_light? };
 
         // An occasional large transaction must not switch off the pacing of many small clients.
         let ordered: usize = latest().map(|block| block.other_cost).sum();
@@ -370,15 +390,18 @@ impl Pacing {
         }
 
         if light_bytes > 0 {
-            // The first light block gets no other batches, so that it measures the base latency.
-            let other_cost = if since_light.is_some() { budget } else { 0 };
+            // A light batch that has missed the previous block has waited long enough, so it gets a
+            // block to itself. Such blocks also measure the base latency, and must therefore recur.
+            let bare = self.recent.iter().filter(|block| block.other_cost == 0);
+            let is_bare = since_light != Some(0) || bare.count() < BARE_BLOCKS;
+            let other_cost = if is_bare { 0 } else { budget };
             return Some(Plan::Small { other_cost });
         }
 
         // A client often sends its next transaction as soon as it has a result. As in anticipatory
         // disk scheduling (Iyer and Druschel, 2001), wait briefly for it after a light block.
         let rest = (self.completed.at + self.laps.fastest().min(RETURN_MAX)) - now;
-        if doublings == 0 && rest > Span(0) {
+        if since_light == Some(0) && rest > Span(0) {
             return Some(Plan::Wait(rest));
         }
 

@@ -51,12 +51,14 @@ fn submit(bench: &mut Bench, client: usize, count: usize, bytes: usize) -> Reque
     }
 }
 
-/// Runs the given clients. Those below 4 are loads, and 4 is the light signer.
-fn run(clients: std::ops::Range<usize>, bytes: usize) -> Figures {
+/// Runs the given clients. Those below 4 are loads, and 4 is the light signer, which rests for
+/// `pause` after each result.
+fn run(clients: std::ops::Range<usize>, bytes: usize, pause: Span) -> Figures {
     let mut bench = Bench::new(fresh);
     let leader = bench.leader();
     let mut requests: [Option<Request>; 5] = Default::default();
     let mut figures = Figures::default();
+    let mut light_due = LIGHT_START;
 
     while bench.now < END {
         for client in clients.clone() {
@@ -64,7 +66,7 @@ fn run(clients: std::ops::Range<usize>, bytes: usize) -> Figures {
             let is_light = client == 4;
             let Some(request) = &mut requests[client] else {
                 let count = match replica.suggested_group_cost(bench.now) {
-                    _ if is_light && bench.now < LIGHT_START => continue,
+                    _ if is_light && bench.now < light_due => continue,
                     _ if is_light => 1,
                     Some(cost) => transactions_within(cost, bytes).min(GROUP_SIZE_MAX),
                     None => GROUP_SIZE_MAX,
@@ -87,6 +89,9 @@ fn run(clients: std::ops::Range<usize>, bytes: usize) -> Figures {
             } else if bench.now > WARM_UP {
                 figures.loaded += count;
             }
+            if is_light {
+                light_due = bench.now + pause;
+            }
             requests[client] = None;
         }
 
@@ -100,15 +105,17 @@ fn run(clients: std::ops::Range<usize>, bytes: usize) -> Figures {
 }
 
 #[test]
-fn a_light_signer_takes_at_most_three_times_as_long_beside_bulk_loads() {
-    for bytes in [512, 24] {
-        let light = run(4..5, bytes);
-        let loads = run(0..4, bytes);
-        let both = run(0..5, bytes);
-        println!("{bytes} bytes: {light:?}, {loads:?}, {both:?}");
+fn a_light_signer_waits_only_for_small_blocks_beside_bulk_loads() {
+    // A signer that pauses arrives in the middle of a block, and waits for that one too.
+    for (bytes, pause_ms, factor) in [(512, 0, 3), (24, 0, 3), (512, 100, 4)] {
+        let pause = Span::from_ms(pause_ms);
+        let light = run(4..5, bytes, pause);
+        let loads = run(0..4, bytes, pause);
+        let both = run(0..5, bytes, pause);
+        println!("{bytes} bytes, {pause_ms} ms: {light:?}, {loads:?}, {both:?}");
 
         assert!(both.slowest > Span(0));
-        assert!(both.slowest.0 <= 3 * light.slowest.0);
+        assert!(both.slowest.0 <= factor * light.slowest.0);
         assert!(both.loaded * 3 >= loads.loaded);
     }
 }
