@@ -2,7 +2,6 @@
 //!
 //! All links have the same delay, lose nothing and preserve order, and nothing is random.
 
-use consortium_machine::Span;
 use consortium_machine::simulation::Queue;
 use consortium_replica::Command;
 
@@ -41,8 +40,7 @@ impl Cluster {
         let setting = Setting::standard(&options, experiment.pace, experiment.resend);
         let (ground, members) = Ground::found(&options, setting);
 
-        let round_trip = Span(2 * nanoseconds(experiment.costs.link_us) / 1_000);
-        let boot = |(index, member)| Server::new(index, member, &ground, round_trip);
+        let boot = |(index, member)| Server::new(index, member, &ground);
         let mut cluster = Self {
             now_ns: START_NS,
             servers: members.into_iter().enumerate().map(boot).collect(),

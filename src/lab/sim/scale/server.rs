@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_host::execute;
-use consortium_machine::{Input, Span, Time, To};
+use consortium_machine::{Input, Time, To};
 use consortium_replica::{
     Applied, Change, Command, Consortium, Denied, Event, Message, Timer, Verdict, log_records,
     serve,
@@ -64,7 +64,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(index: usize, mut member: Member, ground: &Ground, round_trip: Span) -> Self {
+    pub(super) fn new(index: usize, mut member: Member, ground: &Ground) -> Self {
         let booted = ground.boot(
             &member.identity,
             &member.keys,
@@ -73,7 +73,6 @@ impl Server {
         );
         let mut running = booted.expect("an empty disk must be recoverable").running;
         running.reports_admissions = false;
-        running.replica.set_round_trips(|_| Some(round_trip));
 
         Self {
             index,
