@@ -137,7 +137,9 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   /** The members that have failed, or whose answers added no seat. @type {Set<URL>} */
   const useless = new Set();
   const hasAnswered = (url) => read.answers.some((answer) => answer.url === url);
+  const askedAt = new Map();
   const ask = (url, relay) => {
+    askedAt.set(url, performance.now());
     if (!relay) direct.add(url);
     const attempt = (askMember) => read.tally.fetch(url, askMember, relay, prove);
     const proving = attemptWith(attempt, (path) => request(url, path, { signal }));
@@ -208,7 +210,9 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   for (const url of [...(read.isCurrent ? useless : []), ...(hedges > 0 ? silent.reverse() : [])]) {
     passedOver.set(url, performance.now());
   }
-  for (const url of hedges > 0 ? silent : []) members.nearest.distrust(url);
+  for (const url of silent) {
+    if (performance.now() - askedAt.get(url) >= GRACE_MS) members.nearest.distrust(url);
+  }
   if (read.answers.length > 0) members.prefer(order.find(hasAnswered));
 }
 

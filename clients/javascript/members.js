@@ -314,12 +314,16 @@ export class Members {
         const next = places.slice(attempts.length, step + wanted - answers.size);
         if (leftMs() > 0) attempts.push(...next.map(start));
         if (step === attempts.length) break;
+        const askedAt = performance.now();
         try {
           answers.set(place, await attempts[step]);
           delete failures[place];
           if (answers.size === 1) this.#first = urls[place];
           if (answers.size < wanted) continue;
-          if (isWrite) failures.forEach((_, failed) => this.nearest.distrust(urls[failed]));
+          if (isWrite) {
+            failures.forEach((_, failed) => this.nearest.distrust(urls[failed]));
+            this.nearest.leaveIfSlow(urls[place], performance.now() - askedAt);
+          }
           return [...answers.values()];
         } catch (error) {
           if (!(error instanceof LedgerError || error instanceof ProofError)) throw error;

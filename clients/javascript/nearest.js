@@ -14,6 +14,9 @@ const DISTRUST_MS = 60_000;
 /** Round trips that differ by less count as equal, so that the order of the list decides. */
 const NOISE_MS = 5;
 const NOISE_FACTOR = 1.25;
+/** A write is slow after this time plus so many round trips to the farthest member. It needs 3. */
+const SLOW_MS = 500;
+const SLOW_ROUND_TRIPS = 6;
 
 /** @typedef {(url: URL, signal: AbortSignal) => Promise<{json: any}>} AskStatus */
 
@@ -60,6 +63,16 @@ export class Nearest {
   /** Records that a member has held up a call that others could serve. @param {URL} url */
   distrust(url) {
     this.#distrustedUntil.set(url, performance.now() + DISTRUST_MS);
+  }
+
+  /**
+   * Distrusts a near member whose write took far longer than the distances explain.
+   * @param {URL} url @param {number} tookMs
+   */
+  leaveIfSlow(url, tookMs) {
+    const farthestMs = Math.max(0, ...this.#distancesMs.values());
+    const isNear = (this.#distancesMs.get(url) ?? Infinity) * NOISE_FACTOR + NOISE_MS < farthestMs;
+    if (isNear && tookMs > SLOW_MS + SLOW_ROUND_TRIPS * farthestMs) this.distrust(url);
   }
 
   /** Returns `urls` in the order in which a write tries them. @param {URL[]} urls */

@@ -143,7 +143,10 @@ class Members:
 
         def attempt(member: Member, seconds: float) -> T:
             asked.append(member)
-            return send(member, seconds)
+            sent_at = time.monotonic()
+            result = send(member, seconds)
+            self.nearest.leave_if_slow(member, time.monotonic() - sent_at)
+            return result
 
         [result] = self.ask(attempt, rejections=rejections, sort=self.nearest.sort)
         for member in set(asked) - {asked[-1]}:

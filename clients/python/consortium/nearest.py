@@ -22,6 +22,10 @@ DISTRUST_SECONDS = 60.0
 NOISE_SECONDS = 0.005
 NOISE_FACTOR = 1.25
 """Round trips that differ by less count as equal, so that the order of the list decides."""
+SLOW_SECONDS = 0.5
+SLOW_ROUND_TRIPS = 6
+"""A write is slow after those seconds plus so many round trips to the farthest member. A correct
+member needs about three."""
 
 
 class Nearest:
@@ -47,6 +51,14 @@ class Nearest:
         status = member.status(chain, PROBE_SECONDS)
         if status["views"]["reachable"] >= status["quorum"]:
             self._distances[member] = time.monotonic() - asked_at
+
+    def leave_if_slow(self, member: Member, seconds: float) -> None:
+        """Distrusts a near member whose write took far longer than the distances explain."""
+        distances = self._distances.copy()
+        farthest = max(distances.values(), default=0)
+        is_near = distances.get(member, inf) * NOISE_FACTOR + NOISE_SECONDS < farthest
+        if is_near and seconds > SLOW_SECONDS + SLOW_ROUND_TRIPS * farthest:
+            distrust(member)
 
     def sort(self, members: list[Member]) -> list[Member]:
         """Returns `members` in the order in which a write tries them."""

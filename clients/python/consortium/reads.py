@@ -261,6 +261,7 @@ class Read(Generic[T]):
         order = self._members.order
         unasked = [it for it in order if not isinstance(self._errors.get(it), AccessError)]
         waiting: list[Member] = []
+        asked_at: dict[Member, float] = {}
         # The members that were asked without `relay`, and those whose answers added no seat.
         direct: set[Member] = set()
         useless: set[Member] = set()
@@ -273,6 +274,7 @@ class Read(Generic[T]):
 
         def ask(member: Member, *, relay: bool) -> None:
             waiting.append(member)
+            asked_at[member] = time.monotonic()
             if not relay:
                 direct.add(member)
             # The context carries the scope through which this read can be cancelled.
@@ -320,7 +322,8 @@ class Read(Generic[T]):
             self._members.pass_over(member)
         for member in reversed(silent) if hedges else ():
             self._members.pass_over(member)
-            distrust(member)
+            if time.monotonic() - asked_at[member] >= GRACE:
+                distrust(member)
 
     def _fetch(self, member: Member, seconds: float, tally: Tally, relay: bool) -> Answer[T]:
         response = ask_current(member, seconds, self._path, tally.nonce, relay=relay)

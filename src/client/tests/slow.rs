@@ -159,14 +159,16 @@ async fn the_nearest_member_gets_every_write_even_if_another_responded_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_near_member_that_swallows_a_write_is_avoided_for_a_minute() {
-    let world = world_beside(2);
-    world.acts.lock().expect("no test panics here")[2] = Acts::Silent;
-    let client = world.client(Options::default());
+async fn a_near_member_that_swallows_or_delays_a_write_is_avoided_for_a_minute() {
+    for acts in [Acts::Silent, Acts::After(900)] {
+        let world = world_beside(2);
+        world.acts.lock().expect("no test panics here")[2] = acts;
+        let client = world.client(Options::default());
 
-    for (pause_ms, copies) in [(0, 1), (0, 1), (30_000, 1), (31_000, 2), (0, 2)] {
-        later(pause_ms).await;
-        took(&client, Wait::Durable).await;
-        assert_eq!(copies_at(&world, 2), copies, "after {pause_ms} ms");
+        for (pause_ms, copies) in [(0, 1), (0, 1), (30_000, 1), (31_000, 2), (0, 2)] {
+            later(pause_ms).await;
+            took(&client, Wait::Durable).await;
+            assert_eq!(copies_at(&world, 2), copies, "after {pause_ms} ms");
+        }
     }
 }

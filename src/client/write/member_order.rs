@@ -26,6 +26,10 @@ const DISTANCES_AGE: Duration = Duration::from_secs(60);
 /// How long a member that was passed over gains nothing from being near. One that swallows writes
 /// costs one resend in each such period.
 const DISTRUST: Duration = Duration::from_secs(60);
+/// A write is slow if it takes this long plus so many round trips to the farthest member. A correct
+/// member needs about three of them.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+const SLOW_WRITE_ROUND_TRIPS: u32 = 6;
 
 /// The preferred member, and the backoff of each member.
 #[derive(Clone, Debug)]
@@ -163,6 +167,17 @@ impl MemberOrder {
     pub(crate) fn answered(&mut self, member: usize) {
         self.preferred = member;
         self.members[member] = HEALTHY;
+    }
+
+    /// Passes over a near member whose write `took` far longer than the distances explain. It could
+    /// otherwise attract all writes, and hold each of them until just before the resend.
+    pub(crate) fn leave_if_slow(&mut self, member: usize, took: Duration) {
+        let farthest = self.farthest();
+        let distance = self.distances.get(&member).copied().unwrap_or(farthest);
+        let is_slow = took > SLOW_WRITE + farthest * SLOW_WRITE_ROUND_TRIPS;
+        if is_slow && is_clearly_farther(farthest, distance) {
+            self.pass_over(member);
+        }
     }
 
     /// Records a rejection, a failure or an invalid response. `asked_ms` is the retry delay that

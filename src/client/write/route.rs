@@ -380,6 +380,7 @@ impl<'a> Routing<'a> {
         match assessment {
             Assessment::Counted => {
                 member_order.answered(member);
+                member_order.leave_if_slow(member, asked.elapsed());
                 drop(member_order);
                 // Every member that we asked has responded, but some outcome is still unconfirmed,
                 // so ask one more member.

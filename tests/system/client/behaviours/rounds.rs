@@ -16,6 +16,8 @@ use crate::client::topic::{Topic, rows};
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 /// Longer than any client waits for one member.
 const SWALLOWED_FOR: Duration = Duration::from_secs(60);
+/// Far more than the distances explain, but less than Python and JavaScript wait.
+const DELAYED_FOR: Duration = Duration::from_millis(1700);
 const ATTEMPTS_MAX: usize = 10;
 
 #[test]
@@ -25,7 +27,7 @@ fn all_clients_behave_alike() {
         a_write_goes_to_the_nearest_member_after_one_round,
         a_secret_is_written_after_one_round,
         a_value_or_an_absence_is_read_in_one_round,
-        a_near_member_that_swallows_writes_is_left,
+        a_near_member_that_swallows_or_delays_writes_is_left,
     ]);
 }
 
@@ -36,7 +38,8 @@ struct Traffic {
     /// That number at the time of each submission to the near member.
     near_submissions: Vec<usize>,
     far_submissions: usize,
-    is_swallowing: bool,
+    /// How long the near member holds a submission.
+    held_for: Duration,
     is_closed: bool,
 }
 
@@ -97,9 +100,8 @@ fn carry(traffic: &Mutex<Traffic>, closing: &Condvar, path: &str, is_near: bool)
         traffic.rounds = traffic.rounds.max(before + 1);
     } else if is_submission {
         lock(traffic).near_submissions.push(before);
-        if lock(traffic).is_swallowing {
-            hold(SWALLOWED_FOR);
-        }
+        let held_for = lock(traffic).held_for;
+        hold(held_for);
     }
 }
 
@@ -176,18 +178,20 @@ fn a_value_or_an_absence_is_read_in_one_round(scene: &mut Scene<'_>) {
     }
 }
 
-fn a_near_member_that_swallows_writes_is_left(scene: &mut Scene<'_>) {
+fn a_near_member_that_swallows_or_delays_writes_is_left(scene: &mut Scene<'_>) {
     // A command remembers nothing about the members, so only its resend is tested.
-    let writes = if scene.is_command_line() { 1 } else { 3 };
-    expect(
-        scene,
-        0,
-        |scene, network, key| {
-            lock(&network.traffic).is_swallowing = true;
-            for _ in 0..writes {
-                scene.ok(&write("put", key, "paid"));
-            }
-        },
-        |traffic| traffic.near_submissions.len() == 1,
-    );
+    let writes = if scene.is_command_line() { 1 } else { 2 };
+    for held_for in [SWALLOWED_FOR, DELAYED_FOR] {
+        expect(
+            scene,
+            0,
+            |scene, network, key| {
+                lock(&network.traffic).held_for = held_for;
+                for _ in 0..writes {
+                    scene.ok(&write("put", key, "paid"));
+                }
+            },
+            |traffic| traffic.near_submissions.len() == 1,
+        );
+    }
 }
