@@ -12,6 +12,8 @@ use std::{env, io};
 use bytes::Bytes;
 use consortium_application::{PageAddress, PutEntry, Store, Stored};
 use consortium_storage::{PageFile, PageSlot, TableError};
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use super::evictor::{Eviction, Evictor};
 
@@ -59,7 +61,8 @@ pub fn scratch() -> io::Result<Arc<dyn Store>> {
 }
 
 fn scratch_below(parent: &Path) -> io::Result<Arc<dyn Store>> {
-    let dir = parent.join(format!("consortium-{:016x}", rand::random::<u64>()));
+    let random = SysRng.try_next_u64().map_err(io::Error::other)?;
+    let dir = parent.join(format!("consortium-{random:016x}"));
     DirBuilder::new().mode(0o700).create(&dir)?;
 
     // The file has no name, so the directory can be removed at once.
