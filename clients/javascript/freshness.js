@@ -137,9 +137,10 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
   /** The members that have failed, or whose answers added no seat. @type {Set<URL>} */
   const useless = new Set();
   const hasAnswered = (url) => read.answers.some((answer) => answer.url === url);
+  /** Leaves out the members that relay, because they wait for others. */
   const askedAt = new Map();
   const ask = (url, relay) => {
-    askedAt.set(url, performance.now());
+    if (!relay) askedAt.set(url, performance.now());
     if (!relay) direct.add(url);
     const attempt = (askMember) => read.tally.fetch(url, askMember, relay, prove);
     const proving = attemptWith(attempt, (path) => request(url, path, { signal }));
@@ -211,7 +212,8 @@ async function askRound(members, read, prove, limitMs, scale, failures) {
     passedOver.set(url, performance.now());
   }
   for (const url of silent) {
-    if (performance.now() - askedAt.get(url) >= GRACE_MS) members.nearest.distrust(url);
+    const waitedMs = performance.now() - (askedAt.get(url) ?? Infinity);
+    if (waitedMs >= GRACE_MS) members.nearest.distrust(url);
   }
   if (read.answers.length > 0) members.prefer(order.find(hasAnswered));
 }

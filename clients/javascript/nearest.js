@@ -43,7 +43,11 @@ export class Nearest {
 
     this.#measuredAt = performance.now();
     this.#distancesMs.clear();
-    for (const url of urls) this.#probe(url, chain).catch(() => {});
+    for (const url of urls) {
+      // The first requests of a process wait for the HTTP library to load, so each is repeated.
+      const probe = () => this.#probe(url, chain).catch(() => {});
+      probe().then(probe);
+    }
   }
 
   /**
@@ -51,12 +55,11 @@ export class Nearest {
    * @param {URL} url @param {string} chain
    */
   async #probe(url, chain) {
-    const response = this.#askStatus(url, AbortSignal.timeout(PROBE_MS));
-    // The first request of a process loads the HTTP library, which is no part of the distance.
-    const askedAt = await Promise.resolve().then(() => performance.now());
-    const { json } = await response;
+    const askedAt = performance.now();
+    const { json } = await this.#askStatus(url, AbortSignal.timeout(PROBE_MS));
     if (json.chain === chain && json.views.reachable >= json.quorum) {
-      this.#distancesMs.set(url, performance.now() - askedAt);
+      const earlierMs = this.#distancesMs.get(url) ?? Infinity;
+      this.#distancesMs.set(url, Math.min(earlierMs, performance.now() - askedAt));
     }
   }
 

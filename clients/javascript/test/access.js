@@ -250,8 +250,8 @@ test("a proxy's rejection is final and does not echo the token", async () => {
   ]) {
     const { url, seen } = await front(() => reply);
     await checkEveryPathFails([{ url, token: SECRET }], code, message);
-    // Five calls were made twice. After a 403, `put` also tries the status for the height.
-    assert.equal(seen.length, code === "forbidden" ? 12 : 11);
+    // Five calls were made twice. After a 403, `put` also tries a key and the status.
+    assert.equal(seen.length, code === "forbidden" ? 13 : 11);
   }
 });
 

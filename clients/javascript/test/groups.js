@@ -88,6 +88,7 @@ test("by default, concurrent puts share requests but no proof", async () => {
 test("a lone put needs no request for its height or its proof", async () => {
   const { client, seen } = await behind(4);
   await client.put("lone", "first");
+  await until("the distances", () => seen.filter(({ url }) => url === "/v1/status").length >= 8);
   seen.length = 0;
   const result = await client.put("lone", "1");
   const routes = new Set(seen.map(({ url }) => url.split("?")[0]));
@@ -159,7 +160,7 @@ test("a group that members refuse is split until the cause is alone", async () =
     [403, "forbidden"],
   ]) {
     const { client, seen } = await behind(4, (path, forward) => {
-      const isBad = path.startsWith(SUBMIT) && seen.at(-1).body.includes("/5");
+      const isBad = path.startsWith(SUBMIT) && seen.at(-1).body.includes(`${code}/5`);
       return isBad ? { status, body: JSON.stringify({ status, code }) } : forward();
     });
     const keys = Array.from({ length: 8 }, (_, i) => `${code}/${i}`);
@@ -209,7 +210,7 @@ test("calls share a proof only if the client opts in", async () => {
 test("a submission that times out ends the puts that waited for it", async () => {
   const key = await Key.generate();
   const connection = {
-    members: { any: () => Promise.reject(new LedgerError("timed_out", "no response", "")) },
+    members: { submit: () => Promise.reject(new LedgerError("timed_out", "no response", "")) },
     verifier: owner.verifier,
     guard: () => ({ prepare() {}, check() {}, height: () => 0 }),
     ownKey: () => key,

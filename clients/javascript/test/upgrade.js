@@ -55,6 +55,7 @@ test("_private/ is ordinary until the upgrade, although a member denies that", a
   const [deceived, deal] = [await ledger.client({ key, members: front.url }), `${DEALS}1`];
   // The member keeps its answers to the reads that a write makes.
   await deceived.sign(del("any"));
+  await deceived.sign(put("any", "value"));
   assert.equal((await deceived.get(deal)).value, null);
 
   // This member keeps showing a forgettable space after a confidential one has replaced it.

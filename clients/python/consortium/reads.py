@@ -274,9 +274,9 @@ class Read(Generic[T]):
 
         def ask(member: Member, *, relay: bool) -> None:
             waiting.append(member)
-            asked_at[member] = time.monotonic()
             if not relay:
                 direct.add(member)
+                asked_at[member] = time.monotonic()
             # The context carries the scope through which this read can be cancelled.
             run = copy_context().run
             threading.Thread(target=run, args=(fetch, member, relay), daemon=True).start()
@@ -322,7 +322,8 @@ class Read(Generic[T]):
             self._members.pass_over(member)
         for member in reversed(silent) if hedges else ():
             self._members.pass_over(member)
-            if time.monotonic() - asked_at[member] >= GRACE:
+            # A member that relays waits for others, so its silence is not held against it.
+            if member in asked_at and time.monotonic() - asked_at[member] >= GRACE:
                 distrust(member)
 
     def _fetch(self, member: Member, seconds: float, tally: Tally, relay: bool) -> Answer[T]:

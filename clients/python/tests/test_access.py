@@ -192,8 +192,8 @@ class Access(Guarded):
             front = self.front(always(reply))
             credentials = [Credentials(front.url, token=SECRET)]
             self.check_every_path_fails(credentials, code, why)
-            # After a 403, `put` also tries the status in place of a proved height.
-            self.assertEqual(len(front.seen), 7 if code == "forbidden" else 6)
+            # After a 403, `put` also asks a key and then the status for the height.
+            self.assertEqual(len(front.seen), 8 if code == "forbidden" else 6)
 
     def test_an_invalid_certificate_fails_every_call(self) -> None:
         ca = self.folder / "ca.crt"

@@ -40,6 +40,7 @@ class Upgrade(Ledger):
         deceived = self.enterContext(Client(url, self.genesis(), alice.key, timeout=TIMEOUT))
         # The member keeps its answers to the reads that a write makes.
         deceived.sign(b"\3" + part("any"))
+        deceived.sign(b"\1" + part("any") + part("value"))
         self.assertIsNone(deceived.get(DEALS + "1").value)
 
         last: dict[str, bytes] = {}

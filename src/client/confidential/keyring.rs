@@ -19,6 +19,7 @@ use consortium_application::records::{
 use consortium_committee::Height;
 use consortium_confidential::{EpochKeys, Opened};
 use consortium_crypto::PublicKey;
+use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
 use super::memory::Memory;
@@ -94,11 +95,16 @@ impl Pages for ClientPages {
     async fn first(&self, query: Query) -> Result<Page, ClientError> {
         let floor = self.floor.load(Ordering::Relaxed);
         let limit = self.client.shared.options.limit;
-        let executed = self.executed().await;
+        let read = || Box::pin(self.client.query(query.clone()));
+        let (executed, page) = join(self.executed(), read()).await;
+        let mut early = Some(page?);
 
         let start = Instant::now();
         loop {
-            let page = self.client.query(query.clone()).await?;
+            let page = match early.take() {
+                Some(page) => page,
+                None => read().await?,
+            };
             let is_recent = page.sequence >= executed || start.elapsed() >= CERTIFIED_WITHIN;
             if page.height.0 >= floor && is_recent {
                 return Ok(page);

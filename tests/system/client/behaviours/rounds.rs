@@ -13,7 +13,7 @@ use crate::client::liar::Liar;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
-const ROUND_TRIP: Duration = Duration::from_millis(150);
+const ROUND_TRIP: Duration = Duration::from_millis(120);
 /// Longer than any client waits for one member.
 const SWALLOWED_FOR: Duration = Duration::from_secs(60);
 /// Far more than the distances explain, but less than Python and JavaScript wait.
@@ -25,7 +25,7 @@ fn all_clients_behave_alike() {
     let topic = Topic::of_four(&[]).prepare(|scene| scene.run("submit put present value"));
     topic.check(rows![
         a_write_goes_to_the_nearest_member_after_one_round,
-        a_secret_is_written_after_one_round,
+        a_secret_is_written_after_few_rounds,
         a_value_or_an_absence_is_read_in_one_round,
         a_near_member_that_swallows_or_delays_writes_is_left,
     ]);
@@ -145,7 +145,7 @@ fn a_write_goes_to_the_nearest_member_after_one_round(scene: &mut Scene<'_>) {
     });
 }
 
-fn a_secret_is_written_after_one_round(scene: &mut Scene<'_>) {
+fn a_secret_is_written_after_few_rounds(scene: &mut Scene<'_>) {
     let owner = scene.sign_as_client_of("member-0", "owner");
     let people = format!("member-0/{}/", scene.name);
     let deals = format!("_private/{people}");
@@ -160,11 +160,22 @@ fn a_secret_is_written_after_one_round(scene: &mut Scene<'_>) {
         with(put, &json!({ "id": name }))
     });
 
-    // The first write also verifies who has signed the list of readers.
-    scene.ok(&write("put", &format!("{deals}first"), "secret"));
-    expect_one_round(scene, 2, |name| {
-        write("put", &format!("{deals}{name}"), "secret")
-    });
+    // The readers' names are checked after the epoch. A new client, and so each command, must also
+    // find the space first.
+    let rounds_max = if scene.is_command_line() { 4 } else { 2 };
+    let put = write("put", &format!("{deals}1"), "secret");
+    expect(
+        scene,
+        2,
+        |scene, network, _| {
+            scene.ok(&put);
+            let mut traffic = lock(&network.traffic);
+            traffic.near_submissions = vec![traffic.rounds];
+            drop(traffic);
+            scene.ok(&put);
+        },
+        |traffic| matches!(traffic.near_submissions[..], [start, end] if end - start <= rounds_max),
+    );
 }
 
 fn a_value_or_an_absence_is_read_in_one_round(scene: &mut Scene<'_>) {
