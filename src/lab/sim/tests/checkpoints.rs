@@ -33,6 +33,8 @@ fn worlds_with_checkpoints_and_faults_order_and_settle() {
 fn a_large_state_is_pruned_although_its_snapshots_outlast_periods_and_views() {
     let report = assert_clean(&Options {
         rotation_blocks: 8,
+        upgrade: true,
+        steps: 50_000,
         ..checkpoints(10, "crash", 8)
     });
     for name in [
