@@ -60,7 +60,8 @@ impl Network {
             let closing = Arc::clone(&closing);
             let ask = move |path: &str| {
                 carry(&traffic, &closing, path, member == near);
-                path.to_owned()
+                // A relay would reach the distant members without being counted.
+                path.replace("&relay=true", "")
             };
             proxies.push(Liar::new(url, ask, |_, line| line.to_owned()));
         }
