@@ -5,7 +5,7 @@
 
 use crate::number::{self, is_digits};
 
-const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
+pub(crate) const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
 /// Only known currencies are removed, so that `5 MIO` or `12 PCS` is an error.
 const CURRENCIES: &str = "$ € £ ¥ ￥ ₹ ₽ ₺ ₴ ₩ ₪ ₫ ฿ ₱ ₦ ₸ 円 元 원 R R$ US$ A$ C$ CA$ AU$ NZ$ HK$ \
     S$ kr kr. Fr. SFr. zł Kč Ft lei лв лв. руб руб. грн Rp RM Rs Rs. TL KM AED ARS AUD BAM BDT BGN \

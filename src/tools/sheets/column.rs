@@ -72,8 +72,8 @@ pub(crate) struct Column {
     offset: UtcOffset,
     /// Whether some of its dates have a time.
     has_times: bool,
-    /// Whether its amounts have different currencies, which its text must then include.
-    has_currencies: bool,
+    /// Whether its amounts have different units, which no type may then drop.
+    has_mixed_units: bool,
 }
 
 impl Column {
@@ -91,7 +91,7 @@ impl Column {
             },
             offset: options.utc_offset.unwrap_or_default(),
             has_times: false,
-            has_currencies: false,
+            has_mixed_units: false,
         }
     }
 
@@ -113,11 +113,11 @@ impl Column {
     ) -> Result<(), Error> {
         let column = self.name.clone();
         let locale = self.form.locale;
-        self.has_currencies = survey.other_currency.is_some();
+        self.has_mixed_units = survey.other_unit.is_some();
 
         if matches!(self.kind, Kind::Number | Kind::Integer) {
-            if let Some((line, cell)) = survey.other_currency.clone() {
-                return Err(Problem::TwoCurrencies { column, cell }.at(line));
+            if let Some((line, cell)) = survey.other_unit.clone() {
+                return Err(Problem::TwoUnits { column, cell }.at(line));
             }
             self.decimal = match locale {
                 Some(locale) => locale.decimal,
@@ -165,10 +165,10 @@ impl Column {
             return Err(Problem::Rounded { column, cell });
         }
 
-        if self.has_currencies
-            && let Some(currency) = row.currencies.get(&self.index)
+        if (self.kind == Kind::Text || self.has_mixed_units)
+            && let Some(label) = row.labels.get(&self.index)
         {
-            return Ok(format!("{cell} {currency}").into());
+            return Ok(tidy(&label.text));
         }
         Ok(cell)
     }

@@ -222,8 +222,8 @@ impl Columns {
                 if !cell.is_empty() {
                     survey.add(row.line, &cell, row.origin(index));
                 }
-                if let Some(currency) = row.currencies.get(&index) {
-                    survey.add_currency(row.line, &format!("{cell} {currency}"), currency);
+                if row.origin(index).is_number() {
+                    survey.add_label(row.line, &cell, row.labels.get(&index));
                 }
             }
         }

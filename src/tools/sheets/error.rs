@@ -97,11 +97,11 @@ pub enum Problem {
     )]
     FloatKey { column: String, cell: String },
     #[error(
-        "{} in the column {} has another currency than the rows above",
+        "{} in the column {} has another currency, unit or label than the rows above",
         shown(cell),
         shown(column)
     )]
-    TwoCurrencies { column: String, cell: String },
+    TwoUnits { column: String, cell: String },
     #[error(
         "{} in the column {} is not a {kind} in plain form",
         shown(cell),
@@ -192,8 +192,8 @@ impl Problem {
                 as_type(column, Kind::Integer),
                 as_text(column)
             ),
-            Self::TwoCurrencies { column, .. } => format!(
-                "give the currency a column of its own, or keep the cells as they are with {}",
+            Self::TwoUnits { column, .. } => format!(
+                "give the unit a column of its own, or keep the cells as they are with {}",
                 as_text(column)
             ),
             Self::UnstatedType { column, kind, .. } => format!(

@@ -51,6 +51,17 @@ impl Origin {
     }
 }
 
+/// What a workbook shows with a number: a currency, a unit, any other word, or the opposite sign.
+#[derive(Clone, Debug)]
+pub(crate) struct Label {
+    /// The number with its label, as the type `text` stores it.
+    pub(crate) text: String,
+    /// What the numbers of one column must have in common. It is never stored or printed.
+    pub(crate) unit: String,
+    /// Whether a plain number can mean the same, as it can beside a currency but not beside `Cr`.
+    pub(crate) is_optional: bool,
+}
+
 /// A source of rows.
 pub(crate) trait Rows {
     /// Replaces `row` with the next one, and returns false at the end.
@@ -74,8 +85,8 @@ pub(crate) struct Row {
     pub(crate) line: u64,
     /// The lines of the first pair of quotes that does not enclose a whole cell.
     pub(crate) misplaced_quotes: Option<(u64, u64)>,
-    /// The currencies with which a workbook shows numbers, by the index of the cell.
-    pub(crate) currencies: BTreeMap<usize, String>,
+    /// The labels with which a workbook shows numbers, by the index of the cell.
+    pub(crate) labels: BTreeMap<usize, Label>,
     /// The text of all cells, without separators.
     text: String,
     /// Where each cell ends in `text`.
@@ -86,7 +97,7 @@ impl Row {
     pub(crate) fn begin(&mut self, line: u64) {
         self.line = line;
         self.misplaced_quotes = None;
-        self.currencies.clear();
+        self.labels.clear();
         self.text.clear();
         self.cells.clear();
     }
@@ -162,9 +173,13 @@ impl Row {
         output.write_all(&self.line.to_le_bytes())?;
         write_part(self.text.as_bytes(), output)?;
         write_part(&cells, output)?;
-        let currencies = serde_json::to_vec(&self.currencies)?;
-        write_part(&currencies, output)?;
-        Ok(4 * size_of::<u64>() + self.text.len() + cells.len() + currencies.len())
+
+        let labels = self.labels.iter();
+        let labels =
+            labels.map(|(index, label)| (index, &label.text, &label.unit, label.is_optional));
+        let labels = serde_json::to_vec(&Vec::from_iter(labels))?;
+        write_part(&labels, output)?;
+        Ok(4 * size_of::<u64>() + self.text.len() + cells.len() + labels.len())
     }
 
     /// Reads what [`Row::save`] has written.
@@ -175,7 +190,17 @@ impl Row {
             let end = u32::from_le_bytes(*end) as usize;
             self.cells.push((end, Origin::ALL[usize::from(*origin)]));
         }
-        self.currencies = serde_json::from_slice(&read_part(input)?)?;
+
+        let labels: Vec<(usize, String, String, bool)> =
+            serde_json::from_slice(&read_part(input)?)?;
+        for (index, text, unit, is_optional) in labels {
+            let label = Label {
+                text,
+                unit,
+                is_optional,
+            };
+            self.labels.insert(index, label);
+        }
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use crate::amount::{self, Amount};
 use crate::column::Kind;
 use crate::date::{self, Form, Order};
-use crate::row::Origin;
+use crate::row::{Label, Origin};
 use crate::{number, words};
 
 /// A cell and its line, for a message.
@@ -33,9 +33,12 @@ pub(crate) struct Survey {
     /// The first number like `1.234`, and the first like `1,234` or `1 234`.
     unclear_point: Example,
     unclear_groups: Example,
-    /// The first currency, and the first amount in another one.
-    currency: Option<String>,
-    pub(crate) other_currency: Example,
+    /// The first currency or other unit, and the first amount in another one.
+    unit: Option<String>,
+    pub(crate) other_unit: Example,
+    /// Whether a workbook has a number without a label, and one whose label is not optional.
+    has_plain_number: bool,
+    needs_labels: bool,
     /// The first number like `101.0`, and the count of the numbers that have no other fraction.
     zero_fraction: Example,
     whole_numbers: u64,
@@ -121,7 +124,7 @@ impl Survey {
 
         let example = || (line, cell.to_owned());
         if let Some(currency) = amount.currency {
-            self.add_currency(line, cell, currency);
+            self.add_unit(line, cell, currency);
         }
 
         match ['.', ','].map(|decimal| number::parse(amount.digits, decimal)) {
@@ -137,15 +140,29 @@ impl Survey {
         }
     }
 
-    pub(crate) fn add_currency(&mut self, line: u64, cell: &str, currency: &str) {
-        let code = match currency {
+    /// Compares the label of a workbook's number with those above. A zero needs none.
+    pub(crate) fn add_label(&mut self, line: u64, cell: &str, label: Option<&Label>) {
+        let shown = label.map_or(cell, |label| &label.text);
+        if let Some(label) = label {
+            self.add_unit(line, shown, &label.unit);
+            self.needs_labels |= !label.is_optional;
+        } else {
+            self.has_plain_number |= cell != "0";
+        }
+
+        if self.needs_labels && self.has_plain_number {
+            self.other_unit.get_or_insert_with(|| (line, shown.into()));
+        }
+    }
+
+    fn add_unit(&mut self, line: u64, cell: &str, unit: &str) {
+        let code = match unit.trim_end_matches('.') {
             "€" => "EUR",
             "£" => "GBP",
             other => other,
         };
-        if self.currency.get_or_insert_with(|| code.into()) != code {
-            self.other_currency
-                .get_or_insert_with(|| (line, cell.into()));
+        if self.unit.get_or_insert_with(|| code.into()) != code {
+            self.other_unit.get_or_insert_with(|| (line, cell.into()));
         }
     }
 

@@ -3,7 +3,7 @@
 use calamine::{Data, ExcelDateTime};
 
 use crate::number::{self, DIGITS_MAX};
-use crate::row::Origin;
+use crate::row::{Label, Origin};
 
 const DAY_SECONDS: f64 = 86_400.0;
 /// The number of the first day after the year 9999, counted from 1900.
@@ -16,8 +16,7 @@ const LONG_MIN: f64 = 1e15;
 pub(super) struct Cell {
     pub(super) text: String,
     pub(super) origin: Origin,
-    /// The currency with which a number is shown.
-    pub(super) currency: Option<String>,
+    pub(super) label: Option<Label>,
 }
 
 impl Cell {
@@ -26,7 +25,7 @@ impl Cell {
         Self {
             text,
             origin,
-            currency: None,
+            label: None,
         }
     }
 
@@ -54,7 +53,7 @@ impl Cell {
     }
 
     /// Keeps the 15 digits that a spreadsheet shows, so that 0.1 + 0.2 is 0.3.
-    fn of_number(value: f64) -> Self {
+    pub(super) fn of_number(value: f64) -> Self {
         if !value.is_finite() {
             return Self::new("#NUM!", Origin::Failed);
         }

@@ -1,24 +1,29 @@
-//! Finds the leading zeros and the currency in a number format of an `.xlsx` workbook.
+//! Finds the leading zeros and the words in a number format of an `.xlsx` workbook.
 //!
 //! A format has sections between semicolons. In a section, `[…]` is a condition, a colour or a
 //! currency, and `_` and `*` turn the next character into padding.
 
-use crate::amount::is_currency;
+use super::affixes::Affixes;
 use crate::number::is_digits;
 
-/// No format for an id, and no section for an amount, is longer.
+/// No format for an id is longer.
 const FORMAT_BYTES_MAX: usize = 128;
+/// Excel accepts no longer format.
+const FORMAT_CHARS_MAX: usize = 255;
 
 /// The symbols that stand for different currencies in different countries.
 const SHARED_SYMBOLS: [&str; 10] = ["$", "C$", "£", "¥", "kr", "Rs", "₩", "K", "L", "R"];
 /// The common currencies with those symbols. A format names a locale by its Windows id or its tag.
-const LOCAL_CURRENCIES: [(&str, &str, &str); 15] = [
+const LOCAL_CURRENCIES: [(&str, &str, &str); 18] = [
     ("$", "USD", "409 540A EN-US ES-US"),
     ("$", "CAD", "1009 C0C EN-CA FR-CA"),
     ("$", "AUD", "C09 EN-AU"),
     ("$", "NZD", "1409 EN-NZ"),
     ("$", "SGD", "1004 4809 EN-SG ZH-SG"),
     ("$", "MXN", "80A ES-MX"),
+    ("$", "ARS", "2C0A ES-AR"),
+    ("$", "CLP", "340A ES-CL"),
+    ("$", "COP", "240A ES-CO"),
     ("£", "GBP", "809 452 491 EN-GB CY-GB GD-GB"),
     ("¥", "JPY", "411 JA-JP"),
     ("¥", "CNY", "804 ZH-CN"),
@@ -30,48 +35,119 @@ const LOCAL_CURRENCIES: [(&str, &str, &str); 15] = [
     ("R", "ZAR", "1C09 436 EN-ZA AF-ZA"),
 ];
 
-/// Returns a name for what `symbol` means in `locale`, which no other currency has.
-fn currency_in(symbol: &str, locale: &str) -> String {
+/// Returns the code of the currency `symbol` in `locale`, or else the symbol. The second part is
+/// the locale, if only that tells the currency from others.
+fn currency_in<'a>(symbol: &'a str, locale: &str) -> (&'a str, String) {
     let plain = symbol.trim_end_matches('.').replace('￥', "¥");
     let locale = locale.trim_start_matches('0').to_ascii_uppercase();
     if locale.is_empty() || !SHARED_SYMBOLS.contains(&plain.as_str()) {
-        return symbol.to_owned();
+        return (symbol, String::new());
     }
 
     for (shared, code, locales) in LOCAL_CURRENCIES {
         if shared == plain && locales.split(' ').any(|known| known == locale) {
-            return code.to_owned();
+            return (code, String::new());
         }
     }
-    format!("{symbol}-{locale}")
+    (symbol, locale)
 }
 
-/// Returns the currency that `format` shows, as `[$€-407]0.00` and `0.00 "CHF"` do.
-pub(super) fn currency(format: &str) -> Option<String> {
-    let mut literal = String::new();
-    let mut chars = format.chars().take(FORMAT_BYTES_MAX);
-    while let Some(c) = chars.next() {
+/// Returns the section of `format` that shows `value`.
+fn section_for(format: &str, value: f64) -> Option<&str> {
+    let mut sections = Vec::new();
+    let mut start = 0;
+    let limit = format.char_indices().nth(FORMAT_CHARS_MAX);
+    let format = limit.map_or(format, |(end, _)| &format[..end]);
+    let mut chars = format.char_indices();
+    while let Some((index, c)) = chars.next() {
         match c {
-            ';' => break,
+            '"' => _ = chars.find(|(_, c)| *c == '"'),
+            '\\' | '_' | '*' => _ = chars.next(),
+            ';' => {
+                sections.push(&format[start..index]);
+                start = index + 1;
+            }
+            _ => {}
+        }
+    }
+    sections.push(&format[start..]);
+    sections.pop_if(|last| last.contains('@'));
+
+    // Without conditions, the sections are for positive numbers, negative numbers and zero.
+    let is_chosen = |(index, section): &(usize, &str)| {
+        if ["[<", "[=", "[>"]
+            .iter()
+            .any(|start| section.contains(start))
+        {
+            return applies(section, value);
+        }
+        match (index, sections.len()) {
+            (0, 2) => value >= 0.0,
+            (0, 3..) => value > 0.0,
+            (1, 3..) => value < 0.0,
+            _ => true,
+        }
+    };
+    let chosen = sections.iter().copied().enumerate().find(is_chosen);
+    chosen.map(|(_, section)| section)
+}
+
+/// Returns what `format` shows around `value`, as `[$€-407]0.00` and `0.00 "Cr"` do.
+pub(super) fn affixes(format: &str, value: f64) -> Affixes {
+    let mut found = Affixes::default();
+    let mut literal = String::new();
+    let mut chars = section_for(format, value).unwrap_or_default().chars();
+    while let Some(mut c) = chars.next() {
+        if matches!(c, 'G' | 'g')
+            && let Some((word, rest)) = chars.as_str().split_at_checked("eneral".len())
+            && word.eq_ignore_ascii_case("eneral")
+        {
+            chars = rest.chars();
+            c = '#';
+        }
+
+        match c {
             '[' => {
                 let inside = String::from_iter(chars.by_ref().take_while(|c| *c != ']'));
                 if let Some(tag) = inside.strip_prefix('$')
                     && let (symbol, locale) = tag.split_once('-').unwrap_or((tag, ""))
                     && !symbol.is_empty()
                 {
-                    return Some(currency_in(symbol.trim(), locale));
+                    let (name, locale) = currency_in(symbol.trim(), locale);
+                    literal += name;
+                    found.locale = locale;
                 }
             }
             '_' | '*' => _ = chars.next(),
+            'E' | 'e' if chars.as_str().starts_with(['+', '-']) => _ = chars.next(),
             '\\' => literal.extend(chars.next()),
             '"' => literal.extend(chars.by_ref().take_while(|c| *c != '"')),
-            '0' | '#' | '?' | '.' | ',' => {}
-            _ => literal.push(c),
+            '0'..='9' | '#' | '?' => {
+                if !found.has_digits {
+                    found.before = std::mem::take(&mut literal);
+                } else if !literal.contains(char::is_alphabetic) {
+                    // It only separates groups of digits.
+                    literal.clear();
+                }
+                found.has_digits = true;
+            }
+            // A comma that no digit follows divides by a thousand.
+            ',' if found.has_digits
+                && literal.is_empty()
+                && !chars.as_str().starts_with(['0', '#', '?']) =>
+            {
+                found.scale -= 3;
+            }
+            '.' | ',' => {}
+            _ => {
+                found.is_percentage |= c == '%';
+                literal.push(c);
+            }
         }
     }
 
-    let word = literal.trim_matches(|c: char| c.is_whitespace() || "+-()".contains(c));
-    is_currency(word).then(|| word.to_owned())
+    found.after = literal;
+    found
 }
 
 /// Returns whether `section` has no condition such as `[<=99999]`, or one that `value` meets.
@@ -97,8 +173,8 @@ pub(super) fn padded(digits: &str, format: &str) -> Option<String> {
     }
 
     let value = digits.parse().ok()?;
-    let section = format.split(';').find(|section| applies(section, value))?;
-    if section.contains("[$") && currency(section).is_some() {
+    let section = section_for(format, value)?;
+    if section.split("[$").skip(1).any(|tag| !tag.starts_with('-')) {
         return None;
     }
 

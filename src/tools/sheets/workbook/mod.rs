@@ -9,6 +9,7 @@
 //! - A workbook that would exceed the bound is refused before `calamine` allocates its cells.
 //!   Tested by `a_small_file_that_unpacks_to_a_huge_one_is_refused`.
 
+mod affixes;
 mod archive;
 mod cell;
 mod format;

@@ -2,19 +2,20 @@
 //!
 //! One element can stand for a million equal rows, and `calamine` expands all sheets when it opens
 //! the file, so their size must be known before. It also passes over merged cells, text without
-//! a type, and the leading zeros or the currency with which a number is shown. And it takes the
+//! a type, and the leading zeros or the words with which a number is shown. And it takes the
 //! text of a drawing for a part of the cell to which the drawing is anchored.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
-use calamine::{Data, Dimensions};
+use calamine::Dimensions;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 
+use super::affixes::Affixes;
 use super::cell::Cell;
 use super::{Budget, damaged};
-use crate::amount::{Amount, is_amount};
+use crate::amount::is_amount;
 use crate::error::Problem;
 use crate::row::Origin;
 use crate::text::ROW_BYTES_MAX;
@@ -50,6 +51,7 @@ struct CellElement {
     /// Whether an attribute has its value. Otherwise its paragraphs do.
     has_stored_value: bool,
     is_string: bool,
+    is_percentage: bool,
     is_error: bool,
     has_drawing: bool,
     /// How many drawings and comments, and how many of its own paragraphs, are open.
@@ -258,6 +260,7 @@ impl CellElement {
             cell.has_formula |= name == "table:formula";
             cell.has_stored_value |= name.starts_with("office:") && name.ends_with("value");
             cell.is_string |= name == "office:value-type" && attribute.value == "string";
+            cell.is_percentage |= name == "office:value-type" && attribute.value == "percentage";
             cell.is_error |= name.ends_with(":value-type") && attribute.value == "error";
             if name == "office:value" {
                 cell.number = Some(attribute.value.into_owned());
@@ -319,12 +322,21 @@ impl CellElement {
         self.shown_as_other().or_else(|| self.amount())
     }
 
-    /// Returns the cell, if it is a number with a currency.
+    /// Returns the cell, if it is a number with a label.
     fn amount(&self) -> Option<Cell> {
-        let shown_currency = || Amount::split(&self.shown)?.currency;
-        let currency = self.currency.as_deref().or_else(shown_currency)?;
-        let mut cell = Cell::of(Data::Float(self.number.as_deref()?.parse().ok()?))?;
-        cell.currency = Some(currency.to_owned());
+        if self.is_error || self.is_string {
+            return None;
+        }
+
+        let value = self.number.as_deref()?.parse().ok()?;
+        let affixes = Affixes {
+            code: self.currency.clone(),
+            is_percentage: self.is_percentage,
+            ..Affixes::of_text(&self.shown, value)
+        };
+        let label = affixes.label(value)?;
+        let mut cell = Cell::of_number(value);
+        cell.label = Some(label);
         Some(cell)
     }
 

@@ -114,8 +114,8 @@ impl Builder {
             }
             row.push(&cell.text);
             row.end_cell(cell.origin);
-            if let Some(currency) = cell.currency {
-                row.currencies.insert(column as usize, currency);
+            if let Some(label) = cell.label {
+                row.labels.insert(column as usize, label);
             }
         }
         self.text_bytes = 0;

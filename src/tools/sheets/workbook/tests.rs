@@ -337,7 +337,8 @@ fn currencies_with_one_symbol_are_told_apart_by_their_locales() {
         ([r#""$"0.00"#, "[$$-en-US]0.00"], "USD"),
         (["0.00 [$kr-414]", "0.00 [$kr-41D]"], "SEK"),
         (["[$¥-411]0", "[$¥-804]0"], "CNY"),
-        (["[$$-340A]0", "[$$-2C0A]0"], "$-2C0A"),
+        (["[$$-340A]0", "[$$-2C0A]0"], "ARS"),
+        (["[$$-2009]0", "[$$-2809]0"], "$\""),
     ] {
         let found = read(with_formats(formats, &cells), "");
         assert_fails(&found, &format!("line 3*6 {second}*another currency"));
@@ -420,4 +421,67 @@ fn an_open_document_cell_has_its_own_text_only() {
 fn the_advice_for_an_unnamed_column_of_a_workbook_does_not_mention_quotes() {
     let entries = read(one_sheet(&rows(&["id|x", "1|a|b"])), "");
     assert_fails(&entries, "-> name the column, or add --omit 3");
+}
+
+#[test]
+fn numbers_with_different_labels_are_refused_or_kept_as_text() {
+    let sides = r#"0.00" Dr";0.00" Cr""#;
+    let sizes = r#"[<1000]0" kg";0.0," t""#;
+    for (formats, number, shown, want) in [
+        (
+            [r#"0" Dr""#, r#"0.00" Cr""#],
+            "7",
+            ["5 Dr", "7.00 Cr"],
+            "7 Cr",
+        ),
+        (["General", r#"General" Cr""#], "7", ["5", "7 Cr"], "7 Cr"),
+        ([sides, sides], "-7", ["5.00 Dr", "7.00 Cr"], "-7 Cr"),
+        ([sizes, sizes], "7500", ["5 kg", "7,5 t"], "7.5 t"),
+        ([r#"0" m2""#, r#"0" m3""#], "7", ["5 m2", "7 m3"], "7 m3"),
+        (
+            [r#"0" руб.""#, r#"0" грн.""#],
+            "7",
+            ["5 руб.", "7 грн."],
+            "7 грн.",
+        ),
+        (
+            ["0 [$€-407]", r"0 \T[$€-407]"],
+            "7",
+            ["5 €", "7 T€"],
+            "7 T€",
+        ),
+        (["0%", r"0\%"], "7", ["5", "7%"], "7%"),
+        (["0.0E+00", r"\-0.00"], "7", ["5.0E+00", "-7.00"], "-7"),
+        (["[$$-2009]0", "[$$-2809]0"], "7", ["€5", "$7"], "7 $"),
+    ] {
+        let last = format!("2|s='4'><v>{number}</v>");
+        let header = format!("<row>{}{}</row>", text("id"), text("x"));
+        let row = |id: &str, number: &str, shown: &str| {
+            let cell = format!("<cell office:value='{number}'><text:p>{shown}</text:p></cell>");
+            format!("<row>{}{cell}</row>", text(id))
+        };
+
+        for file in [
+            with_formats(formats, &["id|x", "1|s='3'><v>5</v>", &last]),
+            ods(&[header, row("1", "5", shown[0]), row("2", number, shown[1])].concat()),
+        ] {
+            assert_fails(&read(&file, ""), &format!("line 3*{want}*unit or label"));
+            let entry = format!(r#"c/2 {{"id":"2","x":"{want}"}}"#);
+            assert_eq!(read(&file, "x:text")[1], entry);
+        }
+    }
+}
+
+#[test]
+fn numbers_with_one_unit_stay_numbers() {
+    let format = r#"#,##0" kg";\-#,##0" kg";"nil";@"#;
+    let cells = [
+        "id|x",
+        "1|s='3'><v>5</v>",
+        "2|s='3'><v>-6</v>",
+        "3|s='3'><v>0</v>",
+    ];
+    let file = with_formats([format, "0"], &cells);
+    assert_eq!(read(&file, "")[1], r#"c/2 {"id":"2","x":-6}"#);
+    assert_eq!(read(&file, "x:text")[1], r#"c/2 {"id":"2","x":"-6 kg"}"#);
 }

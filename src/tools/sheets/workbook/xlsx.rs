@@ -35,13 +35,14 @@ pub(super) fn read(
             continue;
         };
 
-        if cell.origin == Origin::Number
+        if cell.origin.is_number()
+            && let Ok(value) = cell.text.parse()
             && let Some(style) = cells.styles().get(style)
             && let Some(shown) = &style.number_format
         {
             match format::padded(&cell.text, &shown.format_code) {
-                Some(id) => cell = Cell::new(id, Origin::Text),
-                None => cell.currency = format::currency(&shown.format_code),
+                Some(id) if cell.origin == Origin::Number => cell = Cell::new(id, Origin::Text),
+                _ => cell.label = format::affixes(&shown.format_code, value).label(value),
             }
         }
         builder.push(position, cell)?;
