@@ -94,6 +94,12 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
     assert_says(&heard, r#"notification "ledger" with payload "t""#);
     let versions = "SELECT is_deleted, signers FROM ledger.history WHERE key = 't/good'";
     rig.shows(&format!("{versions} ORDER BY number"), "f|{bob}\nt|{bob}");
+
+    rig.kill("apply");
+    rig.cli("submit put t/late 1");
+    let (report, code) = rig.check();
+    assert_eq!(code, Some(0));
+    assert!(report[0]["behind"].as_u64() >= Some(1), "{report}");
 }
 
 #[test]

@@ -544,10 +544,15 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
                 result.differences_count,
             ];
             let name = result.table.escape_debug().to_string();
+            let state: &str = if result.state == apply::Condition::Current && result.behind > 0 {
+                "behind"
+            } else {
+                result.state.into()
+            };
             [name]
                 .into_iter()
                 .chain(numbers.map(|number| number.to_string()))
-                .chain([<&str>::from(result.state).into()])
+                .chain([state.into()])
                 .collect()
         };
         let mut text = table(&heads, &checked.iter().map(cells).collect::<Vec<_>>());

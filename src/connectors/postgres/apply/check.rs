@@ -57,7 +57,8 @@ pub struct Checked {
     /// The height of the state with which the table was compared.
     pub height: u64,
     /// The number of row changes that the table's owner shared after `height`. They have not been
-    /// applied to this database yet.
+    /// applied to this database yet. For a table in the schema `ledger`, it is the number of events
+    /// after the saved position of `apply`, whether or not they concern that table.
     pub behind: u64,
     /// The number of rows that were compared.
     pub rows: u64,

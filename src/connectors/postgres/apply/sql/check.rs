@@ -45,6 +45,7 @@ pub(in crate::apply) async fn check(
         let mut checked = Checked {
             table: format!("ledger.{name}"),
             height: saved.height.max(space.height),
+            behind: now.sequence.saturating_sub(saved.next.max(space.from)),
             ..Checked::default()
         };
 
@@ -85,7 +86,8 @@ pub(in crate::apply) async fn check(
         all.push(checked);
     }
 
-    all.extend(check_agreements::check(&plan.ledger, client, &saved).await?);
+    let behind = now.sequence.saturating_sub(saved.next);
+    all.extend(check_agreements::check(&plan.ledger, client, &saved, behind).await?);
     Ok(all)
 }
 

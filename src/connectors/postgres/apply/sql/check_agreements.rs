@@ -28,6 +28,7 @@ pub(super) async fn check(
     ledger: &LedgerReader,
     client: &Client,
     saved: &Saved,
+    behind: u64,
 ) -> Result<Option<Checked>, Halt> {
     let Some(member) = &saved.member else {
         return Ok(None);
@@ -42,6 +43,7 @@ pub(super) async fn check(
     let mut checked = Checked {
         table: "ledger.agreements".into(),
         height: saved.height,
+        behind,
         ..Checked::default()
     };
     let mut missing = open_ids(ledger, saved, member).await?;
