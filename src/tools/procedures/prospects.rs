@@ -1,8 +1,10 @@
 //! Works out whom an open agreement really waits for.
 //!
-//! The ledger checks names and epochs only when a party accepts. An agreement can therefore be open
-//! although no acceptance can execute it, and can list an acceptance that no longer counts.
+//! The ledger checks names, write limits and epochs only when a party accepts. An agreement can
+//! therefore be open although no acceptance can execute it, and can list an acceptance that no
+//! longer counts.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -10,15 +12,19 @@ use consortium_api::Signers;
 use consortium_application::records::{
     Agreement, AgreementState, ConfidentialSpace, Who, sealed_epoch,
 };
+use consortium_blocks::WriteLimit;
 use consortium_client::Page;
 use consortium_client::entries::StoredForm;
 use consortium_committee::Height;
 
 use crate::agreements::is_void;
+use crate::ledger::Ledger;
+use crate::scopes;
 
 /// The current names, and the confidential spaces that have been looked up so far.
 pub struct Prospects {
     names: Signers,
+    limits: BTreeMap<String, WriteLimit>,
     spaces: Vec<ConfidentialSpace>,
 }
 
@@ -26,18 +32,25 @@ impl Prospects {
     pub fn new(names: Signers) -> Self {
         Self {
             names,
+            limits: BTreeMap::new(),
             spaces: Vec::new(),
         }
+    }
+
+    /// Also considers the write limits of clients. They come from one member without a proof, so
+    /// use them for warnings, and not to hide an agreement.
+    pub async fn read_limits(&mut self, ledger: &Ledger) {
+        self.limits.extend(scopes::limits(ledger).await);
     }
 
     /// Returns the parties without an acceptance that still counts.
     pub fn missing<'a>(&self, agreement: &'a Agreement, read_at: Height) -> Vec<&'a Who> {
         let parties = agreement.parties.iter();
         let missing = parties.filter(|party| {
-            party
-                .acceptance
-                .as_ref()
-                .is_none_or(|stamp| is_void(stamp, &self.names, read_at))
+            party.acceptance.as_ref().is_none_or(|stamp| {
+                let name = stamp.signer.as_deref().unwrap_or_default();
+                is_void(stamp, &self.names, read_at) || self.exceeds_limit(agreement, name)
+            })
         });
         missing.map(|party| &party.who).collect()
     }
@@ -60,6 +73,13 @@ impl Prospects {
             .map(Who::to_string);
         if let Some(name) = missing.find(|name| self.names.key_of(name).is_none()) {
             return Ok(Some(format!("no key has the name of its party {name}")));
+        }
+
+        let proposer = agreement.proposer.signer.as_deref().map(str::to_owned);
+        let parties = agreement.parties.iter().map(|party| party.who.to_string());
+        let mut names = parties.chain(proposer);
+        if let Some(name) = names.find(|name| self.exceeds_limit(agreement, name)) {
+            return Ok(Some(format!("{name} may not write all of its keys")));
         }
 
         for (key, value) in &agreement.transaction.changes {
@@ -110,6 +130,13 @@ impl Prospects {
             }
         }
         Ok(found)
+    }
+
+    fn exceeds_limit(&self, agreement: &Agreement, name: &str) -> bool {
+        let keys = agreement.transaction.changes.iter().map(|(key, _)| key);
+        self.limits
+            .get(name)
+            .is_some_and(|limit| !limit.permits(keys))
     }
 
     fn epoch_of(&self, key: &[u8]) -> Option<u32> {

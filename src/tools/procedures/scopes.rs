@@ -167,6 +167,17 @@ pub async fn limit_of(ledger: &Ledger, key: &PublicKey) -> Option<WriteLimit> {
         .writes
 }
 
+/// Returns the names and limits of the clients that have one, as one member reports them.
+pub(crate) async fn limits(ledger: &Ledger) -> Vec<(String, WriteLimit)> {
+    let Ok(Some(listing)) = directory(ledger).await else {
+        return Vec::new();
+    };
+    let clients = listing.clients.into_iter();
+    clients
+        .filter_map(|client| Some((client.name, client.writes?)))
+        .collect()
+}
+
 fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> ClientGrant {
     let scope = scopes.map(ToString::to_string).unwrap_or_default();
     ClientGrant::new(client.key, client.since, scope, serial)

@@ -119,6 +119,7 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
         ("list bills/ --certified", "the scope read"),
         ("list bills/ --proof list.proof", "the scope read"),
         ("list wages/", "scope"),
+        ("history bills/none", "list PREFIX"),
         ("block 1", "scope"),
         ("tail --from 0 --follow", "--prefix"),
     ] {
@@ -143,6 +144,7 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
 
     for line in [
         "list bills/",
+        "list bills/rows/ --from bills/x",
         "history bills/1",
         &format!("agreement show {id}"),
     ] {
@@ -150,6 +152,21 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
         assert_eq!(billing(line), proved, "{line}");
     }
     assert!(billing("list bills/ -o json").contains(r#""certified": false"#));
+
+    let propose = "agreement propose --with member-0/seller --key buyer put wages/2 7";
+    let id = done(place, &format!("--dir ledger {propose}"));
+    let show = format!("agreement show {}", id.trim());
+    let line = format!("{VERIFIED} billing.json {show}");
+    fails(place, &line, 1, &["covers all of its keys"]);
+
+    done(
+        place,
+        &format!("client allow seller --writes bills/ --dir {}", MEMBERS[0]),
+    );
+    let line = format!("--dir {} {show}", MEMBERS[0]);
+    let shown = place.run(&Vec::from_iter(line.split(' ')));
+    let notes = String::from_utf8_lossy(&shown.stderr);
+    assert!(notes.contains("member-0/seller may not write"), "{notes}");
 }
 
 fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(

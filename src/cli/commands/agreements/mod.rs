@@ -268,6 +268,7 @@ async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
 
     let scan = Scan::start(&reader.targets).await?;
     let mut prospects = Prospects::new(signers(&reader.targets).await?);
+    prospects.read_limits(&reader.targets).await;
 
     // Only summaries are collected, because each transaction can have 64 KiB.
     let mut next = Some(query);

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
-use crate::api::first_key;
 use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
@@ -95,8 +94,10 @@ async fn print_all(
 }
 
 fn lists_public_entries(query: &Query) -> bool {
-    matches!(query, Query::List(..) | Query::History { .. })
-        && first_key(query).is_some_and(|key| !is_private(key))
+    if let Query::List(range, _) = query {
+        return !is_private(&range.prefix);
+    }
+    matches!(query, Query::History { key, .. } if !is_private(key))
 }
 
 /// Like [`print_all`], for a credential that gets no proofs. Each page can be from a newer state.
@@ -336,10 +337,9 @@ pub(crate) async fn history(
         0 => Err(Failure::refused(
             format!("{shown} has no retained version in that range"),
             next![
-                on_ledger("list"),
-                " shows the existing keys, and ",
-                on_ledger("space show"),
-                " shows how long versions are retained"
+                "check the key with ",
+                on_ledger("list PREFIX"),
+                ". Its space may also have a limit on how long versions are retained"
             ],
         )),
         _ => Ok(()),

@@ -80,6 +80,7 @@ pub(crate) fn take(
                 "list the open ones with ",
                 on_ledger("agreement list MEMBER"),
                 ". A closed agreement is retained for 30 days, and then needs --archive",
+                ". A credential for a prefix sees an agreement only if it covers all of its keys",
             ],
         ));
     };

@@ -22,6 +22,7 @@ pub(crate) async fn obstacle(
     let names = targets.signers().await?;
     let read_at = names.height;
     let mut prospects = Prospects::new(names);
+    prospects.read_limits(targets).await;
     let obstacle = prospects.obstacle(agreement, read_at, space_of).await?;
     Ok(obstacle.as_deref().map(terminal::line))
 }
