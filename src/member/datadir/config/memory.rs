@@ -2,7 +2,7 @@
 //!
 //! On Linux, a container or a systemd unit limits memory through a control group (cgroup), and the
 //! kernel kills a process that exceeds the limit of its own group or of any group above it. The
-//! limits of `ulimit -d` and `ulimit -v` make an allocation fail instead, which also ends the process.
+//! limits of `ulimit -d` and `ulimit -v` make an allocation fail instead, which also ends it.
 
 use std::fs;
 use std::path::Path;

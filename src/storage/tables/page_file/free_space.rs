@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    /// Replaces 15 % of the pages in each commit. Returns the writes for each short page in the last
+    /// Replaces 15 % of the pages in each commit. Returns the writes per short page in the last
     /// commit, and the size of the file as a multiple of its pages.
     fn overwrite(long_pages: usize, long_blocks: u64, may_grow: bool) -> (f64, f64) {
         let mut rng = ChaCha8Rng::seed_from_u64(1);

@@ -51,7 +51,7 @@ const BLOCK_BYTES: u64 = 4096;
 const READ_ATTEMPTS: u32 = 3;
 /// At startup, unused runs of at least this many blocks (1 MiB) are returned to the file system.
 const HOLE_BLOCKS_MIN: u64 = 256;
-/// With less free space on its disk, the file grows only if it must, and leaves the rest to the log.
+/// With less free space on its disk, the file grows only if it must, to leave room for the log.
 const ROOMY_DISK_BYTES: u64 = 4 * SPARE_BLOCKS_MAX * BLOCK_BYTES;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; _];
 
