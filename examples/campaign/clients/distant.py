@@ -23,10 +23,11 @@ DELAYS_MIN = {"put": 4, "get": 2, "absent": 2}
 
 
 @contextmanager
-def relays(addresses: list[str], round_trip_ms: int) -> Iterator[list[str]]:
+def relays(addresses: list[str], options: argparse.Namespace) -> Iterator[list[str]]:
     """Yields the address of a relay in front of each of the loopback `addresses`."""
     ports = [address.rsplit(":", 1)[1] for address in addresses]
-    command = [os.environ["CAMPAIGN_PROGRAM"], "relay", str(round_trip_ms), *ports]
+    command = [os.environ["CAMPAIGN_PROGRAM"], "--program", options.program]
+    command += ["relay", str(options.round_trip_ms), *ports]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout
         yield [process.stdout.readline().decode().strip() for _ in ports]
@@ -39,7 +40,7 @@ def distant_members(program: str, options: argparse.Namespace) -> Iterator[Ledge
         with running_in(Path(root), program, options) as ledger:
             members = ledger.members
 
-        with relays([member["p2p"] for member in members], options.round_trip_ms) as addresses:
+        with relays([member["p2p"] for member in members], options) as addresses:
             peers = zip(members, addresses, strict=True)
             lines = "".join(f'"{peer["id"]}" = "{address}"\n' for peer, address in peers)
             for member in members:
@@ -75,7 +76,7 @@ def print_rows(name: str, release: Release, options: argparse.Namespace) -> None
     near = next(filter(is_follower, release.ledger.urls))
     others = [url for url in release.ledger.urls if url != near]
 
-    with relays(others, options.round_trip_ms) as addresses:
+    with relays(others, options) as addresses:
         urls = [near, *(f"http://{address}" for address in addresses)]
         for client in ("Python", "JavaScript", COMMAND_LINE):
             cells = [f"{count_delays(release, client, call, urls, options):.1f}" for call in CALLS]
