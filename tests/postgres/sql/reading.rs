@@ -95,6 +95,9 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
     let versions = "SELECT is_deleted, signers FROM ledger.history WHERE key = 't/good'";
     rig.shows(&format!("{versions} ORDER BY number"), "f|{bob}\nt|{bob}");
 
+    // A lag alone does not fail the check, but the row without its value would.
+    rig.cli("submit del t/bad");
+    rig.shows("SELECT count(*) FROM ledger.t WHERE key = 't/bad'", "0");
     rig.kill("apply");
     rig.cli("submit put t/late 1");
     let (report, code) = rig.check();
