@@ -73,6 +73,11 @@ fn copies_and_positions_of_the_first_release_continue() {
         return;
     };
     rig.local("CREATE VIEW prices AS SELECT name, price FROM alice.item");
+    // This function puts the view's schema on the search path of `apply`.
+    rig.local(
+        "CREATE FUNCTION twice(n numeric) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 2 * n';
+        CREATE INDEX ON alice.item (twice(id))",
+    );
     let old_height = rig.local("SELECT min(height) FROM consortium.history");
 
     let [url, api, genesis] = &rig.apply_without_member("bob");

@@ -11,11 +11,11 @@ WITH copies AS (
     SELECT 'pg_class'::regclass, id, 'a' FROM copies
 ), called AS (
     -- Indexes, constraints, triggers and defaults are parts of a table. A view, which any reader
-    -- can create, is not.
+    -- can create, is not. Our own functions need no further schema.
     SELECT DISTINCT proowner, pronamespace
     FROM dependents part JOIN pg_depend d USING (classid, objid)
     JOIN pg_proc p ON d.refclassid = 'pg_proc'::regclass AND p.oid = d.refobjid
-    WHERE part.deptype IN ('a', 'i') AND p.oid <> to_regproc('consortium.refuse')
+    WHERE part.deptype IN ('a', 'i') AND pronamespace <> to_regnamespace('consortium')
 ), needed AS (
     -- A foreign key can run the triggers of another table.
     SELECT WHERE EXISTS (SELECT FROM called) OR EXISTS (

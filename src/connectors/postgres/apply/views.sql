@@ -42,6 +42,8 @@ SELECT name,
             SELECT format('(%I)', attname), attacl FROM pg_attribute WHERE attrelid = c.oid
         ) lists(columns, acl), aclexplode(acl))
 FROM (SELECT view, max(depth) AS depth FROM found GROUP BY view) deepest
-JOIN pg_class c ON c.oid = view, LATERAL (SELECT c.oid::regclass::text) named(name)
+JOIN pg_class c ON c.oid = view,
+    -- A regclass would omit a schema that is on the search path, but CREATE VIEW needs it.
+    format('%s.%I', relnamespace::regnamespace, relname) named(name)
 WHERE relkind = 'v'
 ORDER BY depth, name
