@@ -142,12 +142,16 @@ impl Survey {
 
     /// Compares the label of a workbook's number with those above. A zero needs none.
     pub(crate) fn add_label(&mut self, line: u64, cell: &str, label: Option<&Label>) {
+        if cell == "0" {
+            return;
+        }
+
         let shown = label.map_or(cell, |label| &label.text);
         if let Some(label) = label {
             self.add_unit(line, shown, &label.unit);
             self.needs_labels |= !label.is_optional;
         } else {
-            self.has_plain_number |= cell != "0";
+            self.has_plain_number = true;
         }
 
         if self.needs_labels && self.has_plain_number {

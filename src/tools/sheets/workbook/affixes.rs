@@ -8,6 +8,9 @@ use crate::row::Label;
 
 /// The powers of ten by which a format shows ones, thousands, millions or billions.
 const SCALES: [i32; 4] = [0, -3, -6, -9];
+/// The marks for a rise and a fall. In Japanese accounts, the first ones mark a negative amount.
+const UP_ARROWS: [char; 3] = ['▲', '△', '↑'];
+const DOWN_ARROWS: [char; 3] = ['▼', '▽', '↓'];
 
 /// How a number is shown, apart from its digits.
 #[derive(Default)]
@@ -65,12 +68,7 @@ impl Affixes {
 
         let before = self.before.trim_start();
         let after = self.after.trim_end();
-        let has_brackets = before.contains('(') && after.contains(')');
-        let has_minus = before.split_whitespace().any(|word| {
-            let lead = word.split_once(MINUS_SIGNS);
-            lead.is_some_and(|(lead, _)| !lead.contains(char::is_alphabetic))
-        });
-        let looks_negative = has_brackets || has_minus;
+        let looks_negative = self.looks_negative(value);
         let is_negated = looks_negative && value > 0.0;
 
         let mut unit = Vec::from_iter(words(before).chain(words(after))).join(" ");
@@ -79,7 +77,9 @@ impl Affixes {
             Some(code) => unit += code,
             None => {}
         }
-        if unit.is_empty() && !is_negated {
+        // The plus of a phone number matters only if the cell is read as text.
+        let has_only_plus = unit.is_empty() && before.starts_with('+');
+        if unit.is_empty() && !is_negated && !has_only_plus {
             return None;
         }
 
@@ -97,8 +97,12 @@ impl Affixes {
             [before, &number, after].concat()
         };
 
-        let is_optional = !is_negated && (is_money || (self.is_percentage && unit == "%"));
+        let is_plain_percentage = self.is_percentage && unit == "%";
+        let is_optional = !is_negated && (is_money || is_plain_percentage || has_only_plus);
         unit += &self.locale;
+        if !is_optional && self.scale != 0 {
+            unit += &format!(" scaled by {}", self.scale);
+        }
         if self.is_percentage {
             unit += " as a fraction";
         }
@@ -111,12 +115,37 @@ impl Affixes {
             is_optional,
         })
     }
+
+    /// Returns whether a reader would take `value` for a negative number.
+    fn looks_negative(&self, value: f64) -> bool {
+        let shows = |marks: [char; 3]| self.before.contains(marks) || self.after.contains(marks);
+        let has_arrow = shows(DOWN_ARROWS) || (value < 0.0 && shows(UP_ARROWS));
+        let has_brackets = self.before.contains('(') && self.after.contains(')');
+
+        let has_minus_before = self.before.split_whitespace().any(|word| {
+            let lead = word.split_once(MINUS_SIGNS);
+            lead.is_some_and(|(lead, _)| !lead.contains(char::is_alphabetic))
+        });
+
+        // The dash in `5.-` stands for the cents, and the one in `5-pack` is a hyphen.
+        let has_minus_after = self
+            .after
+            .split_once(MINUS_SIGNS)
+            .is_some_and(|(lead, rest)| {
+                let other = [lead.trim(), rest.trim()].concat();
+                other.is_empty() || (!lead.starts_with(['.', ',']) && is_currency(&other))
+            });
+
+        has_arrow || has_brackets || has_minus_before || has_minus_after
+    }
 }
 
 /// Returns the words of `text`, without signs, punctuation and marks for the writing direction.
 fn words(text: &str) -> impl Iterator<Item = &str> {
     let is_gap = |c: char| {
-        c.is_whitespace() || MINUS_SIGNS.contains(&c) || "+()\u{200e}\u{200f}\u{61c}".contains(c)
+        let is_sign =
+            MINUS_SIGNS.contains(&c) || UP_ARROWS.contains(&c) || DOWN_ARROWS.contains(&c);
+        c.is_whitespace() || is_sign || "+()\u{200e}\u{200f}\u{61c}".contains(c)
     };
     text.split(is_gap)
         .filter(|word| !word.trim_matches(['.', ',', '#']).is_empty())

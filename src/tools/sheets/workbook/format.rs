@@ -138,6 +138,7 @@ pub(super) fn affixes(format: &str, value: f64) -> Affixes {
             {
                 found.scale -= 3;
             }
+            '.' if found.has_digits && literal.is_empty() => literal.push(c),
             '.' | ',' => {}
             _ => {
                 found.is_percentage |= c == '%';

@@ -451,6 +451,9 @@ fn numbers_with_different_labels_are_refused_or_kept_as_text() {
             "7 T€",
         ),
         (["0%", r"0\%"], "7", ["5", "7%"], "7%"),
+        (["0.00", r"0.00\-"], "7", ["5.00", "7.00-"], "7-"),
+        (["▲0", "▼0"], "7", ["▲5", "▼7"], "▼7"),
+        ([r#"0" k""#, r#"0," k""#], "7000", ["5 k", "7 k"], "7 k"),
         (["0.0E+00", r"\-0.00"], "7", ["5.0E+00", "-7.00"], "-7"),
         (["[$$-2009]0", "[$$-2809]0"], "7", ["€5", "$7"], "7 $"),
     ] {
@@ -484,4 +487,23 @@ fn numbers_with_one_unit_stay_numbers() {
     let file = with_formats([format, "0"], &cells);
     assert_eq!(read(&file, "")[1], r#"c/2 {"id":"2","x":-6}"#);
     assert_eq!(read(&file, "x:text")[1], r#"c/2 {"id":"2","x":"-6 kg"}"#);
+}
+
+#[test]
+fn marks_that_agree_with_the_stored_sign_are_not_units() {
+    for (format, number, as_text) in [
+        (r##"#,##0;"▲"#,##0"##, "-7", "-7"),
+        ("▲0;▼0", "-7", "-7"),
+        (r"0.00;0.00\-", "-7", "-7"),
+        (r"0.\-", "7", "7"),
+        (r#"0",- €""#, "7", "7 €"),
+        (r"\+0", "4930123", "+4930123"),
+    ] {
+        let last = format!("2|s='4'><v>{number}</v>");
+        let file = with_formats(["0", format], &["id|x", "1|s='3'><v>5</v>", &last]);
+
+        let entry = |value: &str| format!(r#"c/2 {{"id":"2","x":{value}}}"#);
+        assert_eq!(read(&file, "")[1], entry(number), "{format}");
+        assert_eq!(read(&file, "x:text")[1], entry(&format!("\"{as_text}\"")));
+    }
 }
