@@ -261,7 +261,7 @@ proptest! {
 /// A member of the previous release still applies that block, and may take a snapshot after it.
 #[test]
 fn the_block_with_the_switch_to_format_5_keeps_the_old_snapshot_schedule() {
-    let mut ledger = Ledger::genesis(&genesis_of(4));
+    let mut ledger = of(&genesis_of(4));
     let operation = switch(&ledger, step(&ledger, 5, 0), &ALL);
     run(&mut ledger, &[(0, &operation)]);
     assert_eq!(ledger.snapshots().sizes, None);
