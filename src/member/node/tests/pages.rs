@@ -158,9 +158,15 @@ async fn a_running_member_that_reads_a_damaged_page_restarts_and_loses_nothing()
             (!matches!(response, Err(Refused::Denied(Denied::Busy { .. })))).then_some(())
         })
         .await;
-        node.wait().await;
     };
-    tokio::time::timeout(PATIENCE, submit)
+    // The block never executes, so the submission may get no response before the shutdown.
+    let stopped = async {
+        tokio::select! {
+            () = submit => node.wait().await,
+            () = node.wait() => {}
+        }
+    };
+    tokio::time::timeout(PATIENCE, stopped)
         .await
         .expect("it stops by itself");
     assert!(node.restarts());
