@@ -117,7 +117,7 @@ impl Affixes {
     }
 
     /// Returns whether a reader would take `value` for a negative number.
-    fn looks_negative(&self, value: f64) -> bool {
+    pub(super) fn looks_negative(&self, value: f64) -> bool {
         let shows = |marks: [char; 3]| self.before.contains(marks) || self.after.contains(marks);
         let has_arrow = shows(DOWN_ARROWS) || (value < 0.0 && shows(UP_ARROWS));
         let has_brackets = self.before.contains('(') && self.after.contains(')');

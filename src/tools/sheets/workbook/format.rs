@@ -4,7 +4,9 @@
 //! currency, and `_` and `*` turn the next character into padding.
 
 use super::affixes::Affixes;
+use super::cell::Cell;
 use crate::number::is_digits;
+use crate::row::Label;
 
 /// No format for an id is longer.
 const FORMAT_BYTES_MAX: usize = 128;
@@ -92,8 +94,52 @@ fn section_for(format: &str, value: f64) -> Option<&str> {
     chosen.map(|(_, section)| section)
 }
 
+/// Returns the label of `value`, unless `format` shows it as a plain number.
+pub(super) fn label(format: &str, value: f64) -> Option<Label> {
+    if let Some(text) = account_number(format, value) {
+        return Some(Label {
+            text,
+            unit: String::new(),
+            is_optional: true,
+        });
+    }
+
+    // A format such as `-0;0` reverses both signs, so the text of -5 must differ from that of 5.
+    let shown = affixes(format, value);
+    let is_reversed = value < 0.0
+        && !shown.looks_negative(value)
+        && affixes(format, -value).looks_negative(-value);
+    if !is_reversed {
+        return shown.label(value);
+    }
+
+    let (text, unit) = match shown.label(-value) {
+        Some(label) => (label.text, label.unit),
+        None => (Cell::of_number(-value).text, String::new()),
+    };
+    Some(Label {
+        text,
+        unit: unit + " reversed",
+        is_optional: false,
+    })
+}
+
+/// Returns `value` with all its zeros, if `format` is like `0000.00` and does not round it.
+fn account_number(format: &str, value: f64) -> Option<String> {
+    let (whole, fraction) = format.split_once('.')?;
+    let has_only_zeros = whole.chars().chain(fraction.chars()).all(|c| c == '0');
+    if !has_only_zeros || whole.len() < 2 || format.len() > FORMAT_BYTES_MAX || value < 0.0 {
+        return None;
+    }
+
+    let width = format.len();
+    let places = fraction.len();
+    let text = format!("{value:0width$.places$}");
+    (places > 0 && text.parse() == Ok(value)).then_some(text)
+}
+
 /// Returns what `format` shows around `value`, as `[$€-407]0.00` and `0.00 "Cr"` do.
-pub(super) fn affixes(format: &str, value: f64) -> Affixes {
+fn affixes(format: &str, value: f64) -> Affixes {
     let mut found = Affixes::default();
     let mut literal = String::new();
     let mut chars = section_for(format, value).unwrap_or_default().chars();

@@ -507,3 +507,20 @@ fn marks_that_agree_with_the_stored_sign_are_not_units() {
         assert_eq!(read(&file, "x:text")[1], entry(&format!("\"{as_text}\"")));
     }
 }
+
+#[test]
+fn text_keeps_reversed_signs_and_the_zeros_of_account_numbers() {
+    for (format, number, as_text) in [
+        ("-0;0", "5", "-5"),
+        ("-0;0", "-5", "5"),
+        ("$(0);$0", "-7", "7 $"),
+        ("0;[Red]0", "-7", "-7"),
+        ("0000.00", "100.1", "0100.10"),
+        ("0000.00", "100.125", "100.125"),
+    ] {
+        let row = format!("1|s='4'><v>{number}</v>");
+        let file = with_formats(["0", format], &["id|x", &row]);
+        let entry = format!(r#"c/1 {{"id":"1","x":"{as_text}"}}"#);
+        assert_eq!(read(&file, "x:text")[0], entry, "{format}");
+    }
+}

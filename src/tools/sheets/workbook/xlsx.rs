@@ -42,7 +42,7 @@ pub(super) fn read(
         {
             match format::padded(&cell.text, &shown.format_code) {
                 Some(id) if cell.origin == Origin::Number => cell = Cell::new(id, Origin::Text),
-                _ => cell.label = format::affixes(&shown.format_code, value).label(value),
+                _ => cell.label = format::label(&shown.format_code, value),
             }
         }
         builder.push(position, cell)?;
