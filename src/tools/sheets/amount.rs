@@ -24,6 +24,17 @@ pub(crate) struct Amount<'a> {
 impl<'a> Amount<'a> {
     /// Splits forms such as `+50,00`, `50,00-`, `($1,250.00)`, `EUR -5` and `12,- €`.
     pub(crate) fn split(cell: &'a str) -> Option<Self> {
+        // Accounting formats show zero as a dash beside the currency, as in `$-`.
+        if let Some(rest) = cell.strip_suffix('-').or_else(|| cell.strip_prefix('-'))
+            && is_currency(rest.trim())
+        {
+            return Some(Self {
+                digits: "0",
+                currency: Some(rest.trim()),
+                is_negative: false,
+            });
+        }
+
         let first = cell.find(|c: char| c.is_ascii_digit())?;
         let last = cell.rfind(|c: char| c.is_ascii_digit())?;
 

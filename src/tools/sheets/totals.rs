@@ -142,10 +142,10 @@ impl Detector {
         let has_new_gap =
             columns.any(|(index, above)| !above.has_gap && row.cell(index).trim().is_empty());
         lacks_key
-            || keys().any(is_label)
+            || keys().any(contains_label)
             || (is_key_odd && (is_last || has_label()))
             || (has_new_gap && has_label())
-            || (is_last && (keys().any(contains_label) || row.cells().any(is_label)))
+            || (is_last && row.cells().any(is_label))
     }
 
     fn has_digit_in_key(&self, row: &Row) -> bool {

@@ -316,3 +316,19 @@ fn the_marks_of_other_programs_are_not_data() {
     let lines = read("{\"id\":1}\n\u{feff}{\"id\":2}\n\x1a", "");
     assert_eq!(lines, [r#"c/1 {"id":1}"#, r#"c/2 {"id":2}"#]);
 }
+
+#[test]
+fn a_named_subtotal_is_noticed_between_keys_without_digits() {
+    let file = |amount: u32| format!("id,x\nRent,5\nPower,7\nTotal Expenses,{amount}\nSales,30");
+    assert_fails(&read(file(12), "")[2..3], "line 4: *totals");
+    assert!(read(file(13), "")[2].starts_with("c/"));
+}
+
+#[test]
+fn a_dash_beside_a_currency_is_zero() {
+    for cell in [" $-   ", "$ -", "-   €"] {
+        let entries = read(format!("id,x\n1,{cell}"), "x:number");
+        assert_eq!(entries, [r#"c/1 {"id":"1","x":0}"#], "{cell}");
+    }
+    assert_fails(&read("id,x\n1,5\n2,a-", "x:number"), "line 3");
+}
