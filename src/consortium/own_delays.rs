@@ -29,7 +29,7 @@ pub(crate) struct OwnDelays {
 }
 
 impl OwnDelays {
-    /// Records that the progress timer starts anew.
+    /// Records that the progress timer has restarted.
     pub(crate) fn restart(&mut self, now: Time) {
         self.count_stall(now);
         self.stalled = Span(0);

@@ -38,7 +38,7 @@ pub struct CertifiedValue {
     pub stale_for: Option<Duration>,
     /// Why the value may be out of date. It is set together with `stale_for`.
     pub stale_reason: Option<StaleReason>,
-    /// What the member has sent to confirm an absence, until `take_confirmation` verifies it.
+    /// The member's proof that confirms an absence, until `take_confirmation` verifies it.
     pub(super) record_map: Option<String>,
 }
 

@@ -10,7 +10,7 @@
 use consortium_blocks::CheckpointRules;
 use serde::{Deserialize, Serialize};
 
-/// What a block adds to the log apart from its operations, and what each seat's votes add to that.
+/// The size of a block in the log without its operations, and the size of each seat's votes.
 const BLOCK_BYTES: u64 = 1024;
 const SEAT_BYTES: u64 = 256;
 
@@ -24,7 +24,7 @@ const LARGE_SEGMENTS: u64 = 1024;
 const GROWTH_FACTOR: u64 = 5;
 const INTERVAL_STATES_MAX: u64 = 4;
 
-/// An uncertified snapshot is given up after this multiple of the log that it would let members
+/// An uncertified snapshot is abandoned after this multiple of the log that it would let members
 /// prune. Each attempt thus gets three times as long as the one before, until one succeeds.
 const PATIENCE_FACTOR: u64 = 2;
 

@@ -51,12 +51,12 @@ impl Origin {
     }
 }
 
-/// What a workbook shows with a number: a currency, a unit, any other word, or the opposite sign.
+/// The text shown beside a number: a currency, a unit, any other word, or the opposite sign.
 #[derive(Clone, Debug)]
 pub(crate) struct Label {
     /// The number with its label, as the type `text` stores it.
     pub(crate) text: String,
-    /// What the numbers of one column must have in common. It is never stored or printed.
+    /// The unit that all numbers of a column must share. It is never stored or printed.
     pub(crate) unit: String,
     /// Whether a plain number can mean the same, as it can beside a currency but not beside `Cr`.
     pub(crate) is_optional: bool,

@@ -36,7 +36,7 @@ pub(super) struct Leaf {
     location: Mutex<Location>,
 }
 
-/// Where the page of a leaf is.
+/// The location of a leaf's page.
 #[derive(Debug)]
 enum Location {
     /// The page is only on disk, and is not oversized.

@@ -86,7 +86,7 @@ impl Journal {
     }
 }
 
-/// What is needed to read a group that an earlier process saved.
+/// The data that is needed to read a group that an earlier process saved.
 struct Source {
     store: Arc<dyn Store>,
     hash: Digest,

@@ -90,7 +90,7 @@ impl Drop for Handle {
     }
 }
 
-/// What a member keeps about the last saved version.
+/// A member's record of the last saved version.
 #[derive(Clone, Default)]
 struct Database {
     disk: Disk,
