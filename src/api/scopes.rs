@@ -96,9 +96,10 @@ impl Scopes {
             || (self.writes() && space.rules.is_forgettable)
     }
 
-    /// Returns whether the credential may read every key that `agreement` names.
+    /// Returns whether the credential may read every key that `agreement` names. If the agreement
+    /// has an update, that must have been read.
     pub fn sees_agreement(&self, agreement: &Agreement) -> bool {
-        let transaction = &agreement.transaction;
+        let transaction = agreement.outline().into_owned().without_title();
         let conditions = transaction.conditions.iter().map(|(key, _)| key);
         let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
         keys.all(|key| self.reads(key))

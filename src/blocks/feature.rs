@@ -63,6 +63,8 @@ pub enum Feature {
     ProportionalCheckpoints,
     /// The default limits on keys and stored bytes allow a state that is far larger than memory.
     LargeStates,
+    /// An update sets fields of JSON records, and an agreement can have an update and a title.
+    Updates,
 }
 
 impl Feature {
@@ -95,6 +97,7 @@ impl Feature {
             | Self::LastingWriteTimes
             | Self::StableIds
             | Self::ProportionalCheckpoints
+            | Self::Updates
             | Self::LargeStates => 5,
         }
     }

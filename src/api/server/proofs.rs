@@ -170,7 +170,12 @@ fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), P
         ) => pass.require_key(&key)?,
         Ok(Query::List(range, _) | Query::Diff(range, ..)) => pass.require_key(&range.prefix)?,
         // The host leaves out the spaces and agreements that the caller may not see.
-        Ok(Query::Spaces(_) | Query::Agreement(_) | Query::Agreements { .. }) => {}
+        Ok(
+            Query::Spaces(_)
+            | Query::Agreement(_)
+            | Query::AgreementTerms(_)
+            | Query::Agreements { .. },
+        ) => {}
         // These say nothing about any key or value.
         Ok(Query::ReadingKeys(_) | Query::Signatures(_)) => {}
         Ok(_) => pass.require(Need::Read)?,

@@ -56,6 +56,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/reading-keys", SomeKeys, || records("reading-keys")),
     route("/v1/signatures", SomeKeys, || records("signatures")),
     route("/v1/agreement", SomeKeys, || records("agreement")),
+    route("/v1/agreement-terms", SomeKeys, || records("agreement-terms")),
     route("/v1/agreements", SomeKeys, || records("agreements")),
     route("/v1/closings", Read, || records("closings")),
     route("/v1/closing-requests", Read, || records("closing-requests")),

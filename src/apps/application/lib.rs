@@ -372,6 +372,13 @@ pub trait Application: Send + Sync {
         Reach::Unknown
     }
 
+    /// Like [`Application::reach`], for a ledger with these `rules`. Members call this method.
+    /// Override it to keep the answer for bytes that only a later format accepts as an operation.
+    fn reach_under(&self, rules: LedgerRules, operation: &[u8]) -> Reach {
+        let _ = rules;
+        self.reach(operation)
+    }
+
     /// Returns whether members should provide `service`. The answer must not depend on the state.
     fn offers(&self, service: Service) -> bool {
         let _ = service;

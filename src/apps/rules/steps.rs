@@ -40,8 +40,13 @@ pub struct Steps {
 impl Steps {
     /// Returns the budget of an operation of this size.
     pub fn for_operation(operation_bytes: usize) -> Self {
+        Self::up_to(operation_bytes, OPERATION_STEPS_MAX)
+    }
+
+    /// Like [`Steps::for_operation`], with `steps_max` in place of [`OPERATION_STEPS_MAX`].
+    pub fn up_to(operation_bytes: usize, steps_max: u64) -> Self {
         let for_bytes = PER_OPERATION_BYTE.saturating_mul(operation_bytes as u64);
-        let limit_max = OPERATION_STEPS_MAX.saturating_add(operation_bytes as u64);
+        let limit_max = steps_max.saturating_add(operation_bytes as u64);
         Self {
             limit: for_bytes.saturating_add(PER_OPERATION).min(limit_max),
             limit_max,

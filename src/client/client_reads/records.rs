@@ -94,17 +94,27 @@ impl Client {
         self.query(Query::ReadingKeys(keys)).await
     }
 
-    /// Returns the agreement with this id, if there is one, in [`Page::answer`].
+    /// Returns the agreement with this id, if there is one, in [`Page::answer`]. It includes its
+    /// update, if it has one.
     ///
     /// # Errors
     ///
     /// Fails like [`Client::get`].
     pub async fn agreement(&self, id: Digest) -> Result<Page, ClientError> {
-        self.query(Query::Agreement(id)).await
+        let page = self.query(Query::Agreement(id)).await?;
+        if page
+            .answer
+            .agreements
+            .iter()
+            .any(|found| found.lacks_update())
+        {
+            return self.query(Query::AgreementTerms(id)).await;
+        }
+        Ok(page)
     }
 
     /// Returns the first page of the open agreements in which `member` or one of its clients is a
-    /// party or the proposer.
+    /// party or the proposer. They lack their updates, which [`Client::agreement`] reads.
     ///
     /// # Errors
     ///

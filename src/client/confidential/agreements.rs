@@ -5,6 +5,7 @@ use consortium_application::records::{Agreement, Operation, Proposal};
 
 use super::{ConfidentialError, Keyring};
 use crate::error::invalid;
+use crate::write::agreements::refuse_update;
 
 impl Keyring {
     /// Like [`Client::propose`](crate::Client::propose), but encrypts the values under
@@ -26,8 +27,21 @@ impl Keyring {
     ///
     /// Fails before anything is signed if one of the values or hidden names does not open.
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
+        refuse_update(agreement).map_err(ConfidentialError::Client)?;
+        self.accept_update(agreement).await
+    }
+
+    /// Like [`Keyring::accept`], but also accepts an agreement on an update.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::accept`].
+    pub async fn accept_update(
+        &self,
+        agreement: &Agreement,
+    ) -> Result<Submitted, ConfidentialError> {
         let proposer = &agreement.proposer.client;
-        let opened = self.open_transaction(&agreement.transaction, proposer);
+        let opened = self.open_transaction(agreement.ordinary_terms(), proposer);
         self.check_spaces(&opened.await?).await?;
         self.secure_values(agreement).await?;
 

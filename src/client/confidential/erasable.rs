@@ -274,7 +274,7 @@ impl Keyring {
     #[doc(hidden)]
     pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
         let proposer = &agreement.proposer;
-        let changes = &agreement.transaction.changes;
+        let changes = &agreement.ordinary_terms().changes;
         for (key, value) in changes.iter().filter(|(key, _)| is_private(key)) {
             let held = value.as_deref().unwrap_or_default();
             if let Some(envelope) = self.0.opener.behind(key, &proposer.client, held).await? {

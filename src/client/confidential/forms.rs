@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use consortium_application::kv;
-use consortium_application::records::{Condition, Operation, Proposal, Transaction};
+use consortium_application::records::{
+    Condition, FieldSet, Operation, Proposal, Transaction, Update,
+};
 use consortium_crypto::Digest;
 
 use super::{ConfidentialError, is_private};
@@ -14,7 +16,10 @@ pub(super) enum Form {
     Write,
     Transact,
     Propose(Proposal),
-    Accept(Digest),
+    /// The sets of an update pass unchanged, and the client refuses those of confidential keys.
+    Update(Vec<FieldSet>),
+    /// An acceptance, with its sets if it has an update.
+    Accept(Digest, Vec<FieldSet>),
 }
 
 /// Takes `operation` apart. Returns `None` if it has neither conditions nor changes.
@@ -27,10 +32,15 @@ pub(super) fn split(operation: &[u8]) -> Option<(Form, Transaction)> {
     let copy = Bytes::copy_from_slice;
 
     if let Ok(read) = Operation::from_bytes(operation) {
-        let transaction = read.transaction()?.clone();
+        let transaction = match read.update() {
+            Some(update) => update.transaction.clone(),
+            None => read.transaction()?.clone(),
+        };
         let form = match read {
             Operation::Propose(proposal) => Form::Propose(proposal),
-            Operation::Accept(id, _) => Form::Accept(id),
+            Operation::Accept(id, _) => Form::Accept(id, Vec::new()),
+            Operation::AcceptUpdate(id, update) => Form::Accept(id, update.sets),
+            Operation::Update(update) => Form::Update(update.sets),
             _ => Form::Transact,
         };
         return Some((form, transaction));
@@ -73,10 +83,15 @@ pub(super) fn join<E>(form: Form, all: Transaction) -> Result<Bytes, Confidentia
     let operation = match form {
         Form::Get | Form::Write | Form::Transact => Operation::Transact(all),
         Form::Propose(mut proposal) => {
-            proposal.transaction = all;
+            match &mut proposal.update {
+                Some(update) => update.transaction = all,
+                None => proposal.transaction = all,
+            }
             Operation::Propose(proposal)
         }
-        Form::Accept(id) => Operation::Accept(id, all),
+        Form::Update(sets) => Operation::Update(Update::new(all, sets)),
+        Form::Accept(id, sets) if sets.is_empty() => Operation::Accept(id, all),
+        Form::Accept(id, sets) => Operation::AcceptUpdate(id, Update::new(all, sets)),
     };
     let bytes = operation.to_bytes().map_err(ConfidentialError::invalid)?;
     Ok(bytes.into())
@@ -122,7 +137,15 @@ mod tests {
         ];
         let all = Transaction::default().put("a", "1");
         let parties = ["bob".parse().unwrap()].into();
+        let update = Update::new(all.clone(), vec![FieldSet::new(["b"], r#"{"n":1}"#)]);
         let others = [
+            Operation::Update(update.clone()),
+            Operation::Propose(Proposal::of_update(
+                ["bob".parse().unwrap()].into(),
+                60,
+                update.clone(),
+            )),
+            Operation::AcceptUpdate(Digest::ZERO, update),
             Operation::Transact(all.clone()),
             Operation::Propose(Proposal::new(parties, 60, all.clone())),
             Operation::Accept(Digest::ZERO, all),

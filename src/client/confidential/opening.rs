@@ -285,7 +285,7 @@ impl<P: Pages> Opener<P> {
             return Ok((Bytes::copy_from_slice(operation), Vec::new()));
         };
 
-        let is_agreement = matches!(form, Form::Propose(_) | Form::Accept(_));
+        let is_agreement = matches!(form, Form::Propose(_) | Form::Accept(..));
         let (all, mut errors) = self.open_changes(&sealed, signer, is_agreement).await?;
 
         // Any signer can choose stored keys whose names are repeated or exceed a limit.

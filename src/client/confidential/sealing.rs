@@ -481,7 +481,7 @@ impl Keyring {
     ) -> Result<Bytes, ConfidentialError> {
         match forms::split(operation) {
             // An acceptance repeats what the proposer has sealed.
-            Some((Form::Accept(_), _)) | None => Ok(Bytes::copy_from_slice(operation)),
+            Some((Form::Accept(..), _)) | None => Ok(Bytes::copy_from_slice(operation)),
             Some((form, all)) => match self.seal_all(all, nonce, earlier, deliveries).await {
                 Err(ConfidentialError::NoSpace { key }) => {
                     let near_miss = self.client().near_miss(&key).await;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted};
 use consortium_application::code_name;
+use consortium_application::records::FieldError;
 
 use super::Content;
 use crate::confidential::ConfidentialError;
@@ -66,6 +67,16 @@ pub enum Error {
         key: Bytes,
         /// What is wrong with the value.
         source: serde_json::Error,
+    },
+    /// The fields of a confidential or forgettable record cannot be set, so nothing was sent. For
+    /// other records, the ledger finds this, and the error is [`Error::Rejected`].
+    #[error("cannot set the fields of '{}': {}", key.escape_ascii(), printable(&source.to_string()))]
+    #[non_exhaustive]
+    Fields {
+        /// The key.
+        key: Bytes,
+        /// What is wrong with its record.
+        source: FieldError,
     },
     /// The [`TrustRoot`](crate::TrustRoot) has no genesis file. Reads need one, and so do writes
     /// under `_private/`.

@@ -31,6 +31,7 @@
 
 mod entry;
 mod error;
+mod fields;
 mod follow;
 mod listing;
 mod operations;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use consortium_api::{DetailedEvent, Event};
 use consortium_application::Application;
-use consortium_application::records::{Operation, Query, Records, Transaction};
+use consortium_application::records::{Agreement, Operation, Query, Records, Transaction};
 use consortium_crypto::PublicKey;
 
 use super::reader::Fetching;
@@ -78,6 +78,21 @@ impl Entries {
         opened.map_err(Error::of_confidential)
     }
 
+    /// Like [`Entries::open_transaction`], for the transaction or the update of `agreement`.
+    pub async fn open_agreement(&self, agreement: &Agreement) -> Result<Agreement, Error> {
+        let proposer = &agreement.proposer.client;
+        let opened = self
+            .open_transaction(agreement.ordinary_terms(), proposer)
+            .await?;
+
+        let mut plain = agreement.clone();
+        match &mut plain.update {
+            Some(update) => update.transaction = opened,
+            None => plain.transaction = opened,
+        }
+        Ok(plain)
+    }
+
     /// Fails if `sealed` has an encrypted value that must be withheld, or if it has a confidential
     /// key and there is no reader.
     fn require_openable(&self, sealed: &Transaction) -> Result<(), Error> {
@@ -116,7 +131,9 @@ impl Entries {
         // An older state could lack the event's space or epoch.
         self.include(event.height);
 
-        let Ok(Operation::Accept(id, _)) = Operation::from_bytes(operation) else {
+        let Ok(Operation::Accept(id, _) | Operation::AcceptUpdate(id, _)) =
+            Operation::from_bytes(operation)
+        else {
             return Ok(Some(event.client));
         };
         if let Some(AgreementStep::Executed { proposer, .. }) =

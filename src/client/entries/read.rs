@@ -206,7 +206,7 @@ impl Entries {
         Ok(entries)
     }
 
-    async fn listing(&self, query: Query) -> Result<Listing, Error> {
+    pub(super) async fn listing(&self, query: Query) -> Result<Listing, Error> {
         let request = self.request(query, QueryOptions::default()).await?;
         let request = request.limited(PAGE_ITEMS);
         let first = request.first_page().await;

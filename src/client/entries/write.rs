@@ -5,7 +5,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{Condition, Operation, Query, Transaction};
+use consortium_application::records::{Condition, FieldSet, Operation, Query, Transaction, Update};
 use consortium_committee::Height;
 use serde::Serialize;
 
@@ -31,10 +31,11 @@ pub struct PendingWrite {
     id: Option<String>,
 }
 
-enum Action {
+pub(super) enum Action {
     /// A value for the key, or `None` to delete it.
     Set(Bytes, Option<Bytes>),
     Transact(Transaction),
+    Update(Update),
     Forget(Bytes),
 }
 
@@ -72,6 +73,26 @@ impl Entries {
             Ok(json) => Ok(Action::Set(key, Some(json.into()))),
             Err(source) => Err(Error::Json { key, source }),
         })
+    }
+
+    /// Sets the top-level `fields` of the JSON record at `key`, and leaves its other bytes as they
+    /// are. Use [`update`](Self::update) for many records, for expected values, or to give the
+    /// fields as text.
+    pub fn set(&self, key: impl AsRef<[u8]>, fields: &(impl Serialize + ?Sized)) -> PendingWrite {
+        let key = copy(key);
+        self.pending(match serde_json::to_string(fields) {
+            Ok(json) => Ok(Action::Update(FieldSet::new([key], json).into())),
+            Err(source) => Err(Error::Json { key, source }),
+        })
+    }
+
+    /// Sets fields of records, atomically with the update's ordinary conditions and changes.
+    ///
+    /// The members do this for the records that they can read, which requires format 5. The client
+    /// reads each confidential or forgettable record, writes it on the condition that it has not
+    /// changed, and starts again if it has. An update can have 128 such records.
+    pub fn update(&self, update: impl Into<Update>) -> PendingWrite {
+        self.pending(Ok(Action::Update(update.into())))
     }
 
     /// Deletes `key`, whose history stays. The ledger rejects this if the key is absent, which it
@@ -153,7 +174,7 @@ impl Entries {
         }
     }
 
-    async fn execute(&self, action: Action, id: Option<&str>) -> Result<Written, Error> {
+    pub(super) async fn execute(&self, action: Action, id: Option<&str>) -> Result<Written, Error> {
         let writer = self.writer()?;
         let keystore = id.map(|_| writer.keystore()).transpose()?;
         let (checked, is_key_unchecked) = self.check_action(&action).await?;
@@ -180,7 +201,9 @@ impl Entries {
     async fn check_action(&self, action: &Action) -> Result<(Checked, bool), Error> {
         match action {
             Action::Set(..) => self.require_entries()?,
-            Action::Transact(_) | Action::Forget(_) => self.require_records()?,
+            Action::Transact(_) | Action::Update(_) | Action::Forget(_) => {
+                self.require_records()?
+            }
         }
 
         let operation = match action {
@@ -193,6 +216,10 @@ impl Entries {
             Action::Transact(transaction) => {
                 let transact = Operation::Transact(transaction.clone()).to_bytes();
                 transact.map_err(Error::invalid)?.into()
+            }
+            Action::Update(update) => {
+                let update = Operation::Update(update.clone()).to_bytes();
+                update.map_err(Error::invalid)?.into()
             }
         };
 
@@ -243,12 +270,21 @@ impl Entries {
 }
 
 impl Action {
+    /// Returns the action for `update`, which is an ordinary transaction if it has no sets.
+    pub(super) fn of_update(update: Update) -> Self {
+        if update.sets.is_empty() {
+            return Self::Transact(update.transaction);
+        }
+        Self::Update(update)
+    }
+
     /// Returns the values that are written or compared, with their keys.
     fn values(&self) -> Vec<(&Bytes, &Bytes)> {
         let transaction = match self {
             Self::Set(key, Some(value)) => return vec![(key, value)],
             Self::Set(_, None) | Self::Forget(_) => return Vec::new(),
             Self::Transact(transaction) => transaction,
+            Self::Update(update) => &update.transaction,
         };
 
         let mut values = Vec::new();
@@ -286,7 +322,16 @@ impl IntoFuture for PendingWrite {
             id,
         } = self;
         Box::pin(async move {
-            let write = Box::pin(entries.execute(action?, id.as_deref()));
+            let write = Box::pin(async {
+                match action? {
+                    Action::Update(update) => {
+                        Box::pin(entries.execute_update(update, id.as_deref())).await
+                    }
+                    action @ (Action::Set(..) | Action::Transact(_) | Action::Forget(_)) => {
+                        entries.execute(action, id.as_deref()).await
+                    }
+                }
+            });
             entries
                 .writer()?
                 .client

@@ -30,6 +30,9 @@ pub struct Change {
     pub cause: Option<Cause>,
     /// The agreement that took this step or made this write.
     pub agreement: Option<Digest>,
+    /// The title of the agreement that took this step, unless the step is a rejection. It is the
+    /// proposer's text.
+    pub title: Option<String>,
     /// The parties that have yet to accept the agreement.
     pub waiting_for: Vec<String>,
     /// The key that signed, which is the proposer's if an agreement executed. A reload has none.
@@ -111,6 +114,7 @@ impl Change {
             problem: None,
             cause: None,
             agreement: None,
+            title: None,
             waiting_for: Vec::new(),
             client: None,
             signers: Vec::new(),
@@ -140,7 +144,7 @@ impl Change {
         let (key, key_encoding) = Encoding::write(&self.key);
         let (stored_key, stored_key_encoding) = Encoding::write(&self.stored_key);
         let (value, encoding) = self.value.as_deref().map(Encoding::write).unzip();
-        json!({
+        let mut line = json!({
             "kind": self.kind,
             "key": key,
             "key_encoding": key_encoding,
@@ -159,6 +163,10 @@ impl Change {
             "time": time::write(self.time_us),
             "is_last": self.is_last,
             "position": self.position.to_string(),
-        })
+        });
+        if let Some(title) = &self.title {
+            line["title"] = title.as_str().into();
+        }
+        line
     }
 }

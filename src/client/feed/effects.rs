@@ -69,6 +69,7 @@ impl Interest {
 
         Some(match Operation::from_bytes(&bytes).ok()? {
             Operation::Transact(transaction) => writes(base, transaction),
+            Operation::Update(update) => writes(base, update.resolve(&result)?),
             Operation::Forget(key) => vec![Change {
                 kind: Kind::Forget,
                 ..write(base, key, None)
@@ -85,14 +86,17 @@ impl Interest {
                 }
                 self.reload(base, Cause::Grant, &prefix)
             }
-            step @ (Operation::Propose(_) | Operation::Accept(..) | Operation::Reject(_)) => {
+            step @ (Operation::Propose(_)
+            | Operation::Accept(..)
+            | Operation::AcceptUpdate(..)
+            | Operation::Reject(_)) => {
                 let matches = |transaction: &Transaction| {
                     transaction
                         .changes
                         .iter()
                         .any(|(key, _)| self.may_match(key))
                 };
-                if !step.transaction().is_none_or(matches) {
+                if !step.outline().as_deref().is_none_or(matches) {
                     return Some(Vec::new());
                 }
                 agreement(base, AgreementEvent::of(event)?)
@@ -172,6 +176,7 @@ fn agreement(base: &Change, event: AgreementEvent) -> Vec<Change> {
     };
 
     step.waiting_for.sort();
+    step.title = event.title;
     all.push(step);
     all
 }

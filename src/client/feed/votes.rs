@@ -89,6 +89,7 @@ fn may_change(moved: &[u8], interest: &Interest) -> bool {
             let mut changes = transaction.changes.iter();
             changes.any(|(key, _)| interest.may_match(key))
         }
+        Operation::Update(_) => operation.keys().iter().any(|key| interest.may_match(key)),
         Operation::Forget(key) => interest.may_match(&key),
         Operation::ClaimSpace(prefix, _)
         | Operation::ClearSpace(prefix)

@@ -2,7 +2,7 @@
 //! all their parties have accepted them. See `docs/use/agreements.md`.
 
 use consortium_api::{Event, Submitted, Wait};
-use consortium_application::records::{Agreement, Operation, Proposal, Transaction};
+use consortium_application::records::{Agreement, Operation, Proposal, Transaction, Update};
 use consortium_crypto::{Digest, PublicKey};
 
 use crate::error::invalid;
@@ -17,6 +17,8 @@ pub struct AgreementEvent {
     pub id: Digest,
     /// What happened.
     pub step: AgreementStep,
+    /// The agreement's title, which is the proposer's text. A rejection does not repeat it.
+    pub title: Option<String>,
 }
 
 /// What an operation did to an agreement. Expiry is not an operation, so it has no event.
@@ -38,7 +40,7 @@ pub enum AgreementStep {
         proposer: PublicKey,
         /// The names of the proposer and of all who accepted.
         signers: Vec<String>,
-        /// The transaction.
+        /// The transaction. For an update, it has a put of each record's new value.
         transaction: Transaction,
     },
     /// The event's signer rejected or withdrew it.
@@ -58,32 +60,45 @@ impl AgreementEvent {
         }
 
         let operation = hex::decode(event.operation.as_str()?).ok()?;
-        let result = String::from_utf8(result.encoding.read(&result.value)?).ok()?;
+        let operation = Operation::from_bytes(&operation).ok()?;
+        let whole_result = result.encoding.read(&result.value)?;
+        let result = str::from_utf8(Update::without_values(&whole_result)).ok()?;
         let names = |names: &str| Vec::from_iter(names.split(',').map(str::to_owned));
 
-        let (id, step) = match Operation::from_bytes(&operation).ok()? {
+        let terms = operation.update().map(|update| &update.transaction);
+        let title = terms
+            .or(operation.transaction())
+            .and_then(Transaction::title);
+        let title = title.map(str::to_owned);
+
+        let (id, step) = match operation {
             Operation::Propose(proposal) => {
                 (result.parse().ok()?, AgreementStep::Proposed(proposal))
             }
-            Operation::Accept(id, transaction) => match result.strip_prefix("executed ") {
-                Some(rest) => {
-                    let (proposer, signers) = rest.split_once(' ')?;
-                    let step = AgreementStep::Executed {
-                        proposer: proposer.parse().ok()?,
-                        signers: names(signers),
-                        transaction,
-                    };
-                    (id, step)
+            Operation::Accept(id, _) | Operation::AcceptUpdate(id, _) => {
+                match result.strip_prefix("executed ") {
+                    Some(rest) => {
+                        let (proposer, signers) = rest.split_once(' ')?;
+                        let step = AgreementStep::Executed {
+                            proposer: proposer.parse().ok()?,
+                            signers: names(signers),
+                            transaction: match operation.update() {
+                                Some(update) => update.resolve(&whole_result)?,
+                                None => operation.transaction()?.clone(),
+                            },
+                        };
+                        (id, step)
+                    }
+                    None => {
+                        let waiting_for = names(result.strip_prefix("waiting for ")?);
+                        (id, AgreementStep::Accepted { waiting_for })
+                    }
                 }
-                None => {
-                    let waiting_for = names(result.strip_prefix("waiting for ")?);
-                    (id, AgreementStep::Accepted { waiting_for })
-                }
-            },
+            }
             Operation::Reject(id) => (id, AgreementStep::Rejected),
             _ => return None,
         };
-        Some(Self { id, step })
+        Some(Self { id, step, title })
     }
 }
 
@@ -106,9 +121,21 @@ impl Client {
     ///
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
     /// is signed, if the agreement has a key under `_private/`, because a party must not agree to a
-    /// name or a value that it has not decrypted. Use `Keyring::accept` for those.
+    /// name or a value that it has not decrypted. Use `Keyring::accept` for those. An agreement
+    /// that has an update needs [`Client::accept_update`].
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
-        let all = &agreement.transaction;
+        refuse_update(agreement)?;
+        self.accept_update(agreement).await
+    }
+
+    /// Like [`Client::accept`], but also accepts an agreement on an update. This is a separate
+    /// method so that a program which checks only [`Agreement::transaction`] accepts no update.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::accept`].
+    pub async fn accept_update(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
+        let all = agreement.ordinary_terms();
         let read = all.conditions.iter().map(|(key, _)| key);
         let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
         if keys.any(|key| is_private(key)) {
@@ -135,8 +162,18 @@ impl Client {
         &self,
         agreement: &Agreement,
     ) -> Result<Submitted, ClientError> {
-        let operation = Operation::Accept(agreement.id, agreement.transaction.clone());
+        let operation = Operation::acceptance_of(agreement);
         let operation = operation.to_bytes().map_err(invalid)?;
         self.submit(operation.into(), Wait::Durable).await
     }
+}
+
+pub(crate) fn refuse_update(agreement: &Agreement) -> Result<(), ClientError> {
+    if agreement.update.is_some() {
+        return Err(invalid(
+            "the agreement sets fields of records, so nothing was sent; check its update, and \
+             accept it with accept_update",
+        ));
+    }
+    Ok(())
 }

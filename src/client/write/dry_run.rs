@@ -26,8 +26,9 @@ impl Api {
 }
 
 impl Client {
-    /// Returns the result that an encoded `put`, `del`, `cas` or `transact` of `records` would have
-    /// if this client submitted it now. Nothing is signed or stored.
+    /// Returns the result that an encoded `put`, `del`, `cas`, `transact` or `update` of `records`
+    /// would have if this client submitted it now. Nothing is signed or stored. For a proposal, it
+    /// also tries the terms, as if each party had accepted under exactly its own name.
     ///
     /// The result has no proof, so f + 1 members must give it, or all if the client knows fewer.
     /// Another write can change it at any time. Forgettable values are replaced with salted

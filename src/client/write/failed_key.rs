@@ -22,7 +22,8 @@ const SEARCH_LIMIT: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns the key that made the ledger reject `operation`, which is a `transact`, a proposal
-    /// or an acceptance. Give the operation in its plain form, which is not sent anywhere.
+    /// or an acceptance. The rejection of an update names its key itself, so it gives `None`.
+    /// Give the operation in its plain form, which is not sent anywhere.
     ///
     /// If the certified result fits several keys, a dry run chooses one of them, so the answer is
     /// advice without a proof. Returns `None` if no single key is at fault, or if the dry run does
@@ -63,7 +64,12 @@ impl Client {
 /// does not fit the result.
 pub fn failed_key_of(operation: &[u8], tried: &DryRun) -> Option<Bytes> {
     let operation = Operation::from_bytes(operation).ok()?;
-    let transaction = operation.transaction()?;
+    let mut transaction = operation.transaction()?.clone();
+    if matches!(operation, Operation::Propose(_)) {
+        transaction = transaction.without_title();
+    }
+
+    let transaction = &transaction;
     choose(
         transaction,
         &suspects(transaction, &tried.result),

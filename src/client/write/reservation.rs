@@ -114,10 +114,11 @@ impl Client {
     }
 
     fn has_private(&self, operation: &[u8], find: Find) -> bool {
-        // The search is much cheaper than decoding a transaction.
+        // The search is much cheaper than decoding a transaction. The keys of an update omit their
+        // shared bytes, so the search could miss them.
         static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PRIVATE));
 
-        FINDER.find(operation).is_some()
+        (Operation::has_update_tag(operation) || FINDER.find(operation).is_some())
             && !self.is_unreserved
             && is_possible(self.shared.rules.genesis())
             && find(operation).is_some()

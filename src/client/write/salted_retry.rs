@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::{
-    Condition, Operation, Transaction, digest_in, with_size_class,
+    Condition, FieldSet, Operation, Transaction, digest_in, with_size_class,
 };
 use consortium_crypto::Digest;
 
@@ -229,9 +229,10 @@ fn differences<'a>(
         return Some(Vec::new());
     }
 
-    let retry = transaction_of(retry)?;
-    let first = transaction_of(first)?;
-    if retry.changes.len() != first.changes.len()
+    let (retry, retry_sets) = terms_of(retry)?;
+    let (first, first_sets) = terms_of(first)?;
+    if retry_sets != first_sets
+        || retry.changes.len() != first.changes.len()
         || retry.conditions.len() != first.conditions.len()
     {
         return None;
@@ -272,17 +273,20 @@ fn differences<'a>(
     Some(found)
 }
 
-/// Returns a `put`, `cas` or `transact` as a transaction that declares no size class.
-fn transaction_of(operation: &[u8]) -> Option<Transaction> {
+/// Returns a `put`, `cas`, `transact` or `update` as a transaction that declares no size class, and
+/// the sets of an update.
+fn terms_of(operation: &[u8]) -> Option<(Transaction, Vec<FieldSet>)> {
     let sized = with_size_class(operation, 0);
     let decoded = Operation::from_bytes(sized.as_deref().unwrap_or(operation));
-    let Ok(Operation::Transact(mut transaction)) = decoded else {
-        return None;
+    let (mut transaction, sets) = match decoded {
+        Ok(Operation::Transact(transaction)) => (transaction, Vec::new()),
+        Ok(Operation::Update(update)) => (update.transaction, update.sets),
+        Ok(_) | Err(_) => return None,
     };
 
     let conditions = &mut transaction.conditions;
     conditions.retain(|(key, _)| !key.starts_with(SIZE_CLASS));
-    Some(transaction)
+    Some((transaction, sets))
 }
 
 #[cfg(test)]

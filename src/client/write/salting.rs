@@ -10,7 +10,9 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
-use consortium_application::records::{Condition, Operation, digest_in, stand_in, with_size_class};
+use consortium_application::records::{
+    Condition, Operation, Transaction, digest_in, stand_in, with_size_class,
+};
 use consortium_crypto::{Digest, Domain, Hasher};
 
 use super::first_attempt::may_hide_retry;
@@ -252,19 +254,24 @@ impl<'a> Salting<'a> {
             ));
         }
 
-        if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
-            for (key, value) in &mut transaction.changes {
-                if let Some(value) = value {
-                    *value = self.written(key, value)?;
-                }
-            }
-            for (key, condition) in &mut transaction.conditions {
-                if let Condition::Value(value) = condition {
-                    *value = self.expected(key, value).await?;
-                }
+        let decoded = Operation::from_bytes(operation);
+        if let Ok(Operation::Transact(mut transaction)) = decoded {
+            self.replace_in(&mut transaction).await?;
+            return Operation::Transact(transaction).to_bytes().map_err(invalid);
+        }
+        if let Ok(Operation::Update(mut update)) = decoded {
+            if update
+                .records()
+                .any(|key| space_of(self.spaces, key).is_some())
+            {
+                return Err(invalid(
+                    "the members cannot set the fields of a record in a forgettable space, so \
+                     nothing was sent; use `consortium submit set` or Entries::update",
+                ));
             }
 
-            return Operation::Transact(transaction).to_bytes().map_err(invalid);
+            self.replace_in(&mut update.transaction).await?;
+            return Operation::Update(update).to_bytes().map_err(invalid);
         }
 
         let bytes = match kv::Operation::from_bytes(operation).map_err(invalid)? {
@@ -286,6 +293,20 @@ impl<'a> Salting<'a> {
             | kv::Operation::Raw { .. }) => other.to_bytes(),
         };
         bytes.map_err(invalid)
+    }
+
+    async fn replace_in(&mut self, transaction: &mut Transaction) -> Result<(), ClientError> {
+        for (key, value) in &mut transaction.changes {
+            if let Some(value) = value {
+                *value = self.written(key, value)?;
+            }
+        }
+        for (key, condition) in &mut transaction.conditions {
+            if let Condition::Value(value) = condition {
+                *value = self.expected(key, value).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the bytes to sign for writing `value` to `key`, and records any value to upload.

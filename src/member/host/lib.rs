@@ -127,5 +127,6 @@ pub fn exceeds_limit(
     operation: &[u8],
 ) -> bool {
     let limit = signers.limit_of(signers.of(index));
-    limit.is_some_and(|limit| !application.reach(operation).is_within(limit))
+    let reach = || application.reach_under(signers.rules(), operation);
+    limit.is_some_and(|limit| !reach().is_within(limit))
 }

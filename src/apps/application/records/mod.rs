@@ -54,6 +54,7 @@ pub use self::encoding::closing_request::ClosingRequest;
 pub use self::encoding::code::{Code, code_name};
 #[doc(hidden)]
 pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};
+pub use self::encoding::fields::FieldError;
 pub use self::encoding::forgettable::{digest_in, stand_in};
 pub use self::encoding::form::FormError;
 pub use self::encoding::operation::{Operation, SpaceChange};
@@ -74,7 +75,9 @@ pub use self::encoding::rows::Version;
 pub use self::encoding::rule_rows::RuleVersion;
 pub use self::encoding::size_class::with_size_class;
 pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
+pub use self::encoding::title::TITLE_BYTES_MAX;
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
+pub use self::encoding::update::{FieldSet, UPDATE_RECORDS_MAX, Update};
 use self::encoding::{json, private, rows};
 use self::features::budget::{Budget, Limits, Meter};
 pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
@@ -449,10 +452,12 @@ impl Application for Records {
         json::parse(operation).unwrap_or_else(|| Kv::new().operation_from_json(operation))
     }
 
-    /// Of the operations that came after format 2, only those of agreements have keys, because a
-    /// follower must not miss their writes.
+    /// Of the operations that came after format 2, only updates and those of agreements have keys,
+    /// because a follower must not miss their writes.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
-        if Operation::has_later_tag(operation) && !Operation::has_agreement_tag(operation) {
+        let may_write =
+            Operation::has_agreement_tag(operation) || Operation::has_update_tag(operation);
+        if Operation::has_later_tag(operation) && !may_write {
             return Vec::new();
         }
 
@@ -476,6 +481,14 @@ impl Application for Records {
         } else {
             Kv::new().reach(operation)
         }
+    }
+
+    fn reach_under(&self, rules: LedgerRules, operation: &[u8]) -> Reach {
+        // Releases that know only the earlier format cannot decode such an operation.
+        if Operation::missing_format(operation, rules).is_some() {
+            return Reach::Unknown;
+        }
+        self.reach(operation)
     }
 
     fn offers(&self, service: Service) -> bool {

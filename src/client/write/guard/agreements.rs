@@ -17,6 +17,14 @@ impl Checker<'_> {
             return Ok(());
         };
 
+        let is_proposal = matches!(operation, Operation::Propose(_));
+        if is_proposal && all.title().is_some() && !self.has(Feature::Updates).await? {
+            self.shared.warn(
+                "below format 5, a title is a condition that a key under _title/ is absent, so \
+                 anybody who writes that key can block the agreement",
+            );
+        }
+
         let read = all.conditions.iter().map(|(key, _)| key);
         let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
         let is_confidential = keys.any(|key| is_private(key));

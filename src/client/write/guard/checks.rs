@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consortium_api::Problem;
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
-use consortium_application::records::{Condition, Operation, digest_in};
+use consortium_application::records::{Condition, Operation, Transaction, digest_in};
 use consortium_blocks::Feature;
 use consortium_confidential::{Header, Names, PRIVATE};
 use tokio::time::Instant;
@@ -69,8 +69,8 @@ pub fn new_forgettable_space(operation: &Operation) -> Option<&Bytes> {
 /// A key of an operation, with the value that it is set to or compared with.
 type Step<'a> = (&'a [u8], Option<&'a [u8]>);
 
-fn steps<'a>(operation: &'a [u8], decoded: Option<&'a Operation>) -> Vec<Step<'a>> {
-    if let Some(all) = decoded.and_then(Operation::transaction) {
+fn steps<'a>(operation: &'a [u8], outline: Option<&'a Transaction>) -> Vec<Step<'a>> {
+    if let Some(all) = outline {
         let conditions = all
             .conditions
             .iter()
@@ -111,8 +111,11 @@ pub(super) fn is_known_to_pass(
         }
     };
 
-    matches!(decoded, None | Some(Operation::Transact(_)))
-        && steps(operation, decoded.as_ref()).into_iter().all(passes)
+    let outline = decoded.as_ref().and_then(Operation::outline);
+    matches!(
+        decoded,
+        None | Some(Operation::Transact(_) | Operation::Update(_))
+    ) && steps(operation, outline.as_deref()).into_iter().all(passes)
 }
 
 /// Checks one operation.
@@ -132,10 +135,14 @@ impl Checker<'_> {
     ) -> Result<Vec<ForgettableSpace>, AskError> {
         let decoded = Operation::from_bytes(operation).ok();
         // An acceptance repeats keys that its proposal has already published.
-        let is_published = matches!(decoded, Some(Operation::Accept(..)));
+        let is_published = matches!(
+            decoded,
+            Some(Operation::Accept(..) | Operation::AcceptUpdate(..))
+        );
+        let outline = decoded.as_ref().and_then(Operation::outline);
         let mut forgettable = BTreeMap::new();
 
-        for (key, value) in steps(operation, decoded.as_ref()) {
+        for (key, value) in steps(operation, outline.as_deref()) {
             let is_plain = value.is_some_and(|value| self.stays_plain(key, value));
             let names_key = !is_private(key) || !self.check.will_be_sealed && value.is_none();
             if !(is_plain || names_key && looks_private(key)) {
@@ -206,7 +213,7 @@ impl Checker<'_> {
             self.creations.remove(prefix);
         }
 
-        if operation.transaction().is_some() {
+        if operation.transaction().is_some() || operation.update().is_some() {
             return Ok(());
         }
         let Some(key) = operation.keys().pop().filter(|key| looks_private(key)) else {

@@ -56,7 +56,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     };
 
     let unsupported = "a dry run needs the records application, and one of the operations put, \
-                       del, cas and transact";
+                       del, cas, transact, update and propose";
     let tried = reader.try_write(&block, &signers);
     let mut tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
     if consortium_host::exceeds_limit(&*parts.application, &signers, 0, &operation) {

@@ -7,7 +7,9 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consortium_api::{self as api, RecordsQuery, Refusal, Scopes};
-use consortium_application::records::{Answer, LIMIT_MAX, Next, Query, Range, check_answer};
+use consortium_application::records::{
+    Agreement, Answer, LIMIT_MAX, Next, Query, Range, catalog, check_answer,
+};
 use consortium_application::{QueryError, Service};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
@@ -140,7 +142,7 @@ fn visible(
         let is_full = !page.agreements.is_empty();
         answer
             .agreements
-            .retain(|agreement| scopes.sees_agreement(agreement));
+            .retain(|agreement| is_visible(state, agreement, scopes));
         for agreement in answer.agreements {
             if let Query::Agreements { member, .. } = &query
                 && (is_full || page.agreements.len() == limit)
@@ -153,6 +155,14 @@ fn visible(
     }
 
     Ok(page)
+}
+
+/// Returns whether `scopes` may read the keys of `agreement`, which a placeholder does not name.
+fn is_visible(state: &State, agreement: &Agreement, scopes: &Scopes) -> bool {
+    if !agreement.lacks_update() {
+        return scopes.sees_agreement(agreement);
+    }
+    scopes.sees_agreement(&catalog::with_update(&*state.reader, agreement.clone()))
 }
 
 /// Reads one page from a state, for a caller with `scopes` if it may not read everything. Also
@@ -173,7 +183,7 @@ fn read(
     if let Some(scopes) = scopes {
         answer
             .agreements
-            .retain(|agreement| scopes.sees_agreement(agreement));
+            .retain(|agreement| is_visible(state, agreement, scopes));
     }
 
     let certified = &state.certified;

@@ -7,6 +7,7 @@ use crate::Outcome;
 use crate::kv::{self, outcome};
 use crate::records::encoding::operation::Operation;
 use crate::records::encoding::transaction::{KEYS_MAX, Transaction};
+use crate::records::encoding::update::Update;
 use crate::records::features::budget::costly;
 use crate::records::features::step::Step;
 use crate::records::features::writes::bare_outcome;
@@ -39,6 +40,9 @@ impl Step<'_, '_> {
     }
 
     fn execute_records(&mut self, operation: Operation, bytes: &[u8]) -> Result<Bytes, Outcome> {
+        if operation.update().is_some() {
+            self.meter.allow_update();
+        }
         if !matches!(operation, Operation::Transact(_)) {
             self.meter.keys(1)?;
         }
@@ -75,7 +79,11 @@ impl Step<'_, '_> {
                 return self.change_readers(&prefix, &change);
             }
             Operation::Propose(proposal) => return self.propose(proposal, bytes),
-            Operation::Accept(id, transaction) => return self.accept(&id, transaction),
+            Operation::Accept(id, transaction) => {
+                return self.accept(&id, Update::new(transaction, Vec::new()));
+            }
+            Operation::Update(update) => return self.update(update),
+            Operation::AcceptUpdate(id, update) => return self.accept(&id, update),
             Operation::Reject(id) => self.reject(&id)?,
             Operation::Forget(key) => self.forget(&key)?,
         }

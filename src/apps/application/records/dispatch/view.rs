@@ -88,6 +88,9 @@ impl Reader for View {
                 .map_or(0, of_key);
         }
 
+        if Operation::has_update_tag(operation) {
+            return update_read_bytes(operation, of_key);
+        }
         if !Transaction::has_conditions(operation) {
             return 0;
         }
@@ -157,6 +160,23 @@ impl Reader for View {
         let of_space = |space| owner_requests::of_space(&self.state, space);
         spaces.iter().flat_map(of_space).take(limit).collect()
     }
+}
+
+/// Estimates the size of the records that an update reads and returns. `long_bytes_of` returns the
+/// size of a long value, and 0 for a short one.
+fn update_read_bytes(operation: &[u8], long_bytes_of: impl Fn(&[u8]) -> usize) -> usize {
+    /// The assumed size of a short record.
+    const RECORD_BYTES: usize = 256;
+
+    let Ok(Operation::Update(update) | Operation::AcceptUpdate(_, update)) =
+        Operation::from_bytes(operation)
+    else {
+        return 0;
+    };
+    let sizes = update
+        .records()
+        .map(|key| long_bytes_of(key).max(RECORD_BYTES));
+    sizes.sum()
 }
 
 /// Returns the value of `key`. Fails for a dropped key, which the map would prove absent.

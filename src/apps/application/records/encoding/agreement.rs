@@ -1,7 +1,11 @@
 //! Agreements, which are transactions that execute only when several parties have accepted them.
 //!
 //! This module defines the types and their canonical encoding. `agreements` executes them.
+//!
+//! An agreement on an update keeps a placeholder where others keep their transaction, and the update
+//! has a row of its own. Clients of format 4 can therefore still read every list of agreements.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -9,9 +13,10 @@ use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 
 use super::form::{FormError, read_some, require};
 use super::paid::Stamp;
-use super::rows::{self, AGREEMENT};
+use super::rows::{self, AGREED_UPDATE, AGREEMENT};
 use super::space::Who;
 use super::transaction::{TRANSACT, Transaction};
+use super::update::Update;
 use crate::read::{Bound, Cursor, check_end, cursor_over, unknown};
 
 /// The maximum number of parties that must accept a proposal.
@@ -35,8 +40,11 @@ pub struct Proposal {
     pub parties: BTreeSet<Who>,
     /// How many seconds the parties have.
     pub seconds: u32,
-    /// The transaction, which executes with the proposer's rights.
+    /// The transaction, which executes with the proposer's rights. If there is an `update`, this is
+    /// only a placeholder with the title.
     pub transaction: Transaction,
+    /// The update that executes instead of `transaction`. See [`Proposal::of_update`].
+    pub update: Option<Update>,
 }
 
 /// How far an agreement has come.
@@ -69,8 +77,12 @@ pub struct Agreement {
     pub closed_by: Option<Stamp>,
     /// The parties, sorted by name.
     pub parties: Vec<Party>,
-    /// The transaction.
+    /// The transaction. For an agreement on an update, this is only a placeholder with the title.
     pub transaction: Transaction,
+    /// The update that executes instead of `transaction`. Only
+    /// [`Query::AgreementTerms`](super::query::Query::AgreementTerms) reads it. See
+    /// [`Agreement::lacks_update`].
+    pub update: Option<Update>,
 }
 
 /// A party to an agreement.
@@ -90,7 +102,37 @@ impl Proposal {
             parties,
             seconds,
             transaction,
+            update: None,
         }
+    }
+
+    /// Describes a proposal to execute `update`. It requires format 5.
+    pub fn of_update(parties: BTreeSet<Who>, seconds: u32, update: Update) -> Self {
+        Self {
+            parties,
+            seconds,
+            transaction: update.placeholder(),
+            update: Some(update),
+        }
+    }
+
+    /// Gives the proposal a title, which is never encrypted. Add all conditions before this.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FormError`] unless the title has 1 to 200 bytes.
+    pub fn with_title(mut self, title: &str) -> Result<Self, FormError> {
+        self.transaction = self.transaction.with_title(title)?;
+        if let Some(mut update) = self.update {
+            update.transaction = update.transaction.with_title(title)?;
+            self.update = Some(update);
+        }
+        Ok(self)
+    }
+
+    /// Returns the title. It is the proposer's text, so escape it before you show it.
+    pub fn title(&self) -> Option<&str> {
+        self.transaction.title()
     }
 
     fn check(&self) -> Result<(), FormError> {
@@ -104,7 +146,23 @@ impl Proposal {
         self.check()?;
         Who::write_all(&self.parties, out)?;
         out.extend_from_slice(&self.seconds.to_le_bytes());
-        write_agreed(&self.transaction, out)
+        let Some(update) = &self.update else {
+            return write_agreed(&self.transaction, out);
+        };
+
+        let is_unchanged = self.transaction == update.placeholder();
+        require(
+            is_unchanged,
+            "the proposal has both a transaction and an update",
+        )?;
+        update.write(out)
+    }
+
+    pub(crate) fn read_with_update(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        let parties = Who::read_all(cursor)?;
+        let proposal = Self::of_update(parties, cursor.u32()?, Update::read(cursor)?);
+        proposal.check()?;
+        Ok(proposal)
     }
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
@@ -148,6 +206,41 @@ impl Agreement {
         }
     }
 
+    /// Returns the title. It is the proposer's text, so escape it before you show it.
+    pub fn title(&self) -> Option<&str> {
+        self.transaction.title()
+    }
+
+    /// Returns whether `transaction` has the form of a placeholder, but the update was not read. In
+    /// that case, read the terms with [`Query::AgreementTerms`](super::query::Query::AgreementTerms).
+    pub fn lacks_update(&self) -> bool {
+        self.update.is_none() && self.transaction.placeholder_changes().is_some()
+    }
+
+    /// Returns the number of keys that the agreement changes, even if it lacks its update.
+    pub fn changes_count(&self) -> usize {
+        let of_update = self.transaction.placeholder_changes();
+        of_update.unwrap_or(self.transaction.changes.len())
+    }
+
+    /// Returns the ordinary conditions and changes, which for an update are only a part of it.
+    #[doc(hidden)]
+    pub fn ordinary_terms(&self) -> &Transaction {
+        match &self.update {
+            Some(update) => &update.transaction,
+            None => &self.transaction,
+        }
+    }
+
+    /// Returns the agreement's transaction, or the [outline](Update::outline) of its update.
+    #[doc(hidden)]
+    pub fn outline(&self) -> Cow<'_, Transaction> {
+        match &self.update {
+            Some(update) => Cow::Owned(update.outline()),
+            None => Cow::Borrowed(&self.transaction),
+        }
+    }
+
     /// Returns the parties that have not accepted.
     pub fn missing(&self) -> impl Iterator<Item = &Who> {
         let missing = self
@@ -166,6 +259,19 @@ impl Agreement {
 
     pub(crate) fn row(&self) -> Bytes {
         rows::row(AGREEMENT, self.id.as_bytes())
+    }
+
+    /// Returns the key of the row that has the agreement's update, if it may have one.
+    pub(crate) fn update_row(&self) -> Option<Bytes> {
+        self.transaction.placeholder_changes()?;
+        Some(rows::row_under(AGREED_UPDATE, self.id.as_bytes()))
+    }
+
+    /// Takes the update from the `body` of its row.
+    pub(crate) fn read_update(&mut self, body: &[u8]) -> Result<(), FormError> {
+        let cursor = &mut cursor_over(body);
+        self.update = Some(Update::read(cursor)?);
+        Ok(check_end(cursor.rest())?)
     }
 
     pub(crate) fn to_content(&self) -> Bytes {
@@ -220,6 +326,7 @@ impl Agreement {
             closed_by,
             parties,
             transaction: read_agreed(cursor)?,
+            update: None,
         };
 
         check_end(key.rest())?;

@@ -61,7 +61,7 @@ pub(crate) fn proposed_prefix(key: &[u8], digest: &Digest) -> Vec<u8> {
 
 /// Returns the [`PROPOSED`] rows that `agreement` has while it is open, with their bodies.
 pub(crate) fn proposed_rows(agreement: &Agreement) -> impl Iterator<Item = (Bytes, &Bytes)> {
-    let changes = agreement.transaction.changes.iter();
+    let changes = agreement.ordinary_terms().changes.iter();
     let private = changes.filter(|(key, _)| key.starts_with(PRIVATE.as_bytes()));
     private.filter_map(|(key, value)| {
         let digest = digest_in(without_epoch(value.as_deref()?))?;

@@ -19,6 +19,7 @@ use super::closing_request::ClosingRequest;
 use super::code::code_name;
 use super::json_terms::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
 use super::json_transaction::TransactForm;
+use super::json_update::UpdateForm;
 use super::operation::{Operation, SpaceChange};
 use super::query::{Answer, Entry, Next, Query};
 use super::reader_operations::{NewSpace, ReaderChange};
@@ -29,8 +30,9 @@ use crate::kv::json::{Encoding, check_error};
 use crate::{CheckError, Outcome};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 18] = [
     "transact",
+    "update",
     "create_space",
     "change_space",
     "remove_space",
@@ -49,10 +51,13 @@ const NAMES: [&str; 17] = [
     "reject",
 ];
 
+const ONE_KIND_OF_TERMS: &str = "an agreement needs either the field `transact` or `update`";
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Form {
     Transact(TransactForm),
+    Update(UpdateForm),
     CreateSpace {
         prefix: String,
         writers: BTreeSet<Who>,
@@ -162,11 +167,19 @@ enum Form {
     Propose {
         parties: BTreeSet<Who>,
         seconds: u32,
-        transact: TransactForm,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        title: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        transact: Option<TransactForm>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        update: Option<UpdateForm>,
     },
     Accept {
         id: Digest,
-        transact: TransactForm,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        transact: Option<TransactForm>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        update: Option<UpdateForm>,
     },
     Reject {
         id: Digest,
@@ -269,11 +282,24 @@ pub(crate) fn operation(operation: &Operation) -> Value {
         Operation::Propose(proposal) => Form::Propose {
             parties: proposal.parties,
             seconds: proposal.seconds,
-            transact: TransactForm::of(&proposal.transaction),
+            // The title stays among the conditions, where the operation has it.
+            title: None,
+            transact: proposal
+                .update
+                .is_none()
+                .then(|| TransactForm::of(&proposal.transaction)),
+            update: proposal.update.as_ref().map(UpdateForm::of),
+        },
+        Operation::Update(update) => Form::Update(UpdateForm::of(&update)),
+        Operation::AcceptUpdate(id, update) => Form::Accept {
+            id,
+            transact: None,
+            update: Some(UpdateForm::of(&update)),
         },
         Operation::Accept(id, transaction) => Form::Accept {
             id,
-            transact: TransactForm::of(&transaction),
+            transact: Some(TransactForm::of(&transaction)),
+            update: None,
         },
         Operation::Reject(id) => Form::Reject { id },
     };
@@ -429,9 +455,30 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         Form::Propose {
             parties,
             seconds,
+            title,
             transact,
-        } => Operation::Propose(Proposal::new(parties, seconds, transact.read()?)),
-        Form::Accept { id, transact } => Operation::Accept(id, transact.read()?),
+            update,
+        } => {
+            let proposal = match (transact, update) {
+                (Some(transact), None) => Proposal::new(parties, seconds, transact.read()?),
+                (None, Some(update)) => Proposal::of_update(parties, seconds, update.read()?),
+                (Some(_), Some(_)) | (None, None) => return Err(check_error(ONE_KIND_OF_TERMS)),
+            };
+            Operation::Propose(match title {
+                Some(title) => proposal.with_title(&title).map_err(check_error)?,
+                None => proposal,
+            })
+        }
+        Form::Accept {
+            id,
+            transact,
+            update,
+        } => match (transact, update) {
+            (Some(transact), None) => Operation::Accept(id, transact.read()?),
+            (None, Some(update)) => Operation::AcceptUpdate(id, update.read()?),
+            (Some(_), Some(_)) | (None, None) => return Err(check_error(ONE_KIND_OF_TERMS)),
+        },
+        Form::Update(form) => Operation::Update(form.read()?),
         Form::Reject { id } => Operation::Reject(id),
     })
 }
@@ -508,7 +555,7 @@ impl Answer {
                 let signatures = self.signatures.iter().map(StoredSignature::to_json);
                 ("signatures", signatures.collect())
             }
-            Query::Agreement(_) | Query::Agreements { .. } => {
+            Query::Agreement(_) | Query::AgreementTerms(_) | Query::Agreements { .. } => {
                 let agreements = self.agreements.iter().map(Agreement::to_json);
                 ("agreements", agreements.collect())
             }

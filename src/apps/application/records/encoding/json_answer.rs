@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::agreement::{Agreement, AgreementState, Party};
 use super::json_transaction::TransactForm;
+use super::json_update::UpdateForm;
 use super::paid::Stamp;
 use super::query::{Answer, Entry, Next};
 use super::rows::Version;
@@ -102,5 +103,8 @@ fn agreement(json: &Value) -> Option<Agreement> {
         closed_by: optional(&json["closed_by"], stamp)?,
         parties: list(&json["parties"], party)?,
         transaction: parsed::<TransactForm>(&json["transact"])?.read().ok()?,
+        update: optional(&json["update"], |update| {
+            parsed::<UpdateForm>(update)?.read().ok()
+        })?,
     })
 }

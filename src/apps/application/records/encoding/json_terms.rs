@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::agreement::Agreement;
 use super::json_transaction::TransactForm;
+use super::json_update::UpdateForm;
 use super::paid::Stamp;
 use super::reader_operations::{Grant, NewConfidential};
 use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
@@ -251,7 +252,7 @@ impl Agreement {
             json!({ "name": party.who, "accepted_by": acceptance })
         });
 
-        json!({
+        let mut agreement = json!({
             "id": self.id,
             "state": self.state.name(),
             "proposed_by": self.proposer.to_json(),
@@ -259,6 +260,13 @@ impl Agreement {
             "closed_by": self.closed_by.as_ref().map(Stamp::to_json),
             "parties": Vec::from_iter(parties),
             "transact": TransactForm::of(&self.transaction),
-        })
+        });
+        if let Some(title) = self.title() {
+            agreement["title"] = title.into();
+        }
+        if let Some(update) = &self.update {
+            agreement["update"] = json!(UpdateForm::of(update));
+        }
+        agreement
     }
 }

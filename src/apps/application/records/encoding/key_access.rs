@@ -7,6 +7,7 @@ use consortium_rules::RuleSet;
 
 use super::operation::Operation;
 use super::transaction::Transaction;
+use super::update::Update;
 use crate::KeyAccess;
 
 impl Operation {
@@ -14,10 +15,19 @@ impl Operation {
     pub(crate) fn into_key_access(self) -> KeyAccess {
         match self {
             Self::Transact(transaction) => of_transaction(transaction),
-            Self::Propose(proposal) => of_transaction(proposal.transaction),
+            Self::Update(update) => of_update(&update),
+            Self::Propose(proposal) => match proposal.update {
+                Some(update) => of_agreed_update(update),
+                None => of_transaction(proposal.transaction.without_title()),
+            },
+            Self::AcceptUpdate(_, update) => {
+                let mut access = of_agreed_update(update);
+                access.reads.extend_from_slice(&access.writes);
+                access
+            }
             // The result tells whether the stored proposal has exactly these values.
             Self::Accept(_, transaction) => {
-                let mut access = of_transaction(transaction);
+                let mut access = of_transaction(transaction.without_title());
                 access.reads.extend_from_slice(&access.writes);
                 access
             }
@@ -61,6 +71,18 @@ fn of_transaction(mut transaction: Transaction) -> KeyAccess {
         writes: changes.into_iter().map(|(key, _)| key).collect(),
         later_reads: Vec::new(),
     }
+}
+
+/// Setting a field counts as reading the record, because the result has the whole of it.
+fn of_update(update: &Update) -> KeyAccess {
+    let mut access = of_transaction(update.outline());
+    access.reads.extend(update.records().cloned());
+    access
+}
+
+fn of_agreed_update(mut update: Update) -> KeyAccess {
+    update.transaction = update.transaction.without_title();
+    of_update(&update)
 }
 
 /// Managing a prefix counts as reading it, because the result tells whether it has entries.

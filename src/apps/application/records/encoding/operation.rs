@@ -2,6 +2,7 @@
 //!
 //! The encoding is specified in `docs/reference/records.md`.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -9,13 +10,14 @@ use consortium_blocks::LedgerRules;
 use consortium_confidential::ReadingKey;
 use consortium_crypto::{Digest, Signature};
 
-use super::agreement::{Proposal, read_agreed, write_agreed};
+use super::agreement::{Agreement, Proposal, read_agreed, write_agreed};
 use super::closing::{read_location, write_location};
 use super::form::{FormError, copy, read_some, write_some};
 use super::reader_operations::{NewSpace, ReaderChange, read_reading_key};
 use super::rule_rows::RULE_SET;
 use super::space::{Mode, PREFIX, Rules, Who};
 use super::transaction::{TRANSACT, Transaction};
+use super::update::Update;
 use crate::map::KEY;
 use crate::read::{Bound, Cursor, check_end, cursor_over, unknown};
 
@@ -37,9 +39,12 @@ const CLOSE: u8 = 0x30;
 const CONFIRM_CLOSING: u8 = 0x31;
 const AGREE_TO_CLOSING: u8 = 0x32;
 const CANCEL_CLOSING: u8 = 0x33;
+const UPDATE: u8 = 0x34;
+const PROPOSE_UPDATE: u8 = 0x35;
 const ANNOUNCE_SIGNED_KEY: u8 = 0x36;
 const CREATE_SIGNED_SPACE: u8 = 0x37;
 const CHANGE_SIGNED_READERS: u8 = 0x38;
+const ACCEPT_UPDATE: u8 = 0x39;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -129,6 +134,11 @@ pub enum Operation {
     /// stay. It requires format 5, and an owner or a vote. A writer can also end a request that
     /// waits for it, and only a vote can end a closing that a vote began.
     CancelClosing(Bytes),
+    /// Sets fields of records, atomically with ordinary conditions and changes. The result has the
+    /// records' new values, which [`Update::resolve`] reads. It requires format 5.
+    Update(Update),
+    /// Like [`Operation::Accept`], for an agreement on an update. It requires format 5.
+    AcceptUpdate(Digest, Update),
 }
 
 /// The changes to make to a space. The default changes nothing.
@@ -186,9 +196,10 @@ impl Operation {
     /// known that tag from the start. Format 4 has reserved more tags than it uses, and later
     /// formats take theirs from those, so that its members and clients treat them as unknown.
     fn first_format(bytes: &[u8]) -> Option<u8> {
-        match bytes.first() {
+        match bytes.first().copied() {
             Some(CLAIM_SPACE..=REJECT) => Some(3),
             Some(AGREE_TO_CLOSING..=CANCEL_CLOSING) => Some(5),
+            Some(UPDATE | PROPOSE_UPDATE | ACCEPT_UPDATE) => Some(5),
             Some(0x30..=0x3f) => Some(4),
             _ => None,
         }
@@ -208,13 +219,63 @@ impl Operation {
     /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.
     #[doc(hidden)]
     pub fn has_agreement_tag(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(PROPOSE..=REJECT))
+        matches!(
+            bytes.first().copied(),
+            Some(PROPOSE..=REJECT | PROPOSE_UPDATE | ACCEPT_UPDATE)
+        )
     }
 
-    /// Returns the transaction that the operation executes, proposes or accepts.
+    /// Returns whether `bytes` has the tag of an update, or of its proposal or acceptance.
+    #[doc(hidden)]
+    pub fn has_update_tag(bytes: &[u8]) -> bool {
+        matches!(
+            bytes.first(),
+            Some(&(UPDATE | PROPOSE_UPDATE | ACCEPT_UPDATE))
+        )
+    }
+
+    /// Returns the operation that accepts `agreement`, which must not
+    /// [lack its update](Agreement::lacks_update).
+    pub fn acceptance_of(agreement: &Agreement) -> Self {
+        match &agreement.update {
+            Some(update) => Self::AcceptUpdate(agreement.id, update.clone()),
+            None => Self::Accept(agreement.id, agreement.transaction.clone()),
+        }
+    }
+
+    /// Returns the update that the operation executes, proposes or accepts.
+    pub fn update(&self) -> Option<&Update> {
+        if let Self::Update(update)
+        | Self::Propose(Proposal {
+            update: Some(update),
+            ..
+        })
+        | Self::AcceptUpdate(_, update) = self
+        {
+            Some(update)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the operation's transaction, or the [outline](Update::outline) of its update.
+    #[doc(hidden)]
+    pub fn outline(&self) -> Option<Cow<'_, Transaction>> {
+        match self.update() {
+            Some(update) => Some(Cow::Owned(update.outline())),
+            None => self.transaction().map(Cow::Borrowed),
+        }
+    }
+
+    /// Returns the transaction that the operation executes, proposes or accepts. Returns `None` if
+    /// it has an [update](Self::update) instead.
     pub fn transaction(&self) -> Option<&Transaction> {
         if let Self::Transact(transaction)
-        | Self::Propose(Proposal { transaction, .. })
+        | Self::Propose(Proposal {
+            transaction,
+            update: None,
+            ..
+        })
         | Self::Accept(_, transaction) = self
         {
             Some(transaction)
@@ -226,11 +287,14 @@ impl Operation {
     /// Returns the keys or the prefix that the operation changes, or that its agreement would.
     pub fn keys(&self) -> Vec<Bytes> {
         match self {
-            Self::Transact(all)
-            | Self::Propose(Proposal {
-                transaction: all, ..
-            })
-            | Self::Accept(_, all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
+            Self::Transact(_)
+            | Self::Propose(_)
+            | Self::Accept(..)
+            | Self::Update(_)
+            | Self::AcceptUpdate(..) => {
+                let all = self.outline().unwrap_or_default();
+                all.changes.iter().map(|(key, _)| key.clone()).collect()
+            }
             Self::CreateSpaceWith(space) => vec![space.prefix.clone()],
             Self::CreateSpace(key, _)
             | Self::ChangeSpace(key, _)
@@ -358,8 +422,20 @@ impl Operation {
                 out.extend(signature.iter().flat_map(|signature| signature.0));
             }
             Self::Propose(proposal) => {
-                out.push(PROPOSE);
+                out.push(match proposal.update {
+                    Some(_) => PROPOSE_UPDATE,
+                    None => PROPOSE,
+                });
                 proposal.write(&mut out)?;
+            }
+            Self::Update(update) => {
+                out.push(UPDATE);
+                update.write(&mut out)?;
+            }
+            Self::AcceptUpdate(id, update) => {
+                out.push(ACCEPT_UPDATE);
+                out.extend_from_slice(id.as_bytes());
+                update.write(&mut out)?;
             }
             Self::Accept(id, transaction) => {
                 out.push(ACCEPT);
@@ -423,6 +499,9 @@ impl Operation {
             }
             PROPOSE => Self::Propose(Proposal::read(cursor)?),
             ACCEPT => Self::Accept(Digest(cursor.array()?), read_agreed(cursor)?),
+            UPDATE => Self::Update(Update::read(cursor)?),
+            PROPOSE_UPDATE => Self::Propose(Proposal::read_with_update(cursor)?),
+            ACCEPT_UPDATE => Self::AcceptUpdate(Digest(cursor.array()?), Update::read(cursor)?),
             REJECT => Self::Reject(Digest(cursor.array()?)),
             value => return Err(unknown("operation", value).into()),
         };

@@ -67,6 +67,11 @@ impl Query {
                 ("signatures", vec![("keys", keys.join(","))], [None, None])
             }
             Self::Agreement(id) => ("agreement", vec![("id", id.to_string())], [None, None]),
+            Self::AgreementTerms(id) => (
+                "agreement-terms",
+                vec![("id", id.to_string())],
+                [None, None],
+            ),
             Self::Agreements {
                 member,
                 from,
@@ -137,6 +142,7 @@ impl Query {
             "reading-keys" => Self::ReadingKeys(given.keys()?),
             "signatures" => Self::Signatures(given.keys()?.iter().map(|key| key.0).collect()),
             "agreement" => Self::Agreement(given.parsed("id")?.ok_or("id is missing")?),
+            "agreement-terms" => Self::AgreementTerms(given.parsed("id")?.ok_or("id is missing")?),
             "agreements" => Self::Agreements {
                 member: given.parsed("member")?.ok_or("member is missing")?,
                 from: given.bytes("from")?,

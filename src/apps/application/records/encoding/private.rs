@@ -76,8 +76,8 @@ pub(crate) fn find(
 ) -> Result<Option<Bytes>, CheckError> {
     if Operation::has_records_tag(operation) {
         let read = Operation::from_bytes(operation).map_err(check_error)?;
-        let all = read.transaction();
-        Ok(all.and_then(|all| in_transaction(all, is_wanted)))
+        let all = read.outline();
+        Ok(all.and_then(|all| in_transaction(&all, is_wanted)))
     } else {
         let read = kv::Operation::from_bytes(operation).map_err(check_error)?;
         Ok(in_kv(&read, is_wanted))

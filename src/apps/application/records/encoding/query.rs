@@ -42,6 +42,7 @@ const CLOSINGS: u8 = 0x2b;
 const ERASURES: u8 = 0x2c;
 const CLOSING_REQUESTS: u8 = 0x2d;
 const SIGNATURES: u8 = 0x2f;
+const AGREEMENT_TERMS: u8 = 0x34;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
@@ -187,6 +188,9 @@ pub enum Query {
     Signatures(Vec<Digest>),
     /// The agreement with this id.
     Agreement(Digest),
+    /// Like [`Query::Agreement`], but also reads the agreement's update. Members of release 0.4.0
+    /// do not know this query, so use it only if [`Agreement::lacks_update`].
+    AgreementTerms(Digest),
     /// The open agreements in which a member or one of its clients is a party or the proposer.
     Agreements {
         /// The member's name.
@@ -224,6 +228,7 @@ impl Query {
             | Self::ReadingKeys(_)
             | Self::Signatures(_)
             | Self::Agreement(_)
+            | Self::AgreementTerms(_)
             | Self::Agreements { .. }
             | Self::Provenance { .. } => [None; 2],
         }
@@ -262,6 +267,7 @@ impl Query {
             | Self::ReadingKeys(_)
             | Self::Signatures(_)
             | Self::Agreement(_)
+            | Self::AgreementTerms(_)
             | Self::Provenance { .. } => {}
         }
 
@@ -370,6 +376,10 @@ impl Query {
                 out.extend([SIGNATURES, key_count(subjects.len())? as u8]);
                 out.extend(subjects.iter().flat_map(Digest::as_bytes));
             }
+            Self::AgreementTerms(id) => {
+                out.push(AGREEMENT_TERMS);
+                out.extend_from_slice(id.as_bytes());
+            }
             Self::Agreement(id) => {
                 out.push(AGREEMENT);
                 out.extend_from_slice(id.as_bytes());
@@ -435,6 +445,7 @@ impl Query {
                 Self::Signatures(all.collect::<Result<_, _>>()?)
             }
             AGREEMENT => Self::Agreement(Digest(cursor.array()?)),
+            AGREEMENT_TERMS => Self::AgreementTerms(Digest(cursor.array()?)),
             AGREEMENTS => Self::Agreements {
                 member: member(MEMBER.read(cursor)?)?.to_owned(),
                 from: copy(cursor, FROM)?,

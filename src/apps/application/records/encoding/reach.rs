@@ -12,7 +12,11 @@ impl Operation {
     pub(crate) fn into_reach(self) -> Reach {
         match self {
             Self::Transact(transaction) | Self::Accept(_, transaction) => changes(transaction),
-            Self::Propose(proposal) => changes(proposal.transaction),
+            Self::Propose(proposal) => match proposal.update {
+                Some(update) => changes(update.outline()),
+                None => changes(proposal.transaction),
+            },
+            Self::Update(update) | Self::AcceptUpdate(_, update) => changes(update.outline()),
             // The keys are in the stored agreement, so they are checked when it executes.
             Self::Reject(_) => Reach::Keys(Vec::new()),
             Self::CreateSpaceWith(space) => Reach::Keys(vec![space.prefix]),

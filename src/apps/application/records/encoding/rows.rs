@@ -86,6 +86,9 @@ pub(crate) const RETIRED: u8 = b'v';
 pub(crate) const SPACES_CREATED: &[u8] = b"t";
 /// The start of the row for what an open agreement has seen of the spaces. Its id follows.
 pub(crate) const AGREED_SPACES: &[u8] = b"ta";
+/// The start of the row with the update of an agreement, whose own row pays for it. The agreement's
+/// id follows.
+pub(crate) const AGREED_UPDATE: &[u8] = b"tu";
 /// The start of the rows with the size classes of forgettable values. See [`size_class`].
 pub(crate) const SIZE_CLASSES: &[u8] = b"tc";
 /// The start of an empty row that exists while a closing can be cancelled without looking at its

@@ -83,7 +83,8 @@ impl Transaction {
 
 /// Returns a transaction that does the same as the `put`, `cas` or `transact` in `operation`, and
 /// promises that none of its forgettable values is longer than `value_bytes`. From format 4, the
-/// values are then charged by their size class, and members refuse to store longer ones.
+/// values are then charged by their size class, and members refuse to store longer ones. An update
+/// stays an update.
 ///
 /// Returns `None` if no class is large enough, or if the operation cannot declare one.
 pub fn with_size_class(operation: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
@@ -91,6 +92,11 @@ pub fn with_size_class(operation: &[u8], value_bytes: usize) -> Option<Vec<u8>> 
     let class = classes.find(|class| value_bytes as u64 <= class.bytes())?;
 
     let (transaction, end) = match Operation::from_bytes(operation) {
+        Ok(Operation::Update(mut update)) => {
+            let key = format!("{START}{}", class.name());
+            update.transaction = update.transaction.only_if(key, Condition::Absent);
+            return Operation::Update(update).to_bytes().ok();
+        }
         Ok(Operation::Transact(transaction)) => (transaction, ""),
         Ok(_) | Err(_) => (of_kv(operation)?, KV),
     };

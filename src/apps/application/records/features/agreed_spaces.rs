@@ -17,6 +17,7 @@ use crate::records::encoding::agreement::Agreement;
 use crate::records::encoding::code::Code;
 use crate::records::encoding::rows::{AGREED_SPACES, FORMER_SPACE, SERIAL, row_under};
 use crate::records::encoding::transaction::Condition;
+use crate::records::encoding::update::Update;
 use crate::records::state::draft::Draft;
 
 const CREATED: &str = "it was created after the proposal, so the agreement cannot execute: reject \
@@ -75,7 +76,7 @@ impl Step<'_, '_> {
         self.check_serials(agreement, 0)?;
 
         let proposed_us = agreement.proposer.time_us;
-        for key in keys(agreement) {
+        for key in self.agreed_keys(agreement) {
             if let Some(space) = self.spaces.of(key) {
                 let confidential = self.spaces.confidential.at(&space.prefix);
                 if confidential.is_some_and(|confidential| confidential.created_us > proposed_us) {
@@ -105,7 +106,8 @@ impl Step<'_, '_> {
     }
 
     fn check_serials(&mut self, agreement: &Agreement, last_serial: u64) -> Result<(), Outcome> {
-        for space in keys(agreement).filter_map(|key| self.spaces.of(key)) {
+        let keys = self.agreed_keys(agreement);
+        for space in keys.filter_map(|key| self.spaces.of(key)) {
             let row = row_under(SERIAL, &space.prefix);
             self.meter.touch(self.draft, &row, false)?;
             if self.draft.serial_of(&space.prefix) > last_serial {
@@ -116,14 +118,24 @@ impl Step<'_, '_> {
     }
 
     fn keys_in_spaces(&self, agreement: &Agreement) -> u64 {
-        let in_spaces = keys(agreement).filter(|key| self.spaces.of(key).is_some());
+        let keys = self.agreed_keys(agreement);
+        let in_spaces = keys.filter(|key| self.spaces.of(key).is_some());
         in_spaces.count() as u64
     }
-}
 
-/// Returns the keys of the agreement's conditions and changes.
-fn keys(agreement: &Agreement) -> impl Iterator<Item = &Bytes> {
-    let all = &agreement.transaction;
-    let conditions = all.conditions.iter().map(|(key, _)| key);
-    conditions.chain(all.changes.iter().map(|(key, _)| key))
+    /// Returns the keys of the agreement's conditions and changes. A title is not a key, so nobody
+    /// can block an agreement with a space that contains it.
+    fn agreed_keys<'k>(
+        &self,
+        agreement: &'k Agreement,
+    ) -> impl Iterator<Item = &'k Bytes> + use<'k> {
+        let all = agreement.ordinary_terms();
+        let has_title = self.has(Feature::Updates) && all.title().is_some();
+        let conditions = &all.conditions[..all.conditions.len() - usize::from(has_title)];
+
+        let conditions = conditions.iter().map(|(key, _)| key);
+        let changes = all.changes.iter().map(|(key, _)| key);
+        let records = agreement.update.iter().flat_map(Update::records);
+        conditions.chain(changes).chain(records)
+    }
 }

@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_blocks::is_signer_name;
+use consortium_blocks::{Feature, is_signer_name};
 use consortium_crypto::Digest;
 
 use super::step::Step;
@@ -29,6 +29,7 @@ use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, AGREEMENT, DEADLINE, member_of};
 use crate::records::encoding::space::Who;
 use crate::records::encoding::transaction::Transaction;
+use crate::records::encoding::update::Update;
 use crate::records::state::draft::Draft;
 use crate::{Outcome, Signer};
 
@@ -47,6 +48,9 @@ const SIGNERS_BYTES_MAX: usize = u8::MAX as usize;
 /// The work of expiring agreements before a block, and what each of its operations adds to that.
 const EXPIRY_WORK: u64 = 4 << 20;
 const EXPIRY_WORK_PER_OPERATION: u64 = 1 << 10;
+/// The cost of decoding a stored update for each of its keys, as work and as steps.
+const DECODING_WORK_PER_CHANGE: u64 = 256;
+const DECODING_STEPS_PER_CHANGE: u64 = 4;
 
 impl Step<'_, '_> {
     /// Records a proposal, and returns its id in hex. `operation` is the encoded operation.
@@ -70,10 +74,9 @@ impl Step<'_, '_> {
         join_names(std::iter::once(name).chain(parties.iter().map(Who::to_string)))?;
 
         let transaction = proposal.transaction;
-        self.check_agreed_keys(&transaction)?;
-        self.meter.keys(transaction.changes.len())?;
-        for (key, new) in &transaction.changes {
-            self.check_write(key, new.as_deref())?;
+        match &proposal.update {
+            Some(update) => self.check_proposed_update(update)?,
+            None => self.check_proposed(&transaction)?,
         }
 
         let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
@@ -89,10 +92,11 @@ impl Step<'_, '_> {
             closed_by: None,
             parties: parties.collect(),
             transaction,
+            update: proposal.update,
         };
 
         // Members would drop a value that exceeds its class, after the parties have accepted it.
-        let mut conditions = agreement.transaction.conditions.iter();
+        let mut conditions = agreement.ordinary_terms().conditions.iter();
         if proposed_bytes(&agreement) > 0 && conditions.any(|(key, _)| key.starts_with(b"_size/")) {
             return Err(rejection(
                 "the values of an agreement cannot have a size class",
@@ -109,9 +113,17 @@ impl Step<'_, '_> {
         let mut paid = Paid::new(agreement.row(), self.signer, agreement.to_content());
         paid.amount += PARTY_BYTES * (agreement.parties.len() as u64 + 1);
         paid.amount += proposed_bytes(&agreement);
+        let update_row = update_row(&agreement);
+        if let Some((row, body)) = &update_row {
+            self.meter.touch(self.draft, row, true)?;
+            paid.amount += (row.len() + body.len()) as u64;
+        }
         self.take_paid(std::slice::from_ref(&paid))?;
 
         self.draft.set_paid(&paid);
+        if let Some((row, body)) = update_row {
+            self.draft.set(row, Some(body));
+        }
         for row in open_rows(&agreement) {
             self.draft.set(row, Some(Bytes::new()));
         }
@@ -123,16 +135,32 @@ impl Step<'_, '_> {
         Ok(agreement.id.to_string().into())
     }
 
-    /// Records the signer's acceptance, and executes the transaction if no other one is missing.
-    pub(crate) fn accept(
-        &mut self,
-        id: &Digest,
-        transaction: Transaction,
-    ) -> Result<Bytes, Outcome> {
+    /// Checks that the signer may make the changes of a proposed transaction.
+    pub(super) fn check_proposed(&mut self, transaction: &Transaction) -> Result<(), Outcome> {
+        self.check_agreed_keys(transaction)?;
+        self.meter.keys(transaction.changes.len())?;
+        for (key, new) in &transaction.changes {
+            self.check_write(key, new.as_deref())?;
+        }
+        Ok(())
+    }
+
+    /// Records the signer's acceptance, and executes the `terms` if no other one is missing. The
+    /// terms of an ordinary transaction have no sets.
+    pub(crate) fn accept(&mut self, id: &Digest, terms: Update) -> Result<Bytes, Outcome> {
         let (mut paid, mut agreement) = self.open_agreement(id)?;
-        if agreement.transaction != transaction {
+        if agreement.update.is_some() && terms.sets.is_empty() {
+            return Err(rejection(
+                "the agreement sets fields of records, which this client has not shown: read and \
+                 accept it with a client that supports format 5",
+            ));
+        }
+
+        let sets = agreement.update.iter().flat_map(|update| &update.sets);
+        if *agreement.ordinary_terms() != terms.transaction || !sets.eq(&terms.sets) {
             return Err(rejection("the agreement has another transaction"));
         }
+        let transaction = terms.outline();
 
         let is_party = |party: &Party| party.who.writes_as(self.signer);
         if !agreement.parties.iter().any(is_party) {
@@ -191,6 +219,26 @@ impl Step<'_, '_> {
         // A forgettable space can have been created since the proposal.
         self.check_agreed_keys(&transaction)?;
         self.touch_indexes(&agreement)?;
+        let values = self.execute_terms(terms, &proposer, &acceptors)?;
+
+        let result = format!("executed {} {names}", agreement.proposer.client);
+        agreement.state = AgreementState::Executed;
+        agreement.closed_by = Some(self.stamp());
+        self.draft.close_agreement(paid, &agreement);
+        Ok([result.as_bytes(), &values].concat().into())
+    }
+
+    /// Executes the `terms` of an agreement with the rights of its `proposer`. Returns the new
+    /// values of the records whose fields they set.
+    pub(crate) fn execute_terms(
+        &mut self,
+        mut terms: Update,
+        proposer: &Signer,
+        acceptors: &[Signer],
+    ) -> Result<Bytes, Outcome> {
+        if self.has(Feature::Updates) {
+            terms.transaction = terms.transaction.without_title();
+        }
 
         let mut agreed = Step {
             draft: self.draft,
@@ -198,19 +246,18 @@ impl Step<'_, '_> {
             removals: self.removals,
             meter: self.meter.rest(),
             block: self.block,
-            signer: &proposer,
-            cosigners: &acceptors,
+            signer: proposer,
+            cosigners: acceptors,
             signers: self.signers,
             returned: self.returned,
             failed_key: self.failed_key,
         };
-        agreed.transact(transaction)?;
+        if !terms.sets.is_empty() {
+            return agreed.update(terms);
+        }
 
-        let result = format!("executed {} {names}", agreement.proposer.client);
-        agreement.state = AgreementState::Executed;
-        agreement.closed_by = Some(self.stamp());
-        self.draft.close_agreement(paid, &agreement);
-        Ok(result.into())
+        agreed.transact(terms.transaction)?;
+        Ok(Bytes::new())
     }
 
     /// Closes an open agreement for one of its parties, or for its proposer.
@@ -230,7 +277,7 @@ impl Step<'_, '_> {
             return Err(refused(Code::Denied, why));
         }
 
-        check_agrees(self.signers, self.signer, &agreement.transaction)?;
+        check_agrees(self.signers, self.signer, &agreement.outline())?;
         self.touch_indexes(&agreement)?;
 
         agreement.state = AgreementState::Rejected;
@@ -324,13 +371,26 @@ impl Step<'_, '_> {
         self.meter.touch(self.draft, &row, true)?;
 
         let found = self.draft.agreement(&row);
-        let (paid, agreement) = found.ok_or_else(|| rejection("no agreement has this id"))?;
+        let (paid, mut agreement) = found.ok_or_else(|| rejection("no agreement has this id"))?;
         match agreement.state_at(self.block.timestamp_us) {
-            AgreementState::Open => Ok((paid, agreement)),
-            AgreementState::Executed => Err(rejection("the agreement has already executed")),
-            AgreementState::Rejected => Err(rejection("the agreement was rejected")),
-            AgreementState::Expired => Err(rejection("the agreement has expired")),
+            AgreementState::Open => {}
+            AgreementState::Executed => {
+                return Err(rejection("the agreement has already executed"));
+            }
+            AgreementState::Rejected => return Err(rejection("the agreement was rejected")),
+            AgreementState::Expired => return Err(rejection("the agreement has expired")),
         }
+
+        if self.has(Feature::Updates)
+            && let Some(row) = agreement.update_row()
+        {
+            // A short rejection must pay for decoding the many keys of a long update.
+            self.meter.touch(self.draft, &row, false)?;
+            self.meter
+                .parsing(DECODING_STEPS_PER_CHANGE * agreement.changes_count() as u64)?;
+            self.draft.load_update(&mut agreement);
+        }
+        Ok((paid, agreement))
     }
 
     /// Returns the signer of `stamp`, unless its key has lost that name since. A stolen key can
@@ -363,6 +423,17 @@ impl Draft {
         Some((paid, agreement.expect("a stored agreement must decode")))
     }
 
+    /// Reads the update of `agreement` if it has one, and returns the work that this took.
+    fn load_update(&self, agreement: &mut Agreement) -> u64 {
+        let Some(body) = agreement.update_row().and_then(|row| self.row(&row)) else {
+            return 0;
+        };
+
+        let read = agreement.read_update(&body);
+        read.expect("a stored update must decode");
+        body.len() as u64 + DECODING_WORK_PER_CHANGE * agreement.changes_count() as u64
+    }
+
     /// Stores an agreement that is no longer open, and schedules its removal.
     fn close_agreement(&mut self, mut paid: Paid, agreement: &Agreement) {
         let seen = self.agreed_spaces_row(&agreement.id);
@@ -378,18 +449,22 @@ impl Draft {
 
     /// Removes the agreement in `row` with its other rows, and returns the work that this took.
     pub(crate) fn drop_agreement(&mut self, row: &Bytes) -> u64 {
-        let Some((_, agreement)) = self.agreement(row) else {
+        let Some((_, mut agreement)) = self.agreement(row) else {
             return 0;
         };
+        let loading_work = self.load_update(&mut agreement);
 
-        let others = if agreement.state == AgreementState::Open {
+        let mut others = if agreement.state == AgreementState::Open {
             let seen = self.agreed_spaces_row(&agreement.id);
             open_rows(&agreement).into_iter().chain(seen).collect()
         } else {
             vec![drop_row(&agreement)]
         };
+        if agreement.update.is_some() {
+            others.extend(agreement.update_row());
+        }
 
-        let work = others
+        let work: u64 = others
             .iter()
             .chain([row])
             .map(|row| self.row_work(row))
@@ -399,7 +474,7 @@ impl Draft {
             self.set(other, None);
         }
         self.remove_paid(row);
-        work
+        loading_work + work
     }
 
     /// Closes the agreements whose deadline has passed, and drops those that have been closed for
@@ -430,13 +505,14 @@ impl Draft {
             _ => return self.drop_agreement(&row),
         };
 
+        let loading_work = self.load_update(&mut agreement);
         agreement.state = AgreementState::Expired;
         let rows = open_rows(&agreement).into_iter();
         let rows = rows.chain([row, drop_row(&agreement)]);
-        let work = rows.map(|row| self.row_work(&row)).sum();
+        let work: u64 = rows.map(|row| self.row_work(&row)).sum();
 
         self.close_agreement(paid, &agreement);
-        work
+        loading_work + work
     }
 }
 
@@ -459,6 +535,14 @@ fn open_rows(agreement: &Agreement) -> Vec<Bytes> {
     let deadline = rows::deadline(agreement.deadline_us, &agreement.id);
     let values = proposed_rows(agreement).map(|(row, _)| row);
     lists.chain([deadline]).chain(values).collect()
+}
+
+/// Returns the row that stores the update of `agreement` with its body, if it has an update.
+fn update_row(agreement: &Agreement) -> Option<(Bytes, Bytes)> {
+    let mut body = Vec::new();
+    let written = agreement.update.as_ref()?.write(&mut body);
+    written.expect("a decoded update must be within the size limits");
+    Some((agreement.update_row()?, body.into()))
 }
 
 fn proposed_bytes(agreement: &Agreement) -> u64 {

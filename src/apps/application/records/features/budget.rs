@@ -6,6 +6,10 @@
 //! accounts like any other resource, so costly operations cannot delay those of other accounts. An
 //! operation that does not fit into the block is [postponed](Outcome::postponed), never rejected.
 //!
+//! An update may need more than its account's share, but never more than the share and the common
+//! room together. It therefore always fits into a block that has no other costly operation, and the
+//! bounds of a block are the same with and without updates.
+//!
 //! The constants and the rejection texts are part of certified results, so they must not change.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -51,10 +55,20 @@ const BLOCK_STEPS: u64 = 4 << 20;
 /// The bytes of a result that never count towards [`BLOCK_LONG_BYTES`].
 const SHORT_RESULT_BYTES: u64 = 256;
 
+/// The work that an update may do on pages and results, in place of [`OPERATION_WORK`]. The common
+/// room is at least three quarters of a block's bound.
+const UPDATE_WORK: u64 = SHARE_BYTES_MIN + BLOCK_PAGE_BYTES / 4 * 3;
+/// The keys that an update may name or read, so that the rules of each record can read a few more.
+const UPDATE_KEYS: usize = BLOCK_KEYS as usize / 2;
+/// The steps of an update's rules. Its share of the block then covers reading the records as JSON.
+const UPDATE_STEPS: u64 = BLOCK_STEPS / 4 * 3;
+
 /// Estimates of the time for one step of a rule, and for one byte of a page or a result. Unlike the
 /// other constants, they affect only the leader's choice of transactions, and may change.
 const STEP_NS: u64 = 80;
 const BYTE_NS: u64 = 1;
+/// The same for a key of an update, which can take only four of the operation's bytes.
+const UPDATE_KEY_NS: u64 = 3_000;
 
 /// The limits from format 5, which have room for 565 million keys of 24 bytes.
 const LARGE_KEY_BYTES: u64 = 80 << 30;
@@ -115,6 +129,17 @@ impl<'a> BlockWork<'a> {
         }
     }
 
+    /// Returns how much the account of `signer` can still take.
+    fn available(&self, signer: &Signer) -> u64 {
+        if *signer == Signer::Vote {
+            return u64::MAX;
+        }
+
+        let account = signer.account();
+        let share = self.division.share(account).max(self.share_min);
+        share.saturating_sub(self.used.of(account)) + self.free
+    }
+
     fn take(&mut self, signer: &Signer, amount: u64) -> Result<(), Outcome> {
         if amount == 0 || *signer == Signer::Vote {
             return Ok(());
@@ -157,6 +182,8 @@ pub(crate) struct Budget<'a> {
     long_bytes: BlockWork<'a>,
     page_bytes: BlockWork<'a>,
     steps: BlockWork<'a>,
+    /// The part of `keys` that updates have used.
+    update_keys: Tally,
     /// The accounts whose rules have taken more steps than the block had left for them.
     out_of_steps: BTreeSet<String>,
     pub(crate) checks: BlockChecks,
@@ -196,6 +223,7 @@ impl<'a> Budget<'a> {
             long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
             page_bytes: BlockWork::new(BLOCK_PAGE_BYTES, SHARE_BYTES_MIN, signers),
             steps: BlockWork::new(BLOCK_STEPS, OPERATION_STEPS_MAX, signers),
+            update_keys: Tally::default(),
             out_of_steps: BTreeSet::new(),
             checks: BlockChecks::default(),
             paid: HashSet::new(),
@@ -208,11 +236,12 @@ impl<'a> Budget<'a> {
     pub(crate) fn extra_work_us(&self) -> Vec<(String, u64)> {
         let mut work_us = Tally::default();
         for (work, unit_ns) in [
-            (&self.steps, STEP_NS),
-            (&self.long_bytes, BYTE_NS),
-            (&self.page_bytes, BYTE_NS),
+            (&self.steps.used, STEP_NS),
+            (&self.long_bytes.used, BYTE_NS),
+            (&self.page_bytes.used, BYTE_NS),
+            (&self.update_keys, UPDATE_KEY_NS),
         ] {
-            for (account, used) in work.used.iter() {
+            for (account, used) in work.iter() {
                 work_us.add(account, used * unit_ns / 1_000);
             }
         }
@@ -272,6 +301,14 @@ pub(crate) fn costly() -> Outcome {
     refused(Code::Costly, why)
 }
 
+/// The steps that the rules of an operation may take, beyond one for each of its bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct StepAllowance {
+    pub(crate) steps: u64,
+    /// Whether the operation would have more in a block with less other work.
+    pub(crate) is_reduced: bool,
+}
+
 /// Counts the work of one operation. Below format 3 it has no budget, and allows everything.
 pub(crate) struct Meter<'a, 'b> {
     pub(crate) budget: Option<&'a mut Budget<'b>>,
@@ -292,6 +329,8 @@ pub(crate) struct Meter<'a, 'b> {
     /// The page that was counted last. It joins `pages` only when another follows, so that an
     /// operation on one page allocates nothing.
     last_page: Option<Digest>,
+    /// Whether the operation has the larger bounds of an update.
+    is_update: bool,
 }
 
 impl<'a, 'b> Meter<'a, 'b> {
@@ -312,7 +351,15 @@ impl<'a, 'b> Meter<'a, 'b> {
             prepaid_pages: PUT_PAGE_BYTES + by_size,
             pages: BTreeSet::new(),
             last_page: None,
+            is_update: false,
         }
+    }
+
+    /// Gives the operation the bounds of an update. Nothing may have been counted yet.
+    pub(crate) fn allow_update(&mut self) {
+        self.is_update = true;
+        self.keys_left = UPDATE_KEYS;
+        self.left = UPDATE_WORK + WORK_PER_BYTE * self.operation_bytes as u64;
     }
 
     /// Returns a meter for the rest of the operation. Its work is charged to the same signer.
@@ -343,13 +390,21 @@ impl<'a, 'b> Meter<'a, 'b> {
 
     /// Counts `count` keys that the operation names or finds.
     pub(crate) fn keys(&mut self, count: usize) -> Result<(), Outcome> {
+        // Only `keys_left` bounds the keys of an update, so that all its work is left for pages.
+        if self.is_update {
+            self.left += KEY_WORK * count as u64;
+        }
         self.spend(KEY_WORK * count as u64)?;
         let Some(budget) = &mut self.budget else {
             return Ok(());
         };
 
         self.keys_left = self.keys_left.checked_sub(count).ok_or_else(costly)?;
-        budget.keys.take(self.signer, count as u64)
+        budget.keys.take(self.signer, count as u64)?;
+        if self.is_update && *self.signer != Signer::Vote {
+            budget.update_keys.add(self.signer.account(), count as u64);
+        }
+        Ok(())
     }
 
     /// Counts reading `row`, and also changing it if `is_written` is set.
@@ -443,6 +498,39 @@ impl<'a, 'b> Meter<'a, 'b> {
         }
 
         Ok(())
+    }
+
+    /// Returns the steps that the operation's rules may take. Steps are charged afterwards, so the
+    /// many steps of an update are limited to what the block still has for its account.
+    pub(crate) fn step_allowance(&self) -> StepAllowance {
+        let (true, Some(budget)) = (self.is_update, &self.budget) else {
+            return StepAllowance {
+                steps: OPERATION_STEPS_MAX,
+                is_reduced: false,
+            };
+        };
+
+        let available = budget.steps.available(self.signer);
+        StepAllowance {
+            steps: available.min(UPDATE_STEPS),
+            is_reduced: available < UPDATE_STEPS,
+        }
+    }
+
+    /// Records that the signer's account has no steps left, and returns the postponement.
+    pub(crate) fn run_out_of_steps(&mut self) -> Outcome {
+        if let Some(budget) = &mut self.budget {
+            budget.out_of_steps.insert(self.signer.account().to_owned());
+        }
+        Outcome::postponed()
+    }
+
+    /// Counts the steps of work on JSON or on keys that is about to be done.
+    pub(crate) fn parsing(&mut self, steps: u64) -> Result<(), Outcome> {
+        match &mut self.budget {
+            Some(budget) => budget.steps.take(self.signer, steps),
+            None => Ok(()),
+        }
     }
 
     /// Counts all the steps that the operation takes to evaluate or compile rules.

@@ -18,6 +18,7 @@ mod rule_checks;
 mod rules;
 mod spaces;
 pub(super) mod step;
+mod updates;
 mod write_limits;
 mod write_times;
 pub(super) mod writes;

@@ -74,7 +74,8 @@ impl Step<'_, '_> {
             .checks()
             .map(|checks| std::mem::take(&mut checks.scratch));
         let mut scratch = checks.unwrap_or_default();
-        let mut steps = Steps::for_operation(self.meter.operation_bytes);
+        let allowance = self.meter.step_allowance();
+        let mut steps = Steps::up_to(self.meter.operation_bytes, allowance.steps);
 
         let mut write = Write {
             step: self,
@@ -100,6 +101,10 @@ impl Step<'_, '_> {
 
         // The steps are charged even if the write is rejected, and a postponement takes precedence.
         self.meter.steps(steps.used())?;
+        let has_run_out = steps.used() >= allowance.steps + self.meter.operation_bytes as u64;
+        if checked.is_err() && has_run_out && allowance.is_reduced {
+            return Err(self.meter.run_out_of_steps());
+        }
         checked
     }
 

@@ -115,17 +115,19 @@ impl Step<'_, '_> {
         self.draft.declared_class = declared.map(|declared| declared.class);
         let result = match transaction.as_kv() {
             Some(operation) if is_kv => self.execute_kv(operation),
-            _ => self.change_all(transaction),
+            _ => {
+                let count = transaction.conditions.len() + transaction.changes.len();
+                let counted = self.meter.keys(count);
+                counted.and_then(|()| self.change_all(transaction))
+            }
         };
         self.draft.declared_class = None;
 
         result
     }
 
-    fn change_all(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
-        self.meter
-            .keys(transaction.conditions.len() + transaction.changes.len())?;
-
+    /// Executes a transaction whose keys have been counted.
+    pub(super) fn change_all(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
         let mut growth = Growth::default();
         let mut heads = Vec::new();
         let mut heads_left = KEPT_HEADS_MAX;

@@ -110,6 +110,11 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             page.agreements.extend(terms::agreement(walk, id)?);
             None
         }
+        Query::AgreementTerms(id) => {
+            page.agreements
+                .extend(terms::agreement_with_update(walk, id)?);
+            None
+        }
         Query::Agreements {
             member,
             from,

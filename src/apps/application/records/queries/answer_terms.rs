@@ -184,6 +184,22 @@ pub(crate) fn agreement(walk: &Walk, id: &Digest) -> Result<Option<Agreement>, M
     get(walk, &rows::row(AGREEMENT, id.as_bytes()), Agreement::read)
 }
 
+pub(crate) fn agreement_with_update(
+    walk: &Walk,
+    id: &Digest,
+) -> Result<Option<Agreement>, Missing> {
+    let Some(mut agreement) = agreement(walk, id)? else {
+        return Ok(None);
+    };
+
+    if let Some(row) = agreement.update_row()
+        && let Some(body) = walk.get(&row)?
+    {
+        agreement.read_update(&body).or(Err(Missing))?;
+    }
+    Ok(Some(agreement))
+}
+
 /// Lists the open agreements of `member` and its clients.
 pub(crate) fn agreements(
     walk: &Walk,

@@ -33,7 +33,19 @@ pub fn confidential_spaces(state: &dyn Reader) -> impl Iterator<Item = Confident
 pub fn open_agreements(state: &dyn Reader) -> impl Iterator<Item = Agreement> {
     let all =
         paid(state, AGREEMENT).filter_map(|paid| Agreement::read(&paid.row, &paid.content).ok());
-    all.filter(|agreement| agreement.state == AgreementState::Open)
+    let open = all.filter(|agreement| agreement.state == AgreementState::Open);
+    open.map(|agreement| with_update(state, agreement))
+}
+
+/// Returns `agreement` with the update that `state` has for it, if any.
+pub fn with_update(state: &dyn Reader, mut agreement: Agreement) -> Agreement {
+    if let Some(row) = agreement.update_row()
+        && let Some((_, body)) = read_rows(state, &row, row.len(), 1).pop()
+    {
+        let read = agreement.read_update(&body);
+        read.expect("a stored update must decode");
+    }
+    agreement
 }
 
 fn paid(state: &dyn Reader, kind: u8) -> impl Iterator<Item = Paid> {

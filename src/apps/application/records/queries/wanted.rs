@@ -135,7 +135,7 @@ pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
 
     let decoded = Operation::from_bytes(operation).ok();
-    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::outline) {
         let conditions = transaction.conditions.iter().cloned();
         let conditions = conditions.map(|(key, condition)| match condition {
             Condition::Value(value) => (key, Some(value)),

@@ -71,14 +71,29 @@ impl Lookahead {
         ahead
     }
 
+    /// Lists the keys of one update, which are known only when it has been decoded.
+    pub(crate) fn of_keys<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Self {
+        let mut ahead = Self::default();
+        for key in keys {
+            ahead.push(key);
+        }
+
+        ahead.announcements_left = ANNOUNCED_PAGES_PER_OPERATION * ahead.rows.len();
+        ahead
+    }
+
     fn add(&mut self, key: &[u8]) {
         let first = self.firsts.last().copied().unwrap_or(0);
         if self.rows.len() < BLOCK_KEYS_MAX.min(first + KEYS_MAX) {
-            let start = self.bytes.len();
-            self.bytes.push(ENTRY);
-            self.bytes.extend_from_slice(key);
-            self.rows.push(start..self.bytes.len());
+            self.push(key);
         }
+    }
+
+    fn push(&mut self, key: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.push(ENTRY);
+        self.bytes.extend_from_slice(key);
+        self.rows.push(start..self.bytes.len());
     }
 
     /// Expects the first key of the operation at `index`.
