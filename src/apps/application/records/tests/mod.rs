@@ -17,6 +17,7 @@ mod ruled;
 mod saved;
 mod state;
 mod transcripts;
+mod updates;
 mod workload;
 
 use std::collections::BTreeSet;
