@@ -70,7 +70,7 @@ pub enum Error {
     },
     /// The fields of a confidential or forgettable record cannot be set, so nothing was sent. For
     /// other records, the ledger finds this, and the error is [`Error::Rejected`].
-    #[error("cannot set the fields of '{}': {}", key.escape_ascii(), printable(&source.to_string()))]
+    #[error("cannot set fields of '{}': {source}", key.escape_ascii())]
     #[non_exhaustive]
     Fields {
         /// The key.

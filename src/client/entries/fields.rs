@@ -5,8 +5,8 @@
 //! record, sets the fields itself, and writes the whole value on the condition that its version is
 //! still the same. If another write came first, it starts again.
 //!
-//! With an id, each round has an id of its own. A retry finds the round that took effect, and builds
-//! the same write from the versions in its conditions.
+//! With an id, each round has an id of its own. A retry finds the round that took effect, and
+//! builds the same write from the versions in its conditions.
 //!
 //! Invariants:
 //! - The fields for a secret record never appear in a set that is signed or tried. Enforced by

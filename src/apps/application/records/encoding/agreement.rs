@@ -2,8 +2,8 @@
 //!
 //! This module defines the types and their canonical encoding. `agreements` executes them.
 //!
-//! An agreement on an update keeps a placeholder where others keep their transaction, and the update
-//! has a row of its own. Clients of format 4 can therefore still read every list of agreements.
+//! An agreement on an update keeps a placeholder where others keep their transaction, and the
+//! update has a row of its own. Clients of format 4 can therefore still read all lists.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -212,7 +212,7 @@ impl Agreement {
     }
 
     /// Returns whether `transaction` has the form of a placeholder, but the update was not read. In
-    /// that case, read the terms with [`Query::AgreementTerms`](super::query::Query::AgreementTerms).
+    /// that case, ask [`Query::AgreementTerms`](super::query::Query::AgreementTerms).
     pub fn lacks_update(&self) -> bool {
         self.update.is_none() && self.transaction.placeholder_changes().is_some()
     }

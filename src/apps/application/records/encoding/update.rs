@@ -49,7 +49,7 @@ const PLACEHOLDER_KEY: &str = "_update/upgrade-the-client-to-read-it";
 pub struct FieldSet {
     /// The keys of the records, which must all exist.
     pub keys: BTreeSet<Bytes>,
-    /// A JSON object with the fields to replace or add. Their values are copied as they are written.
+    /// A JSON object with the fields to replace or add. Values are copied as they are written.
     pub fields: String,
     /// A JSON object with the values that fields must have before. They cannot be arrays or
     /// objects. Numbers are compared as they are written, and a missing field counts as `null`.
