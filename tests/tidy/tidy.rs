@@ -35,6 +35,7 @@ const DETERMINISTIC: &[&str] = &[
     "host",
     "confidential",
     "rules",
+    "rulebook",
 ];
 
 /// The crates whose top-level modules may not import each other in a cycle.

@@ -29,6 +29,16 @@ pub struct Case {
 }
 
 impl Case {
+    /// Returns a case that expects the write to be accepted.
+    pub fn new(name: &str, example: Example) -> Self {
+        Self {
+            name: name.replace(is_deceptive, " "),
+            example,
+            rejected: None,
+            is_error: false,
+        }
+    }
+
     /// Checks the write as the ledger would.
     ///
     /// # Errors
@@ -126,11 +136,16 @@ pub fn read_cases_at(text: &str, now: i64, height: i64) -> Result<Vec<Case>, Sou
         .map_err(|problem| problem.locate(text))
 }
 
+/// Returns the seconds since 1970 of a text that `timestamp` accepts.
+pub fn timestamp_seconds(text: &str) -> Option<i64> {
+    Timestamp::read(text.as_bytes()).map(Timestamp::seconds)
+}
+
 /// Reads a TOML date, a time with its offset, or the seconds since 1970.
 fn seconds(time: Spanned<Value>) -> Result<i64, Problem> {
     let text = time.get_ref().as_datetime().map(ToString::to_string);
-    let read = text.and_then(|text| Timestamp::read(text.as_bytes()));
-    let seconds = read.map(Timestamp::seconds).or(time.get_ref().as_integer());
+    let read = text.and_then(|text| timestamp_seconds(&text));
+    let seconds = read.or(time.get_ref().as_integer());
 
     let message = "write a time without quotes, as 2027-01-31 or 2027-01-31T12:00:00Z";
     seconds.ok_or_else(|| Syntax.at(time.span().start, message))

@@ -2,7 +2,8 @@
 //!
 //! Only tools read this form. Members get the stored form, so no result depends on a TOML parser.
 
-use toml::de::DeTable;
+use toml::Spanned;
+use toml::de::{DeString, DeTable, DeValue};
 
 use crate::revision::Revision;
 use crate::set::RuleSet;
@@ -40,25 +41,48 @@ fn read(text: &str, revision: Revision) -> Result<RuleSet, Problem> {
 
     let mut set = RuleSet::new(revision);
     for (message, value) in entries {
-        let offset = message.span().start;
-        let Some(expression) = value.get_ref().as_str() else {
-            return Err(Syntax.at(offset, "write each rule as \"message\" = 'expression'"));
-        };
-
-        let message = message.get_ref();
-        set.check_message(message)
-            .map_err(|problem| Problem { offset, ..problem })?;
-
-        // A file must give the same rules whichever line endings an editor has saved it with.
-        let expression = expression.replace("\r\n", "\n");
-        set.compile(message, &expression).map_err(|problem| {
-            let before = &expression[..problem.offset];
-            let offset = value.span().start + source_length(&text[value.span()], before);
-            Problem { offset, ..problem }
-        })?;
+        compile_entry(&mut set, text, message, value)?;
     }
 
     Ok(set)
+}
+
+/// Compiles an entry `"message" = 'expression'` of the TOML file `text`, and appends it to `set`.
+///
+/// # Errors
+///
+/// Returns a [`SourceError`] with its line and column in the file.
+pub fn add_entry(
+    set: &mut RuleSet,
+    text: &str,
+    message: &Spanned<DeString<'_>>,
+    value: &Spanned<DeValue<'_>>,
+) -> Result<(), SourceError> {
+    compile_entry(set, text, message, value).map_err(|problem| problem.locate(text))
+}
+
+fn compile_entry(
+    set: &mut RuleSet,
+    text: &str,
+    message: &Spanned<DeString<'_>>,
+    value: &Spanned<DeValue<'_>>,
+) -> Result<(), Problem> {
+    let offset = message.span().start;
+    let Some(expression) = value.get_ref().as_str() else {
+        return Err(Syntax.at(offset, "write each rule as \"message\" = 'expression'"));
+    };
+
+    let message = message.get_ref();
+    set.check_message(message)
+        .map_err(|problem| Problem { offset, ..problem })?;
+
+    // A file must give the same rules whichever line endings an editor has saved it with.
+    let expression = expression.replace("\r\n", "\n");
+    set.compile(message, &expression).map_err(|problem| {
+        let before = &expression[..problem.offset];
+        let offset = value.span().start + source_length(&text[value.span()], before);
+        Problem { offset, ..problem }
+    })
 }
 
 /// Returns how many bytes of the TOML string `source`, with its quotes, encode the text `before`.

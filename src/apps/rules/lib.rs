@@ -31,6 +31,7 @@ mod lexer;
 mod mentions;
 mod number;
 mod operands;
+mod outline;
 mod parser;
 mod pattern;
 mod reads;
@@ -45,18 +46,24 @@ mod tests;
 mod time;
 mod tree;
 mod value;
+pub mod warnings;
 
 #[cfg(feature = "files")]
-pub use self::cases::{Case, read_cases, read_cases_at};
+pub use self::cases::{Case, read_cases, read_cases_at, timestamp_seconds};
 pub use self::context::{ChangeVisitor, Context, Stopped, Stored, names_signer};
 pub use self::example::{Example, Trial};
+#[cfg(feature = "files")]
+pub use self::file::add_entry;
 pub use self::json::JsonProblem;
+pub use self::outline::{Term, outline};
 pub use self::reads::Read;
 pub use self::rejection::{Origin, Reason, Rejection};
 #[doc(hidden)]
 pub use self::revealed::Revealed;
 pub use self::revision::Revision;
-pub use self::set::{Expression, RULES_BYTES_MAX, RULES_MAX, Rule, RuleSet};
-pub use self::source::{SourceError, SourceErrorKind};
+pub use self::set::{
+    Expression, LARGE_RULES_BYTES_MAX, LARGE_RULES_MAX, RULES_BYTES_MAX, RULES_MAX, Rule, RuleSet,
+};
+pub use self::source::{SourceError, SourceErrorKind, is_deceptive};
 pub use self::steps::{OPERATION_STEPS_MAX, Steps};
 pub use self::value::Scratch;

@@ -20,6 +20,10 @@ use crate::value::Scratch;
 pub const RULES_MAX: usize = 32;
 /// The maximum size of the stored form of a [`RuleSet`].
 pub const RULES_BYTES_MAX: usize = 4096;
+/// The most rules of a [large](RuleSet::large) set.
+pub const LARGE_RULES_MAX: usize = 128;
+/// The maximum size of the stored form of a [large](RuleSet::large) set.
+pub const LARGE_RULES_BYTES_MAX: usize = 16_384;
 
 /// The first byte of the stored form. It is the same in all revisions, because released clients
 /// reject the proof of a set with any other.
@@ -33,7 +37,7 @@ pub(crate) const BLANKS: [char; 3] = [' ', '\t', '\n'];
 pub struct Rule {
     message: String,
     expression: String,
-    root: Node,
+    pub(crate) root: Node,
     uses_values: bool,
     /// Whether the result can differ between the keys of one transaction.
     depends_on_key: bool,
@@ -134,12 +138,22 @@ impl Eq for Rule {}
 
 /// The compiled rules of a space, in the order in which they are checked. The default has none,
 /// and is of the first revision.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct RuleSet {
     rules: Vec<Rule>,
     pub(crate) literals: String,
     revision: Revision,
+    /// Whether the limits of a large set apply. The stored form does not record it.
+    is_large: bool,
 }
+
+impl PartialEq for RuleSet {
+    fn eq(&self, other: &Self) -> bool {
+        self.rules == other.rules && self.revision == other.revision
+    }
+}
+
+impl Eq for RuleSet {}
 
 impl RuleSet {
     /// Returns a set without rules, to which rules of this revision can be added.
@@ -147,6 +161,15 @@ impl RuleSet {
         Self {
             revision,
             ..Self::default()
+        }
+    }
+
+    /// Like [`RuleSet::new`], for a set that can have [`LARGE_RULES_MAX`] rules in
+    /// [`LARGE_RULES_BYTES_MAX`] bytes. The ledger accepts such a set only from a rulebook.
+    pub fn large(revision: Revision) -> Self {
+        Self {
+            is_large: true,
+            ..Self::new(revision)
         }
     }
 
@@ -182,7 +205,9 @@ impl RuleSet {
             ))
         } else if self.rules.iter().any(|rule| rule.message == message) {
             Err(Syntax.at(0, "two rules have this message: give each its own"))
-        } else if self.rules.len() == RULES_MAX {
+        } else if self.rules.len() == LARGE_RULES_MAX {
+            Err(Limit.at(0, "a space can have at most 128 rules: join some with &&"))
+        } else if self.rules.len() == RULES_MAX && !self.is_large {
             Err(Limit.at(0, "a space can have at most 32 rules: join some with &&"))
         } else {
             Ok(())
@@ -191,8 +216,12 @@ impl RuleSet {
 
     pub(crate) fn compile(&mut self, message: &str, source: &str) -> Result<(), Problem> {
         let expression = source.trim_matches(BLANKS);
-        if self.to_bytes().len() + 3 + message.len() + expression.len() > RULES_BYTES_MAX {
+        let bytes = self.to_bytes().len() + 3 + message.len() + expression.len();
+        if bytes > RULES_BYTES_MAX && !self.is_large {
             return Err(Limit.at(0, "the rules of a space can have at most 4,096 bytes"));
+        }
+        if bytes > LARGE_RULES_BYTES_MAX {
+            return Err(Limit.at(0, "the rules of a space can have at most 16,384 bytes"));
         }
 
         let length = self.literals.len();
@@ -318,15 +347,27 @@ impl RuleSet {
     }
 
     /// Compiles the stored form in the earliest revision that accepts it, for a reader who does not
-    /// know the revision. Whatever is true in that revision is also true in the actual one.
+    /// know the revision. Whatever is true in that revision is also true in the actual one. The set
+    /// may be [large](RuleSet::large).
     pub fn from_any_bytes(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes(bytes).or_else(|| Self::from_bytes_in(bytes, Revision::Second))
+        Self::from_bytes(bytes)
+            .or_else(|| Self::from_bytes_in(bytes, Revision::Second))
+            .or_else(|| Self::from_large_bytes_in(bytes, Revision::Second))
     }
 
     /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
     pub fn from_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+        Self::read(bytes, Self::new(revision))
+    }
+
+    /// Like [`RuleSet::from_bytes_in`], with the limits of a [large](RuleSet::large) set.
+    pub fn from_large_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
+        Self::read(bytes, Self::large(revision))
+    }
+
+    /// Adds the rules of the stored form to the empty `set`.
+    fn read(bytes: &[u8], mut set: Self) -> Option<Self> {
         let (&count, mut rest) = bytes.strip_prefix(&[LANGUAGE])?.split_first()?;
-        let mut set = Self::new(revision);
         for _ in 0..count {
             let length = *rest.split_off_first()?;
             let message = str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;

@@ -73,7 +73,7 @@ impl Problem {
 
 /// Returns whether a character could hide or reorder text on a screen. The list is written out,
 /// because the standard library's tables change with the version of Unicode.
-pub(crate) fn is_deceptive(character: char) -> bool {
+pub fn is_deceptive(character: char) -> bool {
     matches!(character, '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{61c}' | '\u{200b}' | '\u{200e}'
         | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }

@@ -10,6 +10,7 @@ use consortium_application::records::{Operation, Query};
 use consortium_committee::Sizes;
 use consortium_confidential::{Names, PRIVATE};
 use consortium_rules::RuleSet;
+use consortium_rules::warnings::hidden_name;
 
 use crate::{Api, AskError, Members, Shared, TrustRoot, printable};
 
@@ -134,12 +135,7 @@ impl Members {
                     None => self.hides_names(prefix, trust).await?,
                 };
                 if is_hidden {
-                    warnings.push(format!(
-                        "rule \"{}\" depends on the name of a key in a space that hides names, \
-                         where rules see only a hash of it. Use a space with visible names, or one \
-                         space for each kind of key",
-                        rule.message()
-                    ));
+                    warnings.push(hidden_name(rule));
                     break;
                 }
             }

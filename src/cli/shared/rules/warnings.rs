@@ -4,6 +4,7 @@
 //! that they read can change later.
 
 use consortium_confidential::PRIVATE;
+use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, Revision, RuleSet};
 
 use crate::application::records::{self, Who};
@@ -48,55 +49,28 @@ pub(crate) fn of_divisions(rules: &RuleSet) {
     }
 
     for rule in rules.rules().iter().filter(|rule| rule.divides_amount()) {
-        say(format!(
-            "warning: rule \"{}\" divides a value, which drops the remainder even for 13.00 / 2, \
-             and fails for 12.50. Multiply instead, or write int(x) / 2 if you mean that",
-            rule.message()
-        ));
+        say(format!("warning: {}", warnings::division(rule)));
     }
 }
 
 /// Prints a warning for each rule that cannot work in a space whose values are hidden.
 pub(crate) fn of_hidden_values(rules: &RuleSet) {
     for rule in rules.rules().iter().filter(|rule| rule.uses_contents()) {
-        say(format!(
-            "warning: rule \"{}\" uses the contents of old or new, which members cannot read in a \
-             confidential or forgettable space. It can only compare them with null",
-            rule.message()
-        ));
+        say(format!("warning: {}", warnings::hidden_contents(rule)));
     }
 }
 
 /// Returns the warning about a `read` of one of `rules`. `space` is the space that contains all the
 /// keys that it can reach, if there is one.
 pub(crate) fn of_read(rules: &RuleSet, read: &Read, space: Option<Access<'_>>) -> Option<String> {
+    let protection = space.map(|space| Protection {
+        is_open: space.rules.writers.contains(&Who::Everybody),
+        hides_values: space.hides_values(),
+    });
+
     let prefix = terminal::bytes(&read.prefix);
-    let keys = if read.is_exact {
-        format!("the key {prefix}")
-    } else {
-        format!("keys that begin with {prefix}")
-    };
-
-    let danger = "Anyone who writes there can change what the rule concludes";
-    let why = match space {
-        None if read.prefix.is_empty() => format!(
-            "any key, including those that anyone can write. {danger}, so begin the key with the \
-             prefix of a space, as in get(\"orders/\" + new.order)"
-        ),
-        None => {
-            format!("{keys}, which no single space protects. {danger}, so create a space first")
-        }
-        Some(space) if space.rules.writers.contains(&Who::Everybody) => {
-            format!("{keys}, which everybody may write. {danger}, so limit that space's writers")
-        }
-        Some(space) if space.hides_values() && read.uses_contents => {
-            format!("{keys}, whose values members cannot read. It can only compare them with null")
-        }
-        Some(_) => return None,
-    };
-
-    let message = rules.rules()[read.rule].message();
-    Some(format!("warning: rule \"{message}\" reads {why}"))
+    let warning = warnings::read(&rules.rules()[read.rule], read, &prefix, protection)?;
+    Some(format!("warning: {warning}"))
 }
 
 #[cfg(test)]

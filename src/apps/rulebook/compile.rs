@@ -1,0 +1,345 @@
+//! Generates the rules that enforce a space's fields and key template.
+//!
+//! Every byte of their messages and expressions is frozen, as `docs/reference/rulebook.md`
+//! specifies them. That is why the messages do not use the display form of a [`Kind`], which may
+//! improve. The expressions are chosen to take few steps, because one agreement can change
+//! thousands of records. For example, other fields are found by counting instead of by a loop.
+
+use std::collections::BTreeSet;
+
+use consortium_rules::is_deceptive;
+
+use crate::field::{Field, Kind};
+use crate::key::KeyTemplate;
+use crate::space::Space;
+
+/// The longest message that a rule can have.
+const MESSAGE_BYTES_MAX: usize = 200;
+
+/// A generated rule.
+pub(crate) struct Generated {
+    pub(crate) message: String,
+    pub(crate) expression: String,
+    /// The field of the record that the rule is about.
+    pub(crate) field: Option<String>,
+}
+
+/// Generates rules for the spaces of one rulebook.
+pub(crate) struct Compiler<'a> {
+    pub(crate) spaces: &'a [Space],
+    pub(crate) members: &'a BTreeSet<String>,
+}
+
+/// Returns the rule of a space whose entries cannot be deleted.
+pub(crate) fn no_deletion() -> Generated {
+    Generated {
+        message: "a record cannot be deleted".into(),
+        expression: "new != null".into(),
+        field: None,
+    }
+}
+
+impl Compiler<'_> {
+    /// Returns the rules that need only the key and the new value.
+    pub(crate) fn type_rules(&self, space: &Space) -> Vec<Generated> {
+        let mut rules = Vec::new();
+        for field in &space.fields {
+            let name = &field.name;
+            let message = self.type_message(name, field);
+            rules.push(rule(Some(field), message, &self.fits("new", field)));
+
+            let Kind::Lines(columns) = &field.kind else {
+                continue;
+            };
+            for column in columns {
+                let message = self.type_message(&format!("{} in {name}", column.name), column);
+                let condition = each_line(field, &self.fits("l", column));
+                rules.push(rule(Some(field), message, &condition));
+            }
+            let message = others_message(&format!("a line of {name}"), columns);
+            let condition = each_line(field, &has_no_others("l", columns));
+            rules.push(rule(Some(field), message, &condition));
+        }
+
+        if !space.fields.is_empty() {
+            let message = others_message("a record", &space.fields);
+            rules.push(rule(None, message, &has_no_others("new", &space.fields)));
+        }
+        if let Some(template) = &space.key {
+            rules.extend(self.key_rules(space, template));
+        }
+        rules
+    }
+
+    /// Returns the rules that need the old value or other keys. The fields of the key need none to
+    /// be fixed, because the key determines them.
+    pub(crate) fn change_rules(&self, space: &Space) -> Vec<Generated> {
+        let mut rules = Vec::new();
+        for field in &space.fields {
+            let name = &field.name;
+            if field.is_fixed && !is_in_key(space, field) {
+                let condition = format!(
+                    "old == null || has(new.{name}) && new.{name} == old.{name} || {}",
+                    is_absent("old", field)
+                );
+                let message = format!("{name} cannot change");
+                rules.push(rule(Some(field), message, &condition));
+            }
+
+            // A lookup takes over 100 steps and one of an operation's 4,096 keys.
+            let is_unchanged = format!("old != null && new.{name} == old.{name}");
+            if let Some((target, exists)) = self.reference("new", field) {
+                let message = format!("{name} must exist in {target}");
+                let condition = format!("{is_unchanged} || {exists}");
+                rules.push(rule(Some(field), message, &condition));
+            }
+
+            let Kind::Lines(columns) = &field.kind else {
+                continue;
+            };
+            for column in columns {
+                if let Some((target, exists)) = self.reference("l", column) {
+                    let message = format!("{} in {name} must exist in {target}", column.name);
+                    let condition = format!("{is_unchanged} || {}", each_line(field, &exists));
+                    rules.push(rule(Some(field), message, &condition));
+                }
+            }
+        }
+        rules
+    }
+
+    /// Returns the space that a field of this kind refers to.
+    pub(crate) fn target(&self, kind: &Kind) -> Option<&Space> {
+        let Kind::Reference { space: name } = kind else {
+            return None;
+        };
+        self.spaces.iter().find(|space| space.name == *name)
+    }
+
+    /// Returns each field of the key, with the character that it must not contain.
+    pub(crate) fn key_fields<'a>(
+        &self,
+        space: &'a Space,
+        template: &KeyTemplate,
+    ) -> Vec<(&'a Field, Option<char>)> {
+        let declared = |name| space.fields.iter().find(|field| field.name == name);
+        let fields = Vec::from_iter(template.fields().filter_map(declared));
+        assert_eq!(fields.len(), template.parts.len());
+
+        // A reference to a key of several fields contains a separator, so it must be the free one.
+        let is_compound = |field: &&Field| {
+            let key = self.target(&field.kind).and_then(|to| to.key.as_ref());
+            key.is_some_and(|key| key.parts.len() > 1)
+        };
+        let free = fields.iter().position(is_compound);
+        let free = free.unwrap_or(fields.len() - 1);
+
+        let separators = (0..fields.len()).map(|index| template.separator(index, free));
+        fields.iter().copied().zip(separators).collect()
+    }
+
+    fn key_rules(&self, space: &Space, template: &KeyTemplate) -> Vec<Generated> {
+        let mut rules = Vec::new();
+        let mut operands = Vec::new();
+        let mut start = template.prefix();
+        for (part, (field, separator)) in
+            template.parts.iter().zip(self.key_fields(space, template))
+        {
+            let name = &field.name;
+            let value = if field.kind == Kind::Integer {
+                format!("string(new.{name})")
+            } else {
+                format!("new.{name}")
+            };
+
+            if field.kind == Kind::Text {
+                let message = format!("{name} must not be empty");
+                rules.push(rule(Some(field), message, &format!("{value} != \"\"")));
+            }
+            // A date always has ten characters, so its end can be found without a separator.
+            if let Some(separator) = separator
+                && field.kind != Kind::Date
+            {
+                let message = format!("{name} must not contain {separator}");
+                let condition = format!("!{value}.contains({})", literal(&separator.to_string()));
+                rules.push(rule(Some(field), message, &condition));
+            }
+
+            operands.extend([literal(&format!("{start}{}", part.before)), value]);
+            start = "";
+        }
+        if !template.end.is_empty() {
+            operands.push(literal(&template.end));
+        }
+
+        let message = detailed_or(
+            format!("the key must be {}{template}", template.prefix()),
+            "the key must follow its template".into(),
+        );
+        let condition = format!("key == {}", operands.join(" + "));
+        rules.push(rule(None, message, &condition));
+        rules
+    }
+
+    /// Returns the name of the space that `field` of `record` refers to, and the condition that the
+    /// entry exists.
+    fn reference(&self, record: &str, field: &Field) -> Option<(&str, String)> {
+        let target = self.target(&field.kind)?;
+        let prefix = literal(&String::from_utf8_lossy(&target.prefix));
+        let exists = format!("after({prefix} + {record}.{}) != null", field.name);
+        Some((&target.name, unless_absent(record, field, &exists)))
+    }
+
+    /// Returns the condition that `field` of `record` has its type, and is present if it must be.
+    fn fits(&self, record: &str, field: &Field) -> String {
+        let value = format!("{record}.{}", field.name);
+        let has_type = self.has_type(&value, &field.kind);
+        if field.is_optional {
+            unless_absent(record, field, &has_type)
+        } else {
+            format!("has({value}) && {has_type}")
+        }
+    }
+
+    fn has_type(&self, x: &str, kind: &Kind) -> String {
+        match kind {
+            // PostgreSQL cannot store U+0000 in text.
+            Kind::Text | Kind::Reference { .. } => format!("!{x}.contains(\"\\x00\")"),
+            Kind::Integer => format!("int({x}) == {x}"),
+            // Arithmetic fails for anything but a number of up to 38 digits.
+            Kind::Decimal { places: None } => format!("{x} * 0 == 0"),
+            Kind::Decimal {
+                places: Some(places),
+            } => {
+                let scaled = format!("{x} * 1{}", "0".repeat(usize::from(*places)));
+                format!("int({scaled}) == {scaled}")
+            }
+            Kind::Boolean => format!("{x} in [true, false]"),
+            Kind::Date => format!("size({x}) == 10 && timestamp({x}) != null"),
+            // PostgreSQL refuses an offset of 16 hours or more.
+            Kind::Time => format!(
+                "size({x}) > 10 && timestamp({x}) != null \
+                 && ({x}.endsWith(\"Z\") || {x}.substring(size({x}) - 5) < \"16\")"
+            ),
+            Kind::Choice(choices) => format!("{x} in {}", list(choices)),
+            Kind::Member => format!("{x} in {}", list(self.members)),
+            Kind::Document => format!(
+                "!{x}.name.contains(\"\\x00\") \
+                 && int({x}.size) == {x}.size && {x}.size >= 0 && {x}.size <= 1099511627776 \
+                 && {x}.sha256.matches(\"^[0-9a-f]{{64}}$\") \
+                 && (!has({x}.id) && !has({x}.secret) \
+                 || {x}.id.matches(\"^[0-9a-f]{{32}}$\") \
+                 && {x}.secret.matches(\"^[0-9a-f]{{64}}$\"))"
+            ),
+            // Only a list can be joined with a list.
+            Kind::Lines(_) => format!("{x} + [] != null"),
+        }
+    }
+
+    fn type_message(&self, label: &str, field: &Field) -> String {
+        let expected = match &field.kind {
+            Kind::Text => "text".into(),
+            Kind::Integer => "a whole number".into(),
+            Kind::Decimal { places: None } => "a number".into(),
+            Kind::Decimal { places: Some(1) } => "a number with at most 1 decimal place".into(),
+            Kind::Decimal {
+                places: Some(places),
+            } => format!("a number with at most {places} decimal places"),
+            Kind::Boolean => "true or false".into(),
+            Kind::Date => "a date such as 2027-01-31".into(),
+            Kind::Time => "a time such as 2027-01-31T12:00:00Z".into(),
+            Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
+            Kind::Member => format!("one of {}", join(self.members.iter().cloned())),
+            Kind::Reference { space } => format!("text that names a record of {space}"),
+            Kind::Document => "a document with a name, a size and a sha256".into(),
+            Kind::Lines(_) => "a list of lines".into(),
+        };
+        detailed_or(
+            format!("{label} must be {expected}"),
+            format!("{label} must be one of the values in the rulebook"),
+        )
+    }
+}
+
+pub(crate) fn is_in_key(space: &Space, field: &Field) -> bool {
+    let mut names = space.key.iter().flat_map(KeyTemplate::fields);
+    names.any(|name| name == field.name)
+}
+
+/// Returns a rule that a deletion always meets.
+fn rule(field: Option<&Field>, message: String, condition: &str) -> Generated {
+    Generated {
+        message,
+        expression: format!("new == null || {condition}"),
+        field: field.map(|field| field.name.clone()),
+    }
+}
+
+fn is_absent(record: &str, field: &Field) -> String {
+    let name = &field.name;
+    format!("!has({record}.{name}) || {record}.{name} == null")
+}
+
+fn unless_absent(record: &str, field: &Field, condition: &str) -> String {
+    if field.is_optional {
+        format!("{} || {condition}", is_absent(record, field))
+    } else {
+        condition.into()
+    }
+}
+
+fn each_line(lines: &Field, condition: &str) -> String {
+    let all = format!("new.{}.all(l, {condition})", lines.name);
+    unless_absent("new", lines, &all)
+}
+
+/// Counts the fields, which is enough because earlier rules have found each required one.
+fn has_no_others(record: &str, fields: &[Field]) -> String {
+    let (optional, required): (Vec<_>, Vec<_>) = fields.iter().partition(|field| field.is_optional);
+    if optional.is_empty() {
+        return format!("size({record}) == {}", required.len());
+    }
+
+    let is_present = |field: &&Field| format!("has({record}.{}) ? 1 : 0", field.name);
+    let counts = join(optional.iter().map(is_present));
+    format!("size({record}) == {} + [{counts}].sum()", required.len())
+}
+
+fn others_message(subject: &str, fields: &[Field]) -> String {
+    let names = join(fields.iter().map(|field| field.name.clone()));
+    detailed_or(
+        format!("{subject} has no other fields than {names}"),
+        format!("{subject} has no other fields than those in the rulebook"),
+    )
+}
+
+/// Returns `detailed` if a rule can have that message, and otherwise `general`.
+fn detailed_or(detailed: String, general: String) -> String {
+    let is_valid = detailed.len() <= MESSAGE_BYTES_MAX
+        && !detailed.contains('"')
+        && !detailed.contains(is_deceptive);
+    if is_valid { detailed } else { general }
+}
+
+fn join(items: impl Iterator<Item = String>) -> String {
+    Vec::from_iter(items).join(", ")
+}
+
+fn list<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
+    format!("[{}]", join(items.into_iter().map(|item| literal(item))))
+}
+
+/// Returns `text` as a string literal of the language of rules.
+fn literal(text: &str) -> String {
+    let mut literal = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => literal.extend(['\\', character]),
+            _ if is_deceptive(character) => {
+                literal.push_str(&format!("\\u{:04x}", u32::from(character)));
+            }
+            _ => literal.push(character),
+        }
+    }
+    literal + "\""
+}

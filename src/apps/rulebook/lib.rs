@@ -1,0 +1,24 @@
+//! The rulebook: one TOML file that declares a consortium's spaces, with their owners, typed
+//! fields, rules and test cases. `docs/reference/rulebook.md` specifies it.
+//!
+//! [`Rulebook::parse`] reads the file and compiles each space's types into ordinary rules, so that
+//! members need no second mechanism to enforce them. It accepts every space that a ledger can have,
+//! because [`export`] must be able to describe any ledger. [`Rulebook::check`] then finds what a new
+//! space must not have, such as a rule that no write could meet.
+//!
+
+mod book;
+mod compile;
+mod error;
+mod field;
+mod key;
+mod read;
+mod space;
+#[cfg(test)]
+mod tests;
+
+pub use self::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
+pub use self::error::Error;
+pub use self::field::{Field, Kind};
+pub use self::key::KeyTemplate;
+pub use self::space::{Mismatch, Space};

@@ -1,0 +1,230 @@
+//! Reads the fields and the key template of a space.
+
+use super::item::{Item, Table};
+use super::settings::NAME_BYTES_MAX;
+use crate::error::{Error, suggestion};
+use crate::field::{Field, Kind};
+use crate::key::KeyTemplate;
+use crate::space::Space;
+
+/// An amount in its smallest unit must fit into 64 bits, which leaves six digits before the point.
+const PLACES_MAX: i64 = 12;
+/// The words that the language of rules does not accept after a dot.
+const KEYWORDS: [&str; 4] = ["in", "true", "false", "null"];
+
+const TYPES: [(&str, Kind); 8] = [
+    ("text", Kind::Text),
+    ("integer", Kind::Integer),
+    ("decimal", Kind::Decimal { places: None }),
+    ("boolean", Kind::Boolean),
+    ("date", Kind::Date),
+    ("time", Kind::Time),
+    ("member", Kind::Member),
+    ("document", Kind::Document),
+];
+
+/// The settings that give a field its type. A field has exactly one of them.
+const KINDS: [&str; 4] = ["type", "one_of", "refers_to", "lines"];
+const OPTIONS: [&str; 4] = ["places", "optional", "fixed", "description"];
+
+/// Reads the fields and the key from the `table` of `space`. `spaces` are all those of the file.
+pub(super) fn add_fields(
+    space: &mut Space,
+    table: &Table<'_>,
+    spaces: &[Item<'_>],
+) -> Result<(), Error> {
+    let reader = Reader {
+        spaces,
+        is_in_lines: false,
+    };
+    let fields = table.read("fields", |item| reader.fields(item))?;
+    space.fields = fields.unwrap_or_default();
+    space.key = table.read("key", |item| key(item, space))?;
+    Ok(())
+}
+
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    spaces: &'a [Item<'a>],
+    is_in_lines: bool,
+}
+
+impl Reader<'_> {
+    fn fields(self, item: Item<'_>) -> Result<Vec<Field>, Error> {
+        let mut fields: Vec<Field> = Vec::new();
+        for entry in item.table()?.0 {
+            let field = self.field(entry)?;
+
+            // SQL and the headings of a spreadsheet do not tell such names apart.
+            let is_same = |other: &&Field| other.name.eq_ignore_ascii_case(&field.name);
+            if let Some(other) = fields.iter().find(is_same) {
+                return Err(entry.key_error(&format!(
+                    "the names '{}' and '{}' differ only in letter case: rename one",
+                    other.name, field.name
+                )));
+            }
+            fields.push(field);
+        }
+
+        if fields.is_empty() {
+            return Err(item.must_be("a table with at least one field"));
+        }
+        Ok(fields)
+    }
+
+    fn field(self, item: Item<'_>) -> Result<Field, Error> {
+        let name = item.name();
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        let is_valid = name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.bytes().all(is_allowed)
+            && name.len() <= NAME_BYTES_MAX
+            && !KEYWORDS.contains(&name);
+        if !is_valid {
+            return Err(item.key_error(&format!(
+                "'{name}' cannot name a field: use up to 48 ASCII letters, digits and _, beginning \
+                 with a letter, and none of the words in, true, false and null"
+            )));
+        }
+
+        if item.value().is_str() {
+            return Ok(Field {
+                name: name.into(),
+                kind: named_type(item)?,
+                is_optional: false,
+                is_fixed: false,
+                description: None,
+            });
+        }
+        if !item.value().is_table() {
+            return Err(item.must_be("a type such as \"text\", or a table such as { one_of = [] }"));
+        }
+
+        let table = item.table()?.only(&[KINDS, OPTIONS].concat())?;
+        let is_fixed = table.flag("fixed")?;
+        if is_fixed && self.is_in_lines {
+            return Err(item.error("a field of a line cannot be fixed: fix the whole list"));
+        }
+        Ok(Field {
+            name: name.into(),
+            kind: self.kind(item, &table)?,
+            is_optional: table.flag("optional")?,
+            is_fixed,
+            description: table.read("description", Item::prose)?,
+        })
+    }
+
+    fn kind(self, field: Item<'_>, table: &Table<'_>) -> Result<Kind, Error> {
+        let given = Vec::from_iter(KINDS.iter().filter_map(|name| table.get(name)));
+        let [item] = given[..] else {
+            return Err(field.key_error(&format!(
+                "the field {} needs exactly one of type, one_of, refers_to and lines",
+                field.name()
+            )));
+        };
+
+        let kind = match item.name() {
+            "type" => named_type(item)?,
+            "one_of" => choices(item)?,
+            "refers_to" => self.reference(item)?,
+            _ if self.is_in_lines => return Err(item.key_error("a line cannot contain lines")),
+            _ => {
+                let is_in_lines = true;
+                Kind::Lines(
+                    Self {
+                        is_in_lines,
+                        ..self
+                    }
+                    .fields(item)?,
+                )
+            }
+        };
+
+        match (table.get("places"), kind) {
+            (None, kind) => Ok(kind),
+            (Some(places), Kind::Decimal { .. }) => Ok(Kind::Decimal {
+                places: Some(places.integer(0, PLACES_MAX)?),
+            }),
+            (Some(places), _) => Err(places.key_error("only the type decimal has places")),
+        }
+    }
+
+    fn reference(self, item: Item<'_>) -> Result<Kind, Error> {
+        let name = item.string()?;
+        let names = self.spaces.iter().map(|space| space.name());
+        if !names.clone().any(|known| known == name) {
+            let advice = suggestion(name, names);
+            return Err(item.error(&format!("the file has no space '{name}': {advice}")));
+        }
+        Ok(Kind::Reference { space: name.into() })
+    }
+}
+
+fn named_type(item: Item<'_>) -> Result<Kind, Error> {
+    let name = item.string()?;
+    let found = TYPES.into_iter().find(|(known, _)| *known == name);
+    found.map(|(_, kind)| kind).ok_or_else(|| {
+        let advice = suggestion(name, TYPES.map(|(known, _)| known));
+        item.error(&format!("unknown type '{name}': {advice}"))
+    })
+}
+
+fn choices(item: Item<'_>) -> Result<Kind, Error> {
+    let mut choices = Vec::new();
+    for entry in item.list()? {
+        let choice = entry.printable()?.to_owned();
+        if choice.is_empty() {
+            return Err(entry.error("a choice cannot be empty: make the field optional instead"));
+        }
+        if choices.contains(&choice) {
+            return Err(entry.error(&format!("this list has {choice} twice")));
+        }
+        choices.push(choice);
+    }
+
+    if choices.is_empty() {
+        return Err(item.must_be("a list with at least one choice"));
+    }
+    Ok(Kind::Choice(choices))
+}
+
+/// Reads the template, and marks its fields as fixed.
+fn key(item: Item<'_>, space: &mut Space) -> Result<KeyTemplate, Error> {
+    let Ok(prefix) = str::from_utf8(&space.prefix) else {
+        return Err(item.error("a space whose prefix is not text cannot have a key template"));
+    };
+    let template = KeyTemplate::parse(prefix, item.printable()?);
+    let template = template.map_err(|flaw| item.error(&flaw))?;
+    if space.fields.is_empty() {
+        return Err(item.error("a key is built from fields, but this space declares none"));
+    }
+
+    for name in template.fields() {
+        let Some(field) = space.fields.iter_mut().find(|field| field.name == name) else {
+            let advice = suggestion(name, space.fields.iter().map(|field| &*field.name));
+            return Err(item.error(&format!("the space has no field '{name}': {advice}")));
+        };
+
+        // A value of another type can be written in several ways, which would give several keys.
+        let has_one_spelling = matches!(
+            field.kind,
+            Kind::Text
+                | Kind::Integer
+                | Kind::Date
+                | Kind::Choice(_)
+                | Kind::Member
+                | Kind::Reference { .. }
+        );
+        if !has_one_spelling {
+            return Err(item.error(&format!(
+                "{name} is {}, but a key can contain only text, whole numbers, dates, choices, \
+                 members and references",
+                field.kind
+            )));
+        }
+        if field.is_optional {
+            return Err(item.error(&format!("{name} is in the key, so it cannot be optional")));
+        }
+        field.is_fixed = true;
+    }
+    Ok(template)
+}

@@ -1,0 +1,163 @@
+//! Reads the text of a rulebook.
+//!
+//! It takes two passes. The first reads what each space declares. The second compiles the rules and
+//! reads the test cases, which can depend on spaces that come later in the file.
+
+mod cases;
+mod fields;
+mod item;
+mod rules;
+mod settings;
+
+use std::collections::BTreeSet;
+
+use consortium_application::records::Who;
+use consortium_blocks::is_signer_name;
+use consortium_rules::is_deceptive;
+use toml::de::DeTable;
+
+pub(crate) use self::cases::{TestCase, Values};
+use self::item::{Item, Table};
+pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
+use crate::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
+use crate::compile::Compiler;
+use crate::error::Error;
+use crate::space::{Space, owners};
+
+/// The most test cases of a file. Each can take as many steps as an operation.
+const CASES_MAX: usize = 256;
+
+pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
+    if original.len() > TEXT_BYTES_MAX {
+        let message = "a rulebook can have at most 65,536 bytes, and this one continues";
+        return Err(Error::at(original, TEXT_BYTES_MAX, message));
+    }
+
+    let text = &normalized(original);
+    if let Some((offset, character)) = text.char_indices().find(|(_, found)| is_invisible(*found)) {
+        let message = format!(
+            "the character U+{:04X} is invisible or reorders text, so a reviewer could miss it: \
+             remove it",
+            u32::from(character)
+        );
+        return Err(Error::at(text, offset, &message));
+    }
+
+    let document = DeTable::parse(text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        Error::at(text, offset, error.message())
+    })?;
+    let top = Table::new(text, document.get_ref());
+    let top = top.only(&["title", "members", "spaces", "case_state"])?;
+
+    let items = top.entries("spaces")?;
+    let mut spaces = declared_spaces(&items)?;
+    let members = members(&top, &spaces)?;
+    compile(&items, &mut spaces, &members)?;
+
+    let case_state = top.read("case_state", |item| cases::values(item, &spaces))?;
+    Ok(Rulebook {
+        title: top.read("title", Item::prose)?,
+        case_state: case_state.unwrap_or_default(),
+        members,
+        spaces,
+    })
+}
+
+/// Removes what editors on Windows add to a text.
+pub(crate) fn normalized(text: &str) -> String {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    text.replace("\r\n", "\n")
+}
+
+/// Returns whether a character could hide something from a reviewer. These are the controls, and
+/// Unicode's default ignorable code points. The list is written out, so that it never changes.
+pub(crate) fn is_invisible(character: char) -> bool {
+    let is_ignorable = matches!(character, '\u{ad}' | '\u{34f}' | '\u{115f}' | '\u{1160}'
+        | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{200c}' | '\u{200d}'
+        | '\u{206a}'..='\u{206f}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}'
+        | '\u{fff0}'..='\u{fffb}' | '\u{1bca0}'..='\u{1bca3}' | '\u{1d173}'..='\u{1d17a}'
+        | '\u{e0000}'..='\u{e0fff}');
+    is_ignorable || is_deceptive(character) && !matches!(character, '\n' | '\t')
+}
+
+fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
+    if let Some(item) = items.get(SPACES_MAX) {
+        return Err(item.key_error("a rulebook can have at most 64 spaces"));
+    }
+
+    let mut spaces: Vec<Space> = Vec::new();
+    for item in items {
+        let mut space = settings::space(*item)?;
+        fields::add_fields(&mut space, &item.table()?, items)?;
+
+        let overlaps = |other: &&Space| {
+            other.prefix.starts_with(&space.prefix) || space.prefix.starts_with(&other.prefix)
+        };
+        if let Some(other) = spaces.iter().find(overlaps) {
+            return Err(item.key_error(&format!(
+                "the prefix '{}' overlaps '{}' of the space {}: no prefix may begin with another",
+                String::from_utf8_lossy(&space.prefix),
+                String::from_utf8_lossy(&other.prefix),
+                other.name
+            )));
+        }
+        spaces.push(space);
+    }
+    Ok(spaces)
+}
+
+fn members(top: &Table<'_>, spaces: &[Space]) -> Result<BTreeSet<String>, Error> {
+    let mut members = BTreeSet::new();
+    for item in top.read("members", Item::list)?.unwrap_or_default() {
+        let name = item.string()?;
+        if !is_signer_name(name) {
+            return Err(item.error(&format!("'{name}' cannot be the name of a member")));
+        }
+        members.insert(name.to_owned());
+    }
+
+    for space in spaces {
+        let owners = owners(&space.owner);
+        let readers = space.readers.iter().flatten();
+        let named = owners.iter().chain(&space.settings.writers).chain(readers);
+        members.extend(named.filter_map(Who::member).map(str::to_owned));
+    }
+    Ok(members)
+}
+
+/// Adds the rules and the test cases to each space.
+fn compile(
+    items: &[Item<'_>],
+    spaces: &mut [Space],
+    members: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let declared = spaces.to_vec();
+    let compiler = Compiler {
+        spaces: &declared,
+        members,
+    };
+
+    let mut compiled_bytes = 0;
+    let mut case_count = 0;
+    for (item, space) in items.iter().zip(spaces) {
+        let table = item.table()?;
+        rules::add_rules(space, *item, &compiler)?;
+        compiled_bytes += space.rule_set.to_bytes().len();
+        if compiled_bytes > COMPILED_BYTES_MAX {
+            return Err(item.key_error(
+                "with this space, the fields and rules of the rulebook compile to more than \
+                 49,152 bytes",
+            ));
+        }
+
+        for case in table.read("cases", Item::list)?.unwrap_or_default() {
+            case_count += 1;
+            if case_count > CASES_MAX {
+                return Err(case.error("a rulebook can have at most 256 test cases"));
+            }
+            space.cases.push(cases::case(case, space, &declared)?);
+        }
+    }
+    Ok(())
+}

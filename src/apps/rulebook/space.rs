@@ -1,0 +1,159 @@
+//! A space as a rulebook declares it, and the check of a value against its types.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_application::records::{Rules, Who};
+use consortium_confidential::PRIVATE;
+use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
+
+use crate::field::Field;
+use crate::key::KeyTemplate;
+use crate::read::TestCase;
+
+/// A space with its settings, fields and rules.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Space {
+    /// The name in the file. It consists of lower-case ASCII letters, digits and `_`.
+    pub name: String,
+    /// The prefix of the space's keys.
+    pub prefix: Bytes,
+    /// What the space is for, as one line of text.
+    pub description: Option<String>,
+    /// The owner, which can be several joint owners.
+    pub owner: Who,
+    /// The writers, the mode and the retention.
+    pub settings: Rules,
+    /// The readers, if the space is confidential. They include the owner, or each joint owner.
+    pub readers: Option<BTreeSet<Who>>,
+    /// Whether the ledger stores a hash in place of the rest of each key after the prefix.
+    pub hides_keys: bool,
+    /// How the key of a record follows from its fields.
+    pub key: Option<KeyTemplate>,
+    /// The fields of a record. If there are none, a value can be anything.
+    pub fields: Vec<Field>,
+    /// The message and the expression of each rule that the author wrote.
+    pub written_rules: Vec<(String, String)>,
+    /// What the ledger stores: the generated rules, followed by the written ones.
+    pub rule_set: RuleSet,
+    /// The generated rules that need only a key and its value, even if the ledger does not get them.
+    pub(crate) type_rules: RuleSet,
+    /// The field that each of `type_rules` is about.
+    pub(crate) type_rule_fields: Vec<Option<String>>,
+    pub(crate) cases: Vec<TestCase>,
+    pub(crate) line: usize,
+    /// The line of each written rule.
+    pub(crate) rule_lines: Vec<usize>,
+}
+
+/// A value does not fit the fields of its space.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Mismatch {
+    /// The field that is wrong or missing. It is `None` if the key or the value as a whole is wrong.
+    pub field: Option<String>,
+    /// What is expected, such as `quantity must be a whole number`.
+    pub message: String,
+}
+
+impl Space {
+    /// Returns whether members enforce the fields and the key template. They cannot in a
+    /// confidential or forgettable space, because they do not see its values.
+    pub fn is_enforced(&self) -> bool {
+        !self.settings.is_forgettable && !self.prefix.starts_with(PRIVATE.as_bytes())
+    }
+
+    /// Checks that `value` has the declared fields, and that the whole `key` follows the template.
+    /// It does not check references, fixed fields or written rules, which depend on the ledger.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first [`Mismatch`].
+    pub fn check_value(&self, key: &[u8], value: &[u8]) -> Result<(), Mismatch> {
+        let mut write = FirstWrite { key, value };
+        let mut steps = Steps::for_operation(key.len() + value.len());
+        let scratch = &mut Scratch::default();
+        let Err(rejection) = self.type_rules.check(&mut write, &mut steps, scratch) else {
+            return Ok(());
+        };
+
+        let reason = rejection.reason;
+        let is_unreadable = matches!(
+            reason,
+            Reason::NotJson { .. } | Reason::OutOfSteps | Reason::OutOfMemory
+        );
+        if is_unreadable {
+            return Err(Mismatch {
+                field: None,
+                message: reason.to_string(),
+            });
+        }
+        if !value.trim_ascii_start().starts_with(b"{") {
+            return Err(Mismatch {
+                field: None,
+                message: "the value must be a JSON object".into(),
+            });
+        }
+
+        Err(Mismatch {
+            field: self.type_rule_fields[rejection.index].clone(),
+            message: rejection.message,
+        })
+    }
+
+    /// Returns how many rules at the start of `rule_set` are generated.
+    pub(crate) fn generated_count(&self) -> usize {
+        self.rule_set.rules().len() - self.written_rules.len()
+    }
+}
+
+/// Returns each of the joint owners, or the only owner.
+pub(crate) fn owners(owner: &Who) -> BTreeSet<Who> {
+    if !owner.is_joint() {
+        return [owner.clone()].into();
+    }
+    let names = owner.accounts();
+    names.map(|name| Who::Member(name.into())).collect()
+}
+
+/// The creation of an entry on an empty ledger.
+struct FirstWrite<'a> {
+    key: &'a [u8],
+    value: &'a [u8],
+}
+
+impl Context for FirstWrite<'_> {
+    fn key(&self) -> &[u8] {
+        self.key
+    }
+
+    fn old_value(&self) -> Stored<'_> {
+        Stored::Absent
+    }
+
+    fn new_value(&self) -> Stored<'_> {
+        Stored::Plain(self.value)
+    }
+
+    fn now(&self) -> i64 {
+        0
+    }
+
+    fn height(&self) -> i64 {
+        0
+    }
+
+    fn signed(&self, _name: &str) -> bool {
+        false
+    }
+
+    fn get(&mut self, _key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        Ok(Stored::Absent)
+    }
+
+    fn after(&mut self, _key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        Ok(Stored::Absent)
+    }
+}
