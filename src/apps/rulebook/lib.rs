@@ -6,10 +6,16 @@
 //! because [`export`] must be able to describe any ledger. [`Rulebook::check`] then finds what a new
 //! space must not have, such as a rule that no write could meet.
 //!
+//! Invariants:
+//! - The rules that a text compiles to never change, because approvers with different releases
+//!   compile the same text and compare the results. Tested by `the_compiled_rules_are_frozen`.
+//! - Parsing an exported rulebook gives exactly the spaces that were exported. Enforced by `export`.
 
 mod book;
+mod check;
 mod compile;
 mod error;
+mod export;
 mod field;
 mod key;
 mod read;
@@ -18,7 +24,9 @@ mod space;
 mod tests;
 
 pub use self::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
+pub use self::check::{Finding, Report};
 pub use self::error::Error;
+pub use self::export::{ExistingSpace, ExportError, export};
 pub use self::field::{Field, Kind};
 pub use self::key::KeyTemplate;
 pub use self::space::{Mismatch, Space};

@@ -1,0 +1,129 @@
+//! Checks the prefix, the writers and the readers of a space.
+//!
+//! The parser accepts all of this, because a space can come to have it through an earlier format, a
+//! handover or the removal of a member.
+
+use consortium_application::records::{TABLES, Who};
+use consortium_blocks::is_signer_name;
+use consortium_confidential::PRIVATE;
+
+use super::{Finding, Report};
+use crate::book::Rulebook;
+use crate::space::{Space, owners};
+
+pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+    let finding = |what: String| {
+        let message = format!("the space {} {what}", space.name);
+        Finding::new(space, space.line, &message)
+    };
+    report
+        .problems
+        .extend(problems(space).into_iter().map(finding));
+    report
+        .warnings
+        .extend(warnings(book, space).into_iter().map(finding));
+}
+
+fn problems(space: &Space) -> Vec<String> {
+    let mut problems = Vec::new();
+    let private = PRIVATE.as_bytes();
+    let is_private = space.prefix.starts_with(private) || private.starts_with(&space.prefix);
+    if is_private && space.readers.is_none() {
+        problems.push(format!(
+            "overlaps {PRIVATE}, which is reserved for confidential spaces: add readers, or choose \
+             another prefix"
+        ));
+    }
+
+    let prefix = String::from_utf8_lossy(&space.prefix);
+    if private_parts(&prefix).is_some_and(|(_, rest)| rest.starts_with(TABLES)) {
+        problems.push("has a prefix that is reserved for shared tables: choose another".into());
+    }
+
+    let writers = &space.settings.writers;
+    if !writers.iter().any(|writer| may_read(space, writer)) {
+        let needed = if writers.is_empty() {
+            "at least one writer"
+        } else {
+            "a writer that is also a reader"
+        };
+        problems.push(format!("needs {needed}, or nobody could write to it"));
+    }
+
+    let mut named = owners(&space.owner);
+    named.extend(
+        writers
+            .iter()
+            .chain(space.readers.iter().flatten())
+            .cloned(),
+    );
+    for who in named.iter().filter(|who| !can_exist(who)) {
+        problems.push(format!("names '{who}', which nobody can be"));
+    }
+    problems
+}
+
+fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let prefix = String::from_utf8_lossy(&space.prefix);
+    let private_member = private_parts(&prefix).map(|(member, _)| member);
+    let overlaps = |member: &&str| {
+        let own = format!("{member}/");
+        prefix.starts_with(&own) || own.starts_with(&*prefix)
+    };
+    let members = book.members.iter().map(String::as_str);
+    for member in members.filter(overlaps).chain(private_member) {
+        if !space.owner.accounts().any(|owner| owner == member) {
+            warnings.push(format!(
+                "has a prefix that is reserved for {member}, which does not own it. Unless the \
+                 space already exists, choose another prefix"
+            ));
+        }
+    }
+
+    for writer in &space.settings.writers {
+        if !may_read(space, writer) {
+            warnings.push(format!(
+                "has the writer {writer}, which cannot write because it is not a reader"
+            ));
+        }
+    }
+
+    if !space.is_enforced() && !space.fields.is_empty() {
+        warnings.push(
+            "hides its values from the members, so they do not enforce its fields. Only programs \
+             such as import check them"
+                .into(),
+        );
+    }
+    warnings
+}
+
+/// Splits a prefix under `_private/` into the member and the rest.
+fn private_parts(prefix: &str) -> Option<(&str, &str)> {
+    prefix.strip_prefix(PRIVATE)?.split_once('/')
+}
+
+/// Returns false only if it is certain that no key of `writer` can read the space.
+fn may_read(space: &Space, writer: &Who) -> bool {
+    let Some(readers) = &space.readers else {
+        return true;
+    };
+
+    // Only the ledger knows which name a key has.
+    let may_match = |reader: &Who| reader.member().is_none() || reader.overlaps(writer);
+    writer.member().is_none() || readers.iter().any(may_match)
+}
+
+/// Returns whether a ledger can have a signer that `who` names.
+pub(super) fn can_exist(who: &Who) -> bool {
+    if let Who::Key(key) = who {
+        return key.can_be_held();
+    }
+    if let Who::Client(_, client) = who
+        && !is_signer_name(client)
+    {
+        return false;
+    }
+    who.member().is_none_or(is_signer_name)
+}

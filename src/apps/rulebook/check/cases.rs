@@ -1,0 +1,77 @@
+//! Runs the test cases of a space.
+
+use consortium_application::records::{Mode, Who};
+use consortium_rules::{Case, Example, Rule, names_signer};
+
+use super::{Finding, Report};
+use crate::book::Rulebook;
+use crate::space::Space;
+
+pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
+    for test in &space.cases {
+        let mut case = test.case.clone();
+        case.example.state = book.case_state.clone();
+        case.example.state.extend(test.case.example.state.clone());
+
+        match outcome(&mut case, space) {
+            Ok(()) => report.passed += 1,
+            Err(reason) => {
+                let message = format!("case \"{}\": {reason}", case.name);
+                let failure = Finding::new(space, test.line, &message);
+                report.failures.push(failure);
+            }
+        }
+    }
+
+    for ((message, _), line) in space.written_rules.iter().zip(&space.rule_lines) {
+        let mut cases = space.cases.iter();
+        if !cases.any(|test| test.case.rejected.as_ref() == Some(message)) {
+            let message = format!("no case is rejected by the rule \"{message}\"");
+            report.uncovered.push(Finding::new(space, *line, &message));
+        }
+    }
+}
+
+fn outcome(case: &mut Case, space: &Space) -> Result<(), String> {
+    let Some(expected) = &case.rejected else {
+        case.run(&space.rule_set)?;
+        return match refusal(&case.example, space) {
+            Some(why) => Err(format!("expected the write to be accepted, but {why}")),
+            None => Ok(()),
+        };
+    };
+
+    // An author need not know whether a generated rule is false or fails for a wrong value.
+    let is_expected = |rule: &Rule| rule.message() == expected;
+    let generated = &space.rule_set.rules()[..space.generated_count()];
+    let result = case.run(&space.rule_set);
+    if result.is_err() && generated.iter().any(is_expected) {
+        case.is_error = !case.is_error;
+        return case.run(&space.rule_set).or(result);
+    }
+    result
+}
+
+/// Returns why the ledger would refuse the write before it comes to the rules. A case that names no
+/// signers leaves open who writes.
+fn refusal(write: &Example, space: &Space) -> Option<&'static str> {
+    if write.forgetting.is_some() {
+        return None;
+    }
+
+    let has_signed = |writer: &Who| {
+        let name = writer.to_string();
+        *writer == Who::Everybody || write.signers.iter().any(|who| names_signer(&name, who))
+    };
+    if !write.signers.is_empty() && !space.settings.writers.iter().any(has_signed) {
+        return Some("none of its signers is a writer of the space");
+    }
+
+    let old = write.old.as_deref()?;
+    let grows = write.new.as_ref().is_some_and(|new| new.starts_with(old));
+    match space.settings.mode {
+        Mode::Once => Some("an entry of this space can be written only once"),
+        Mode::Grow if !grows => Some("the space is append-only"),
+        Mode::Grow | Mode::Change => None,
+    }
+}

@@ -1,0 +1,78 @@
+//! Finds what is wrong with a rulebook that parses, and runs its test cases.
+//!
+//! A *problem* is something that cannot work on any ledger, such as a rule that no write could
+//! meet. Anything that only might be a mistake is a *warning*.
+
+mod access;
+mod cases;
+mod rules;
+mod shapes;
+
+use std::fmt;
+
+use crate::book::Rulebook;
+use crate::space::Space;
+
+/// The result of [`Rulebook::check`]. Each list is in the order of the file's spaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The number of test cases that had their expected outcome.
+    pub passed: usize,
+    /// The test cases that did not.
+    pub failures: Vec<Finding>,
+    /// The written rules that no test case expects to reject a write.
+    pub uncovered: Vec<Finding>,
+    /// The reasons to refuse the rulebook, apart from `failures`.
+    pub problems: Vec<Finding>,
+    /// What the ledger would accept, but the author probably does not intend.
+    pub warnings: Vec<Finding>,
+}
+
+impl Report {
+    /// Returns whether there are no problems and no failed test cases.
+    pub fn is_ok(&self) -> bool {
+        self.problems.is_empty() && self.failures.is_empty()
+    }
+}
+
+/// Something that [`Rulebook::check`] has found. It is displayed as `line 3: MESSAGE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The line, counted from 1.
+    pub line: usize,
+    /// The name of the space that it concerns.
+    pub space: String,
+    /// What was found. It contains no control characters.
+    pub message: String,
+}
+
+impl Finding {
+    fn new(space: &Space, line: usize, message: &str) -> Self {
+        Self {
+            line,
+            space: space.name.clone(),
+            message: message.replace(consortium_rules::is_deceptive, " "),
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: {}", self.line, self.message)
+    }
+}
+
+impl Rulebook {
+    /// Runs the test cases, and looks for settings and rules that cannot work. It needs no ledger.
+    pub fn check(&self) -> Report {
+        let mut report = Report::default();
+        for space in &self.spaces {
+            access::check(self, space, &mut report);
+            rules::check(self, space, &mut report);
+            cases::run(self, space, &mut report);
+        }
+        report
+    }
+}

@@ -1,0 +1,131 @@
+//! Writes the rulebook that describes the spaces of a ledger.
+//!
+//! The ledger stores only compiled rules, so types, comments and test cases can come only from the
+//! previous rulebook. The export therefore edits that text, and a first export edits an empty one.
+//! It parses the result to find the spaces whose types no longer compile to their rules, and lists
+//! the rules of those in full.
+
+mod draft;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_application::records::{self, Rules, Who};
+use consortium_rules::RuleSet;
+
+use self::draft::Draft;
+use crate::book::Rulebook;
+use crate::error::Error;
+use crate::space::{Space, owners};
+
+/// A space as a ledger has it.
+#[derive(Clone, Debug)]
+pub struct ExistingSpace {
+    prefix: Bytes,
+    owner: Who,
+    settings: Rules,
+    rule_set: RuleSet,
+    readers: Option<BTreeSet<Who>>,
+    hides_keys: bool,
+}
+
+impl ExistingSpace {
+    /// Describes a space. It has `readers` if it is confidential, and its owners count among them.
+    pub fn new(
+        space: records::Space,
+        rule_set: RuleSet,
+        readers: Option<BTreeSet<Who>>,
+        hides_keys: bool,
+    ) -> Self {
+        Self {
+            readers: readers.map(|readers| &readers | &owners(&space.owner)),
+            prefix: space.prefix,
+            owner: space.owner,
+            settings: space.rules,
+            rule_set,
+            hides_keys,
+        }
+    }
+
+    fn is_described_by(&self, space: &Space) -> bool {
+        self.prefix == space.prefix
+            && self.owner == space.owner
+            && self.settings == space.settings
+            && self.rule_set.rules() == space.rule_set.rules()
+            && self.readers == space.readers
+            && self.hides_keys == space.hides_keys
+    }
+}
+
+/// No rulebook can describe the spaces.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ExportError {
+    /// The rulebook would be invalid, which happens if the spaces exceed its limits.
+    #[error("the spaces do not fit into a rulebook: {}", cause.message)]
+    #[non_exhaustive]
+    Invalid {
+        /// The error that the rulebook would have.
+        cause: Error,
+    },
+    /// The rulebook would declare something else than the ledger has.
+    #[error("a rulebook cannot describe the space '{}'", prefix.escape_ascii())]
+    #[non_exhaustive]
+    Inexact {
+        /// The prefix of the space.
+        prefix: Bytes,
+    },
+}
+
+/// Returns a rulebook that declares exactly `spaces`. It keeps what still applies of `previous`,
+/// which is the ledger's current rulebook, and returns that text unchanged if nothing has drifted.
+///
+/// # Errors
+///
+/// Returns [`ExportError`] if the spaces exceed the limits of a rulebook.
+pub fn export(previous: Option<&str>, spaces: &[ExistingSpace]) -> Result<String, ExportError> {
+    // The edited text can exceed the limits even if a new one, which has no comments, does not.
+    if let Some(Ok(text)) = previous.map(|previous| updated(previous, spaces)) {
+        return Ok(text);
+    }
+    updated("", spaces)
+}
+
+fn updated(previous: &str, spaces: &[ExistingSpace]) -> Result<String, ExportError> {
+    let parse = |text: &str| Rulebook::parse(text).map_err(|cause| ExportError::Invalid { cause });
+    let before = parse(previous)?;
+    if before.spaces.len() == spaces.len() && drifted(&before, spaces).is_none() {
+        return Ok(previous.into());
+    }
+
+    let mut draft =
+        Draft::new(previous, &before).map_err(|cause| ExportError::Invalid { cause })?;
+    draft.describe(spaces);
+
+    // A space's generated rules also depend on the spaces that it refers to.
+    let mut untyped = BTreeSet::new();
+    loop {
+        let text = draft.to_text();
+        let after = parse(&text)?;
+        let Some(existing) = drifted(&after, spaces) else {
+            return Ok(text);
+        };
+
+        if !untyped.insert(&existing.prefix) {
+            let prefix = existing.prefix.clone();
+            return Err(ExportError::Inexact { prefix });
+        }
+        draft.remove_types(existing);
+    }
+}
+
+/// Returns the first of `spaces` that `book` does not describe exactly.
+fn drifted<'a>(book: &Rulebook, spaces: &'a [ExistingSpace]) -> Option<&'a ExistingSpace> {
+    spaces.iter().find(|existing| {
+        let declared = book.space_of(&existing.prefix);
+        !declared.is_some_and(|space| existing.is_described_by(space))
+    })
+}
