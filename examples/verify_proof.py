@@ -19,16 +19,22 @@ from datetime import datetime
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients" / "python"))
-from consortium import Disclosed, Genesis, ProofError, Result
+from consortium import Disclosed, Genesis, Page, Pages, ProofError, Result, Value
 from consortium.encoding import parse_json
-from consortium.proof_file import DISCLOSURE
+from consortium.proof_file import DISCLOSURE, PAGES
 
 
 def main(genesis_file: str, proof_file: str) -> None:
     try:
         genesis, proof = Genesis.load(genesis_file), parse_json(Path(proof_file).read_bytes())
-        is_disclosure = isinstance(proof, dict) and proof.get("proof") == DISCLOSURE
-        shown = genesis.check_disclosure(proof) if is_disclosure else genesis.check(proof)
+        kind = proof.get("proof") if isinstance(proof, dict) else None
+        shown: Disclosed | Pages | Result | Value | Page[object]
+        if kind == DISCLOSURE:
+            shown = genesis.check_disclosure(proof)
+        elif kind == PAGES:
+            shown = genesis.check_pages(proof)
+        else:
+            shown = genesis.check(proof)
         attachment = genesis.check_attachment(proof) if "attachment" in proof else None
     except (ProofError, ValueError) as error:
         print(f"refused: {error}", file=sys.stderr)

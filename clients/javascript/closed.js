@@ -16,8 +16,8 @@ const KEY_BYTES_MAX = 1024;
 export const isClosed = (error) => error instanceof LedgerError && error.code === "closed";
 
 /** Returns the first key whose entry `query` reads. It fails if that key is closed. */
-function firstKey(/** @type {Query} */ query) {
-  if (query.name === "list" || query.name === "diff") {
+export function firstKey(/** @type {Query} */ query) {
+  if (query.name === "list" || query.name === "diff" || query.name === "histories") {
     return compare(query.from, query.prefix) > 0 ? query.from : query.prefix;
   }
   return "key" in query ? query.key : null;

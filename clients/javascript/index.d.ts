@@ -279,6 +279,7 @@ export type Query =
   | { name: "record"; key: Uint8Array; at: Moment }
   | { name: "history"; key: Uint8Array; from: number | null; limit: number }
   | ({ name: "list"; at: Moment } & Range)
+  | ({ name: "histories"; version: number | null; at: Moment } & Range)
   | ({ name: "diff"; since: Moment; until: Moment } & Range)
   | ({ name: "spaces" } & Range)
   | ({ name: "closings" } & Range)
@@ -300,6 +301,7 @@ export interface ProvedPage extends Proved {
   /** The `from` of the next page, or null on the last page. */
   next: Uint8Array | number | null;
   /** This and the following fields exist only for the query that asks for them. */
+  nextVersion?: number | null;
   ruleSet?: RuleSet | null;
   areRulesDropped?: boolean;
   provenance?: Provenance | null;
@@ -314,6 +316,17 @@ export interface ProvedPage extends Proved {
   closings?: Closing[];
   /** With `skipClosed`: the closed prefixes just before this page. Their keys still exist. */
   closed?: Closing[];
+}
+
+/** The whole answer to one query. It lacks only the keys under the prefixes in `closed`. */
+export type WholeAnswer = Omit<ProvedPage, keyof Proved | "kind" | "closed"> & {
+  closed: Closing[];
+};
+
+/** What a file with several pages proves. All its answers are from one state. */
+export interface ProvedPages extends Proved {
+  kind: "pages";
+  answers: WholeAnswer[];
 }
 
 /** A prefix that can no longer be written, and whose entries move to archives. */
@@ -876,6 +889,8 @@ export class Verifier {
   value(proof: Proof, key: Data): ProvedValue;
   page(proof: Proof, query: Query): ProvedPage;
   disclosure(proof: Proof): ProvedDisclosure;
+  /** Verifies a file from `history --prefix`, or another one with several pages. */
+  pages(proof: Proof): ProvedPages;
   /** Verifies that a quorum of the view that `views` lead to has certified `header`. */
   certified(header: Header, certificate: Certificate, views: string[]): Certified;
   /** Verifies a view chain that starts at the founders, and returns its last view. */

@@ -25,6 +25,7 @@ import { isGuaranteed } from "./finality.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { codeName, standIn } from "./operations.js";
+import { joinPages, PAGES } from "./pages-file.js";
 import { writeQuery } from "./queries.js";
 import { checkAnswer } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
@@ -138,6 +139,7 @@ export class Verifier {
     return refusing("the proof is malformed", () => {
       const { file, fields } = canonical(proof);
       const { header, certificate, views = [], ...rest } = fields;
+      need(rest.proof !== PAGES, "the proof has several pages, so verify it with pages()");
       if (rest.proof === DISCLOSURE)
         return { ...disclosed(rest, this.check(rest.state)), proof: file };
       const certified = this.certified(header, certificate, views);
@@ -185,6 +187,28 @@ export class Verifier {
     const proved = this.check(proof);
     need(proved.kind === "disclosure", "the proof is not a disclosure");
     return proved;
+  }
+
+  /**
+   * Verifies a file with several pages, and returns the whole answer to each of its queries.
+   * @param {Proof} proof @returns {import("./pages-file.js").ProvedPages}
+   */
+  pages(proof, ...surplus) {
+    checkNoSurplus("pages(proof)", surplus);
+    return refusing("the proof is malformed", () => {
+      const { file, fields } = canonical(proof);
+      need(fields.proof === PAGES, "the proof is not a file with several pages");
+      const { kind, certified, proof: _, ...first } = this.check(fields.state);
+      need(kind === "page", "the proof is not about a query");
+
+      const pages = [first];
+      for (const map of fields.pages) {
+        const { header } = fields.state;
+        const { kind: _, ...page } = stateIn({ key: "", map }, header, this.genesis.application);
+        pages.push(page);
+      }
+      return { kind: "pages", answers: joinPages(pages), certified, proof: file };
+    });
   }
 
   /**
@@ -248,7 +272,8 @@ function canonical(given) {
     return { file: withSteps(file, given.views), fields: { ...fields, views: given.views } };
   }
   const proof = isFile ? parseExactly(given) : given;
-  const form = proof.proof === DISCLOSURE ? disclosureForm(proof) : formOf(proof);
+  const formed = { [DISCLOSURE]: disclosureForm, [PAGES]: pagesForm };
+  const form = Object.hasOwn(formed, proof.proof) ? formed[proof.proof](proof) : formOf(proof);
   const json = `${JSON.stringify(form, null, 2)}\n`;
   const file = withWideTime(json);
   const stepsLength = (form.state ?? form).views?.reduce((sum, step) => sum + step.length, 0) ?? 0;
@@ -300,6 +325,14 @@ function disclosureForm(proof) {
   const state = formOf({ ...proof.state, finality: undefined, chance: undefined });
   const fields = `opening name_secret name value${"envelope" in proof ? " envelope" : ""}`;
   return { proof: DISCLOSURE, state, ...pick(proof, fields) };
+}
+
+/** @param {any} proof */
+function pagesForm(proof) {
+  need(proof.state.proof === STATE, "the file contains no proof of a state");
+  need(Array.isArray(proof.pages), "the file has no list of pages");
+  const state = formOf({ ...proof.state, finality: undefined, chance: undefined });
+  return { proof: PAGES, state, pages: proof.pages };
 }
 
 /**

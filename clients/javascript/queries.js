@@ -15,6 +15,7 @@ import { keyPart } from "./operations.js";
  * @typedef {{name: "record", key: Uint8Array, at: Moment}
  *   | {name: "history", key: Uint8Array, from: number | null, limit: number}
  *   | {name: "list", at: Moment} & Range
+ *   | {name: "histories", version: number | null, at: Moment} & Range
  *   | {name: "diff", since: Moment, until: Moment} & Range
  *   | {name: "spaces"} & Range
  *   | {name: "closings"} & Range
@@ -34,7 +35,7 @@ const NAMES = /** @type {const} */ ([
   "closings",
 ]);
 const FIRST = 0x20;
-const SIGNATURES = 0x2f;
+const LATER_TAGS = { histories: 0x2e, signatures: 0x2f };
 const LIMIT_MAX = 1000;
 const BYTES_MAX = { prefix: 1024, from: 1025, member: 64 };
 /** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
@@ -64,7 +65,7 @@ export function momentOf(when) {
 
 /** @param {Query} query */
 export function writeQuery(query) {
-  const tag = [query.name === "signatures" ? SIGNATURES : FIRST + NAMES.indexOf(query.name)];
+  const tag = [LATER_TAGS[query.name] ?? FIRST + NAMES.indexOf(query.name)];
   if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
   if (query.name === "rules") return join([tag, keyPart(query.prefix), writeMoment(query.at)]);
   if (query.name === "agreement") return join([tag, digestBytes(query.id, "an agreement's id")]);
@@ -92,6 +93,7 @@ export function writeQuery(query) {
   }
   const fields = [tag, part(query.prefix), part(query.from), limit];
   if (query.name === "list") fields.push(writeMoment(query.at));
+  if (query.name === "histories") fields.push(optional(query.version), writeMoment(query.at));
   if (query.name === "diff") fields.push(writeMoment(query.since), writeMoment(query.until));
   return join(fields);
 }
@@ -100,7 +102,7 @@ export function writeQuery(query) {
 export function readQuery(data) {
   const reader = new Reader(data);
   const tag = reader.uint(8);
-  const name = tag === SIGNATURES ? "signatures" : NAMES[tag - FIRST];
+  const name = NAMES[tag - FIRST] ?? Object.keys(LATER_TAGS).find((it) => LATER_TAGS[it] === tag);
   need(name, "the query is of an unknown kind");
   const range = () => ({ prefix: reader.part(), from: reader.part(), limit: reader.uint(16) });
   const moment = () => readMoment(reader);
@@ -109,6 +111,7 @@ export function readQuery(data) {
     record: () => ({ key: reader.part(), at: moment() }),
     list: () => ({ ...range(), at: moment() }),
     history: () => ({ key: reader.part(), from: from(), limit: reader.uint(16) }),
+    histories: () => ({ ...range(), version: from(), at: moment() }),
     diff: () => ({ ...range(), since: moment(), until: moment() }),
     spaces: range,
     closings: range,

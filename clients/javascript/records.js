@@ -35,6 +35,7 @@ import { mapValue, Walk } from "./trees.js";
  * @property {Difference[]} differences
  * @property {Space[]} spaces
  * @property {Uint8Array | number | null} next The `from` of the next page; null on the last.
+ * @property {number | null} [nextVersion] For `histories`, the `version` of the next page.
  */
 /** @typedef {{oldest: number, forgotten: number, newest: Version}} Head */
 
@@ -66,7 +67,8 @@ export function checkAnswer(root, proof, answerOther) {
 }
 
 /** Fills `page`, and gives where the next one begins. @param {Walk} walk @param {Answer} page */
-function answer(walk, { query, entries, differences, spaces }) {
+function answer(walk, page) {
+  const { query, entries, differences, spaces } = page;
   // Older verifiers report `not_kept` where `unlessUnborn` finds that a key did not exist. They
   // must read the same pages, so such keys count towards the limit.
   let count = 0;
@@ -103,6 +105,8 @@ function answer(walk, { query, entries, differences, spaces }) {
       return overlapping(walk, SPACE, query, (key, body) => spaces.push(readSpace(key, body)));
     case "history":
       return history(walk, query, entries);
+    case "histories":
+      return histories(walk, query, page);
   }
 }
 
@@ -188,6 +192,44 @@ function history(walk, { key, from, limit }, found) {
     need(found.length > 0, "the proof lacks a page that is needed");
   }
   return next >= oldest ? next : null;
+}
+
+/** @param {Walk} walk @param {Query & {name: "histories"}} query @param {Answer} page */
+function histories(walk, query, page) {
+  const entryAt = past(walk, [query.at]);
+  const found = page.entries;
+  let count = 0;
+  let unfinished = null;
+  page.nextVersion = null;
+
+  const each = (key, body) => {
+    const head = readHead(key, body);
+    // A closing stores a deletion at height 0 under its prefix, which nobody has written.
+    const isMarker = head.newest.state === "deleted" && head.newest.height === 0;
+    const newest = isMarker ? null : entryAt(head, query.at);
+    if (!newest) return count;
+
+    let from = newest.version ?? 0;
+    if (same(key, query.from)) from = Math.min(from, Number(query.version ?? from));
+    const before = found.length;
+    page.nextVersion = history(walk, { key, from, limit: query.limit - count }, found);
+    if (page.nextVersion !== null) {
+      unfinished = key;
+      throw new ProofError("the page ends within this key");
+    }
+
+    count += Math.max(found.length - before, 1);
+    if (head.oldest > 1) found.push({ key, state: "not_kept", value: null, version: null });
+    return count;
+  };
+
+  try {
+    const next = eachRow(walk, ENTRY, query, each);
+    return unfinished ?? next;
+  } catch (error) {
+    if (!unfinished) throw error;
+    return unfinished;
+  }
 }
 
 /**

@@ -345,7 +345,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns one query of each kind about `key`.
-pub(crate) fn queries(key: &'static [u8]) -> [Query; 15] {
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 16] {
     [
         Query::Get(key.into(), Some(Moment::Height(1))),
         Query::List(Range::of(key), None),
@@ -354,6 +354,7 @@ pub(crate) fn queries(key: &'static [u8]) -> [Query; 15] {
             from: None,
             limit: 10,
         },
+        Query::histories(key, Some(Moment::Height(1))),
         Query::Diff(Range::of(key), Moment::Time(1), None),
         Query::Spaces(Range::of("")),
         Query::Closings(Range::of(key)),

@@ -22,7 +22,7 @@ impl Problem {
 /// because a page ends early when it reaches a closed prefix.
 #[doc(hidden)]
 pub fn first_key(query: &Query) -> Option<&Bytes> {
-    if let Query::List(range, _) | Query::Diff(range, ..) = query {
+    if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } = query {
         // A start after the prefix selects nothing, and may be outside the caller's scope.
         let start = Ord::max(&range.prefix, &range.from);
         start.starts_with(&range.prefix).then_some(start)

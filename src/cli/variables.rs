@@ -21,6 +21,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "may" => command == "client restore",
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
+        "prefix" => command == "history",
         "force" => matches!(command, "space close" | "member leave"),
         // A variable for `submit` must not make a script skip its vote or its closing.
         "dry-run" => !matches!(command, "submit" | "import"),
@@ -44,6 +45,7 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         ("key", "key") => false,
         ("space close", "force") => false,
         // These options never had the short variable.
+        ("history", "prefix") => false,
         (_, "dry-run" | "height" | "reads" | "reveal" | "revision" | "spaces" | "writes") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,

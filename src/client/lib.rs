@@ -125,6 +125,7 @@ pub use self::read::withheld::PageContents;
 #[doc(hidden)]
 pub use self::verify::event_check;
 pub use self::verify::page::Page;
+pub use self::verify::pages_file::{PagesFile, ProvedAnswer};
 pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::verify::stale_reason::StaleReason;
 pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};

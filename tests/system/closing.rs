@@ -149,6 +149,13 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     let around = run(2, "list i/");
     assert_eq!(column(&around, "entries", "key"), json!(["i/25", "i/27"]));
     assert_eq!(column(&around, "closed", "prefix"), json!(["i/26/"]));
+    let verify_history = words("verify --genesis ledger/genesis.json --proof history");
+    run(2, "history --prefix i/ --proof history");
+    let said = place.done(&verify_history);
+    assert!(
+        said.contains(r#"not complete: it leaves out the closed keys under "i/26/""#),
+        "{said}"
+    );
 
     // Only member-1 has the setting, and a client that lists all members finds it.
     let api = |member| {
@@ -171,6 +178,13 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
             read("list i/")["entries"].as_array().map(Vec::len),
             Some(15)
         );
+
+        // The long values need a second page.
+        let history = read("history --prefix i/ --proof history");
+        assert_eq!(history["entries"].as_array().map(Vec::len), Some(16));
+        let proved = &place.json(&verify_history)["proof"]["pages"];
+        assert_eq!(proved["complete"], true);
+        assert_eq!(proved["answers"][0]["entries"], history["entries"]);
     }
     // It also supplies a copy that is made after the drop.
     let late = offline(&format!("space close i/26/ --api {apis}"), "late");
@@ -188,6 +202,16 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     place.done(&words(&offline("verify", "zero")));
 
     drop(members);
+    for (prefix, archive, versions) in [("i/", "zero", 16), ("i/26/", "late", 14)] {
+        let command = format!("history --prefix {prefix} --proof history");
+        place.done(&words(&offline(&command, archive)));
+        let said = place.done(&verify_history);
+        let count = format!("had the {versions} retained versions");
+        assert!(
+            said.contains(&count) && said.contains("None is left out."),
+            "{said}"
+        );
+    }
     assert_eq!(
         place.done(&words(&offline("get i/26/1 --proof p", "late"))),
         "paid\n"

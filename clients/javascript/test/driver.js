@@ -87,8 +87,14 @@ const CALLS = {
     }
     return changes;
   },
-  check: ({ file, genesis: other }) =>
-    (other ? new Verifier(other) : client.verifier).check(file).isNameClaimed,
+  check({ file, genesis: other }) {
+    const verifier = other ? new Verifier(other) : client.verifier;
+    if (!file.includes("consortium pages")) return verifier.check(file).isNameClaimed;
+    return verifier.pages(file).answers.map(({ entries, closed }) => ({
+      entries: entries.map(({ key, version }) => [Buffer.from(key).toString(), version]),
+      closed: closed.map(({ prefix }) => Buffer.from(prefix).toString()),
+    }));
+  },
   async connect({ members, seconds, home, signer, allow_near_miss: allowNearMiss }) {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;

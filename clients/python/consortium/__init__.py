@@ -47,7 +47,8 @@ from .feed import Feed
 from .invisible import printable
 from .keys import Key
 from .opening import ConfidentialEntry
-from .proofs import Disclosed, Genesis, Page, Result, Value
+from .pages_file import WholeAnswer
+from .proofs import Disclosed, Genesis, Page, Pages, Result, Value
 from .proposals import Accepted, Proposed
 from .records import Difference, Entry, Query, Space
 from .terms import Step, Transaction
@@ -88,6 +89,7 @@ __all__ = [
     "Listing",
     "NoValue",
     "Page",
+    "Pages",
     "PendingListing",
     "ProofError",
     "Proposed",
@@ -108,5 +110,6 @@ __all__ = [
     "Unreachable",
     "Unreadable",
     "Value",
+    "WholeAnswer",
     "printable",
 ]

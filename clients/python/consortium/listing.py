@@ -38,7 +38,7 @@ class Listing(Generic[T]):
         page = self.first
         yield page
         while page.next is not None:
-            query = replace(page.query, start=page.next)
+            query = replace(page.query, start=page.next, version=page.next_version)
             try:
                 page = self._continue(query, page.height)
             except Refused as error:
@@ -49,7 +49,7 @@ class Listing(Generic[T]):
                     raise
                 if closing not in self.closed:
                     self.closed.append(closing)
-                page = self._continue(replace(query, start=closing.end), page.height)
+                page = self._continue(replace(query, start=closing.end, version=None), page.height)
             yield self._opener.page(page, self._query)
 
     def _continue(self, query: Query, state: int) -> Page[T]:
@@ -63,6 +63,6 @@ def continuation(client: ClientInterface, query: Query, first: Page[T], state: i
     except (Refused, Unreachable):
         # No member retains that state any more, so read it from a later state's history.
         is_ahead = isinstance(query.at, datetime) and query.at > first.time
-        if query.name in ("list", "diff") and (query.at is None or is_ahead):
+        if query.name in ("list", "diff", "histories") and (query.at is None or is_ahead):
             query = replace(query, at=first.height)
         return client.page(query)

@@ -40,6 +40,7 @@ CERTIFICATE = {
 }
 STATE, DISCLOSURE = "consortium state 1", "consortium disclosure 1"
 TRANSACTION = "consortium transaction 1"
+PAGES = "consortium pages 1"
 KINDS: dict[str, dict[str, object]] = {
     TRANSACTION: {
         "receipt": HEX,
@@ -93,9 +94,12 @@ def disclosure_file(
 
 
 def form_of(fields: dict[str, Any]) -> dict[str, object]:
-    if fields["proof"] == DISCLOSURE:
-        need(fields["state"]["proof"] == STATE, "the disclosure contains no proof of a state")
+    if fields["proof"] in (DISCLOSURE, PAGES):
+        kind = "file" if fields["proof"] == PAGES else "disclosure"
+        need(fields["state"]["proof"] == STATE, f"the {kind} contains no proof of a state")
         state = {name: it for name, it in fields["state"].items() if name not in CHANCE}
+        if fields["proof"] == PAGES:
+            return {"proof": str, "state": form_of(state), "pages": [HEX]}
         envelope = {"envelope": HEX} if "envelope" in fields else {}
         return {"proof": str, "state": form_of(state), **CONTENT, **envelope}
     need(fields["proof"] in KINDS, "the proof is of an unknown kind")

@@ -24,7 +24,8 @@ from .disclosure import ENVELOPE_SALT, ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
 from .finality import is_guaranteed
-from .proof_file import DISCLOSURE, HEX, TRANSACTION, disclosure_file, pick, read_proof
+from .pages_file import AnswerPage, WholeAnswer, join_pages
+from .proof_file import DISCLOSURE, HEX, PAGES, TRANSACTION, disclosure_file, pick, read_proof
 from .records import NAMES, Next, Query, Reads, Tree, stand_in
 from .results import CODES as CODES
 from .results import RECORDS_CODES as RECORDS_CODES
@@ -81,6 +82,17 @@ class Page(Generic[T_co]):
     event: int
     """The sequence of the first event after this state."""
     proof: Json = field(repr=False)
+    next_version: int | None = field(default=None, repr=False, kw_only=True)
+    """For `histories`, the `version` of the next page's query."""
+
+
+@dataclass(frozen=True)
+class Pages:
+    """The whole answers to the queries of a file with several pages, all from one state."""
+
+    answers: tuple[WholeAnswer, ...]
+    height: int
+    time: datetime
 
 
 @dataclass(frozen=True)
@@ -176,6 +188,7 @@ class Genesis:
             rest, attached = detach(proof)
             proof = read_proof(rest)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
+            need(proof["proof"] != PAGES, "this proof has several pages: use check_pages")
             shown = self._shown(proof, self.certified(proof))
             if attached is not None:
                 self._attachment(attached, shown)
@@ -261,6 +274,25 @@ class Genesis:
             raise ProofError(f"the proof is malformed: {error!r}") from error
         file = disclosure_file(page.proof, content, envelope)
         return Disclosed(key, value, found, page.height, page.time, file)
+
+    def check_pages(self, proof: Json | Text) -> Pages:
+        """Like `check`, but for a file from `history --prefix`, or another with several pages."""
+        with malformed_is_invalid():
+            fields = read_proof(proof)
+            need(fields["proof"] == PAGES, "the proof is not a file with several pages")
+            state = fields["state"]
+            header = self.certified(state)
+            first = self._shown(state, header)
+            if not isinstance(first, Page):
+                raise ProofError("the proof is not about a query")
+
+            pages = [first]
+            for digits in fields["pages"]:
+                pages.append(check_page(state | {"map": digits}, header, bytes.fromhex(digits)))
+            answers = join_pages(
+                AnswerPage(page.query, page.items, page.next, page.next_version) for page in pages
+            )
+        return Pages(answers, first.height, first.time)
 
     def walk(self, steps: list[str]) -> None:
         """Verifies a view chain that starts at the founders, and remembers its views."""
@@ -555,7 +587,10 @@ def check_page(proof: Json, header: Header, data: bytes) -> Page[Any]:
     query, tree = Query.from_bytes(asked), Tree(check_path(b"", way, header.state) or b"", pages)
     need((query.height() or 0) <= header.height, "the state is older than the requested height")
     reads = Reads(tree, query)
-    start = reads.answer() if query.name in NAMES else answer(reads, proof, time_of(header.time_us))
+    if query.name in (*NAMES, "histories"):
+        start = reads.answer()
+    else:
+        start = answer(reads, proof, time_of(header.time_us))
     need(len(tree.opened) == len(pages), "the proof contains a page that is not needed")
     state = header.height, time_of(header.time_us), header.receipts[0]
-    return Page(query, tuple(reads.items), start, *state, proof)
+    return Page(query, tuple(reads.items), start, *state, proof, next_version=reads.next_version)

@@ -23,6 +23,7 @@ Moment = int | datetime
 NAMES = ("record", "list", "history", "diff", "spaces")
 FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreements", "provenance")
 """The queries that answers.py replays."""
+HISTORIES_TAG = 0x2E
 SIGNATURES_TAG = 0x2F
 CLOSINGS = 0x2B
 """The tag of the query `closings`, whose fields are those of `spaces`."""
@@ -87,7 +88,7 @@ class Query:
     """A request for one page of results from one state."""
 
     name: str
-    """One of `NAMES` or `FORMAT_3_NAMES`, `signatures` or `closings`."""
+    """One of `NAMES` or `FORMAT_3_NAMES`, `signatures`, `closings` or `histories`."""
     key: bytes
     """The key, the prefix, the agreement's id, the member's name, or the joined signing keys."""
     start: Next = None
@@ -98,6 +99,8 @@ class Query:
     since: Moment | None = None
     reader: bytes | None = field(default=None, repr=False)
     """For `confidential`, the signing key whose grants are wanted."""
+    version: int | None = field(default=None, repr=False, kw_only=True)
+    """For `histories`, the version at which the key `start` begins, or None for its newest."""
 
     def signing_keys(self) -> list[bytes]:
         """Returns the signing keys of a `reading-keys` query, or the subjects of `signatures`."""
@@ -105,9 +108,9 @@ class Query:
 
     def first_key(self) -> bytes | None:
         """Returns the first key whose entry the query reads. It fails if that key is closed."""
-        if self.name in ("list", "diff") and isinstance(self.start, bytes):
+        if self.name in ("list", "diff", "histories") and isinstance(self.start, bytes):
             return max(self.key, self.start)
-        reads_entries = self.name in ("record", "history", "provenance", "list", "diff")
+        reads_entries = self.name in ("record", "history", "provenance", "list", "diff", "histories")
         return self.key if reads_entries else None
 
     def to_bytes(self) -> bytes:
@@ -115,6 +118,10 @@ class Query:
             return u(8, SIGNATURES_TAG, len(self.signing_keys())) + self.key
         if self.name == "closings":
             return u(8, CLOSINGS) + replace(self, name="spaces").to_bytes()[1:]
+        if self.name == "histories":
+            keys = replace(self, name="spaces").to_bytes()[1:]
+            version = b"\0" if self.version is None else b"\1" + u(64, self.version)
+            return u(8, HISTORIES_TAG) + keys + version + write_moment(self.at)
         if self.name in FORMAT_3_NAMES:
             return u(8, 0x25 + FORMAT_3_NAMES.index(self.name)) + self._format_3_fields()
         out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
@@ -162,7 +169,7 @@ class Query:
 
     def _checked(self) -> Self:
         """Returns this query if its fields are within the limits that the ledger applies."""
-        least = 0 if self.name in ("list", "diff", "spaces") else 1
+        least = 0 if self.name in ("list", "diff", "spaces", "histories") else 1
         most = NAME_BYTES_MAX if self.name == "agreements" else KEY_BYTES_MAX
         start = self.start if isinstance(self.start, bytes) else b""
         fits = least <= len(self.key) <= most and len(start) <= KEY_BYTES_MAX + 1
@@ -178,6 +185,11 @@ class Query:
         kind = r.u(8) - 0x20
         if data[0] == SIGNATURES_TAG:
             return cls._read_format_3("signatures", r)
+        if data[0] == HISTORIES_TAG:
+            query = cls("histories", r.part(), r.part() or None, r.u(16))
+            query = replace(query, version=r.u(64) if r.flag() else None, at=read_moment(r))
+            r.end()
+            return query._checked()
         if kind == CLOSINGS - 0x20:
             spaces = u(8, 0x20 + NAMES.index("spaces"))
             return replace(cls.from_bytes(spaces + data[1:]), name="closings")
@@ -211,6 +223,7 @@ class Query:
         is_paged &= self.name != "signatures"
         start = self.start.hex() if isinstance(self.start, bytes) else self.start
         given = subject | {
+            "version": self.version,
             "version" if self.name == "provenance" else "from": start,
             "reader": self.reader.hex() if self.reader else None,
             "limit": self.limit if is_paged else None,
@@ -357,6 +370,7 @@ class Reads:
         # Older verifiers report `not_kept` where `unless_unborn` finds that a key did not exist.
         # They must read the same pages, so such keys count towards the limit.
         self.omitted = 0
+        self.next_version: int | None = None
         # Versions before this time come from a predecessor ledger, so they precede every height.
         row = None if query.height() is None else tree.get(b"m")
         self.succeeded_us = Reader(row).u(64) if row else 0
@@ -368,9 +382,11 @@ class Reads:
             return self.each_row(b"e", self.listed if name == "list" else self.difference)
         if name == "spaces":
             return self.overlapping(b"s", read_space)
+        if name == "histories":
+            return self.histories()
         body = self.tree.get(b"e" + key)
         if body and name == "history":
-            return self.history(read_head(key, body))
+            return self.history(read_head(key, body), self.query.start, self.query.limit)
         head = read_head(key, body) if body else None
         if head and (entry := self.unless_unborn(self.entry(head, self.query.at), head)):
             self.items.append(entry)
@@ -435,10 +451,48 @@ class Reads:
         value = first.entry.value
         return entry if value is None or value.startswith(b"forgettable:") else None
 
-    def history(self, head: Head) -> Next:
-        key, start, newest = self.query.key, self.query.start, head.newest.number
+    def histories(self) -> Next:
+        """Reads the versions of each key in turn. A page can end in the middle of a key."""
+        unfinished = None
+
+        def versions(key: bytes, body: bytes) -> None:
+            nonlocal unfinished
+            head = read_head(key, body)
+            # A closing stores a deletion at height 0 under its prefix, which nobody has written.
+            if head.newest.entry.state == "deleted" and head.newest.height == 0:
+                return
+            newest = self.entry(head, self.query.at)
+            if newest is None:
+                return
+
+            start = newest.version or 0
+            if key == self.query.start and self.query.version is not None:
+                start = min(start, self.query.version)
+            before = len(self.items)
+            self.next_version = self.history(head, start, self.query.limit - before - self.omitted)
+            if self.next_version is not None:
+                unfinished = key
+                raise Missing("the page ends within this key")
+
+            # A `not_kept` entry counts towards the limit only if its key shows no version.
+            if head.oldest > 1:
+                self.omitted -= len(self.items) > before
+                self.items.append(Entry(key, "not_kept"))
+            elif len(self.items) == before:
+                self.omitted += 1
+
+        try:
+            start = self.each_row(b"e", versions)
+        except Missing:
+            if unfinished is None:
+                raise
+            return unfinished
+        return unfinished or start
+
+    def history(self, head: Head, start: Next, limit: int) -> int | None:
+        key, newest = head.newest.entry.key, head.newest.number
         due = min(start, newest) if isinstance(start, int) else newest
-        lowest = max(head.oldest, due - self.query.limit + 1)
+        lowest = max(head.oldest, due - limit + 1)
         if due == newest:
             self.items.append(head.newest.entry)
             due -= 1

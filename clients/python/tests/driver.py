@@ -132,6 +132,14 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             genesis = Genesis(json.loads(other)) if other else client.genesis
             if "consortium disclosure" in call["file"]:
                 return genesis.check_disclosure(call["file"]).is_name_claimed
+            if "consortium pages" in call["file"]:
+                return [
+                    {
+                        "entries": [[it.key.decode(), it.version] for it in answer.items],
+                        "closed": [it.prefix.decode() for it in answer.closed],
+                    }
+                    for answer in genesis.check_pages(call["file"]).answers
+                ]
             genesis.check(call["file"])
         case "create_space":
             names = ("prefix", "writers", "mode", "forgettable", "rules", "readers", "hide_keys")

@@ -15,12 +15,15 @@ import { operationOf, provedFacts } from "./transaction.js";
 /** @import { FoundRules } from "./answers.js" */
 /** @import { Content } from "./dom.js" */
 /** @import { Genesis } from "./genesis.js" */
+/** @import { ProvedPages, WholeAnswer } from "./pages-file.js" */
 /** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
 /** @import { Moment } from "./queries.js" */
 /** @import { Entry, Version } from "./records.js" */
 /** @typedef {[HTMLElement, ...Content[]]} Statement A sentence, and the details for it. */
 
 const KEY_CHARACTERS = 200;
+/** A browser needs seconds to lay out a longer table. */
+const VERSIONS_SHOWN_MAX = 2000;
 const CLAIMED_NAME =
   " The name of the key is hidden from the ledger, so it is only the signer's claim." +
   " Another entry may claim the same name, even in a write-once space.";
@@ -88,14 +91,59 @@ function ofTransaction(proved, { application, founders }) {
   ];
 }
 
-/** @param {ProvedPage} page @returns {Statement} */
-function ofPage(page) {
+/**
+ * Says what the ledger itself no longer has of some histories, and shows their versions.
+ * @param {Entry[]} entries @returns {Content[]}
+ */
+function historyDetails(entries) {
+  const rows = entries.slice(0, VERSIONS_SHOWN_MAX).map((it) => {
+    if (it.state === "not_kept") return [show.keyLink(it.key), "earlier", briefly(it), "", ""];
+    const value = it.state === "present" ? briefly(it) : soft(it.state);
+    const written = [show.signer(it), show.time(it.time)];
+    return [show.keyLink(it.key), show.number(it.version), value, ...written];
+  });
+  const shortened = entries.filter(({ state }) => state === "not_kept").length;
+  const erased = entries.filter(({ state }) => state === "forgotten").length;
+
+  return [
+    shortened > 0 &&
+      remark(`For ${show.count(shortened, "key")}, earlier versions are no longer retained.`),
+    erased > 0 && remark(`For ${show.count(erased, "version")}, the value has been erased.`),
+    remark("A key that a vote or a retention limit has removed entirely would not appear."),
+    table(["Key", "Version", "Value", "Signer", "Time"], rows),
+    rows.length < entries.length &&
+      remark(`These are the first ${show.number(rows.length)} rows. consortium verify shows all.`),
+  ];
+}
+
+/** @param {ProvedPages} proved @returns {Statement} */
+function ofPages({ answers, certified, proof }) {
+  const statements = answers.map((answer) =>
+    ofPage({ ...answer, kind: "page", certified, proof }, answer.closed),
+  );
+  const [[sentence, ...details], ...others] = statements;
+  const further = others.flatMap(([other, ...more]) => [
+    el("p", { class: "note statement" }, "In the same state, ", other),
+    ...more,
+  ]);
+  return [sentence, ...details, ...further];
+}
+
+/**
+ * @param {ProvedPage} page @param {WholeAnswer["closed"]} [closed] The prefixes that it lacks.
+ * @returns {Statement}
+ */
+function ofPage(page, closed = []) {
   const { query, entries, certified, next, agreements = [], readingKeys = [] } = page;
   const now = when(null, certified.height);
   const at = "at" in query ? when(query.at, certified.height) : now;
   const first = /** @type {Version | undefined} */ (entries[0]);
   const hasStart = "from" in query && query.from instanceof Uint8Array && query.from.length > 0;
-  const part = (next !== null || hasStart) && " It covers only one page, so there may be others.";
+  const gaps = closed.map(({ prefix }) => say` It leaves out the closed keys under ${prefix}.`);
+  const part =
+    next !== null || hasStart
+      ? " It covers only one page, so there may be others."
+      : gaps.length > 0 && say` It is not complete.${gaps}`;
   const under = "prefix" in query && query.prefix.length > 0 && say` under ${query.prefix}`;
 
   switch (query.name) {
@@ -117,6 +165,12 @@ function ofPage(page) {
         say`${query.key} had ${first ? "these" : "no retained"} versions ${now}.${rest}`,
         table(["Version", "Value", "Signer", "Time"], rows),
       ];
+    }
+    case "histories": {
+      const isExact = !part && query.version === null;
+      const count = entries.filter(({ state }) => state !== "not_kept").length;
+      const those = `${isExact ? "exactly" : "at least"} ${show.count(count, "retained version")}`;
+      return [say`the keys${under} had ${those} ${at}.${part}`, ...historyDetails(entries)];
     }
     case "list": {
       // A key whose version is no longer retained may have had no value at that time.
@@ -184,7 +238,7 @@ function ofPage(page) {
 }
 
 /**
- * @param {ReturnType<Verifier["check"]>} proved @param {Genesis} genesis
+ * @param {ReturnType<Verifier["check"]> | ProvedPages} proved @param {Genesis} genesis
  * @returns {Statement}
  */
 export function statementOf(proved, genesis) {
@@ -201,6 +255,8 @@ export function statementOf(proved, genesis) {
     }
     case "page":
       return ofPage(proved);
+    case "pages":
+      return ofPages(proved);
     case "disclosure": {
       const { key, value, provenance, isNameClaimed } = proved;
       const version = /** @type {Version} */ (provenance.entry);

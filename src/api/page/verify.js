@@ -8,6 +8,7 @@ import { documentSearch, offerToEntry, onlyTheFirst, picker } from "./documents.
 import { heading, note, remark } from "./dom.js";
 import { ProofError } from "./errors.js";
 import { clipped } from "./grid.js";
+import { PAGES } from "./pages-file.js";
 import { here, to } from "./places.js";
 import { whole, words } from "./shown.js";
 import { statementOf } from "./statements.js";
@@ -75,7 +76,8 @@ async function check(member, file, prefix) {
   let proved;
   try {
     // Keep a byte order mark, because the other verifiers reject a file that has one.
-    proved = member.verifier.check(new TextDecoder("utf-8", { ignoreBOM: true }).decode(content));
+    const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(content);
+    proved = beginning?.includes(PAGES) ? member.verifier.pages(text) : member.verifier.check(text);
   } catch (error) {
     if (!(error instanceof ProofError)) throw error;
     return invalid(words(error.message.slice(0, 300)));

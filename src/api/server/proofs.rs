@@ -168,7 +168,9 @@ fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), P
             | Query::Confidential { key, .. }
             | Query::Provenance { key, .. },
         ) => pass.require_key(&key)?,
-        Ok(Query::List(range, _) | Query::Diff(range, ..)) => pass.require_key(&range.prefix)?,
+        Ok(Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) => {
+            pass.require_key(&range.prefix)?
+        }
         // The host leaves out the spaces and agreements that the caller may not see.
         Ok(
             Query::Spaces(_)

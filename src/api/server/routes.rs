@@ -48,6 +48,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/record", SomeKeys, || records("record")),
     route("/v1/list", SomeKeys, || records("list")),
     route("/v1/history", SomeKeys, || records("history")),
+    route("/v1/histories", SomeKeys, || records("histories")),
     route("/v1/diff", SomeKeys, || records("diff")),
     route("/v1/spaces", SomeKeysOrWrite, || records("spaces")),
     route("/v1/rules", SomeKeys, || records("rules")),

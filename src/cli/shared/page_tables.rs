@@ -51,6 +51,15 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
         Query::ReadingKeys(keys) => return format!("reading keys of {} signers", keys.len()),
         Query::Signatures(all) => return format!("signatures for {} keys or spaces", all.len()),
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
+        Query::Histories {
+            range,
+            version,
+            at: then,
+        } => {
+            let start = version.map(|number| format!(" from version {number}"));
+            let subject = format!("history{}{}", at("up to", then), start.unwrap_or_default());
+            (subject, range)
+        }
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),
         Query::Closings(range) => ("closings".to_owned(), range),
@@ -107,7 +116,9 @@ type Rows = (&'static [&'static str], Vec<Vec<String>>);
 pub(crate) fn rows(query: &Query, answer: &Answer) -> Option<Rows> {
     let entries = answer.entries.iter();
     Some(match query {
-        Query::Get(..) | Query::List(..) => (&ENTRY, entries.map(row).collect()),
+        Query::Get(..) | Query::List(..) | Query::Histories { .. } => {
+            (&ENTRY, entries.map(row).collect())
+        }
         Query::History { .. } => (
             &ENTRY[1..],
             entries.map(|entry| row(entry)[1..].to_vec()).collect(),

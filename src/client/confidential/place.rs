@@ -51,7 +51,9 @@ impl Place {
 
     /// Returns the range of `query` if the members are asked for its whole space instead.
     pub(crate) fn widened_range(&self, query: &Query) -> Option<Range> {
-        let (Query::List(range, _) | Query::Diff(range, ..)) = query else {
+        let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) =
+            query
+        else {
             return None;
         };
         self.hides_names().then(|| range.clone())
@@ -96,7 +98,9 @@ impl<P: Pages> Opener<P> {
         {
             return self.place(key).await;
         }
-        if let Query::List(range, _) | Query::Diff(range, ..) = query {
+        if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } =
+            query
+        {
             return self.place(&range.prefix).await;
         }
         Ok(Place::Plain)
@@ -115,7 +119,9 @@ impl<P: Pages> Opener<P> {
                 Place::Space(seen) => self.stored_key_in(seen, key).await?,
                 Place::Plain | Place::Unused { .. } => place.public_prefix(key),
             };
-        } else if let Query::List(range, _) | Query::Diff(range, ..) = &mut query
+        } else if let Query::List(range, _)
+        | Query::Diff(range, ..)
+        | Query::Histories { range, .. } = &mut query
             && (place.hides_names() || matches!(place, Place::Unused { .. }))
         {
             *range = Range::of(place.public_prefix(&range.prefix));

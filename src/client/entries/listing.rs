@@ -32,7 +32,7 @@ pub struct QueryOptions {
     pub is_for_proof: bool,
 }
 
-/// The entries under a prefix, or the versions of a key, as one state of the ledger has them.
+/// The entries under a prefix, or the versions of keys, as one state of the ledger has them.
 #[derive(Clone)]
 pub struct Listing {
     request: Request,
@@ -155,6 +155,11 @@ impl Request {
         })
     }
 
+    /// Returns the query that the source is asked.
+    pub(super) fn stored_query(&self) -> &Query {
+        &self.stored
+    }
+
     pub(super) async fn first_page(&self) -> Result<Page, Error> {
         self.entries.reader.origin().page(self.stored.clone()).await
     }
@@ -201,7 +206,10 @@ impl Request {
 
     fn position(&self, first: &Page) -> Position {
         // No proof shows which transaction followed a past moment.
-        let is_past = matches!(self.asked, Query::List(_, Some(_)));
+        let is_past = matches!(
+            self.asked,
+            Query::List(_, Some(_)) | Query::Histories { at: Some(_), .. }
+        );
         let position = Position::from(if is_past { 0 } else { first.sequence });
         let chain = self.entries.reader.trust().chain();
         position.on(chain).unwrap_or(position)
@@ -243,7 +251,8 @@ impl Request {
         }
 
         if let Some(range) = self.widened_range() {
-            select(&range, &mut page.answer, &mut entries);
+            let is_history = matches!(self.asked, Query::Histories { .. });
+            select(&range, is_history, &mut page.answer, &mut entries);
         }
         Ok(entries)
     }
@@ -355,7 +364,9 @@ impl Listing {
     /// the listing is wider than it.
     async fn skip_closed(&mut self) -> Option<()> {
         let next = self.page.query.after(&self.page.answer)?;
-        let (Query::List(range, _) | Query::Diff(range, ..)) = &next else {
+        let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) =
+            &next
+        else {
             return None;
         };
 
@@ -391,7 +402,7 @@ fn key_of(query: &Query) -> Option<&Bytes> {
 
 /// Returns the key or the prefix of `query`.
 fn start_of(query: &Query) -> Bytes {
-    if let Query::List(range, _) | Query::Diff(range, ..) = query {
+    if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } = query {
         return range.prefix.clone();
     }
     key_of(query).cloned().unwrap_or_default()
@@ -422,13 +433,13 @@ fn show(entry: &Entry, item: &mut records::Entry) {
 }
 
 /// Keeps the items that lie in `range`, and those that may lie there because their values and names
-/// are unknown.
-fn select(range: &Range, answer: &mut Answer, entries: &mut Vec<Entry>) {
+/// are unknown. A history also keeps the erased and deleted versions whose names are unknown.
+fn select(range: &Range, is_history: bool, answer: &mut Answer, entries: &mut Vec<Entry>) {
     let mut kept = BTreeSet::new();
     for entry in entries.iter() {
         let is_inside = entry.key.starts_with(&range.prefix) && entry.key >= range.from;
-        let is_unknown = entry.key == entry.stored_key
-            && matches!(entry.content, Content::Unreadable(_) | Content::Withheld);
+        let is_unread = matches!(entry.content, Content::Unreadable(_) | Content::Withheld);
+        let is_unknown = entry.key == entry.stored_key && (is_unread || is_history);
         if is_inside || is_unknown {
             kept.insert(entry.key.clone());
         }

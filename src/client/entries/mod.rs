@@ -35,6 +35,7 @@ mod fields;
 mod follow;
 mod listing;
 mod operations;
+mod pages_proof;
 mod read;
 mod reader;
 #[cfg(feature = "confidential")]
@@ -158,8 +159,8 @@ impl Entries {
     }
 
     /// Returns a clone whose [`read`](Self::read), [`list`](Self::list),
-    /// [`history`](Self::history) and [`prove`](Self::prove) show a past height or time. It writes
-    /// and follows like the original.
+    /// [`history`](Self::history), [`histories`](Self::histories) and their proofs show a past
+    /// height or time. It writes and follows like the original.
     #[must_use]
     pub fn at(&self, moment: Moment) -> Self {
         Self {

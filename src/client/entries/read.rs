@@ -14,6 +14,7 @@ use super::source::{ClosedValue, Live, Origin};
 use super::{
     Content, Entries, Entry, Error, Listing, QueryOptions, SaltedValue, StoredForm, Unreadable,
 };
+use crate::PagesFile;
 use crate::confidential::{ConfidentialError, DisclosureFile, Place};
 
 /// An entry, with a file that proves its content to anyone who has the genesis file.
@@ -102,6 +103,40 @@ impl Entries {
 
         let limit = PAGE_ITEMS;
         Box::pin(entries.listing(Query::History { key, from, limit })).await
+    }
+
+    /// Lists the retained versions of all keys under `prefix`. The keys come as in
+    /// [`Entries::list`], and the versions of each key come newest first. If earlier ones are not
+    /// retained, an entry with [`Unreadable::NotRetained`] follows them.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::list`], and with [`Error::Unsupported`] if the members run a release
+    /// without this query.
+    pub async fn histories(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
+        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        self.require_records()?;
+
+        let entries = self.source_of(&prefix).await?;
+        Box::pin(entries.listing(Query::histories(prefix, self.at))).await
+    }
+
+    /// Returns one file that proves all that [`Entries::histories`] lists, as the ledger stores it.
+    /// The file has no plain text of a confidential or forgettable value. If the names are hidden,
+    /// it covers their whole space. It also shows the entries next to the first and the last key.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::histories`] and [`Entries::prove_queries`].
+    pub async fn prove_histories(&self, prefix: impl AsRef<[u8]>) -> Result<PagesFile, Error> {
+        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        self.require_records()?;
+
+        let entries = self.source_of(&prefix).await?;
+        let query = Query::histories(prefix, self.at);
+        let request = entries.request(query, QueryOptions::default()).await?;
+        let stored = request.stored_query().clone();
+        Box::pin(entries.prove_queries(&[stored])).await
     }
 
     /// Returns the entry of `key` with a file that proves its value, or that it is absent or

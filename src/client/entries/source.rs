@@ -25,6 +25,9 @@ use crate::{
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
+const NO_HISTORIES: &str = "the members that responded run an earlier release, which cannot read \
+    the history of a prefix. Upgrade one of them, or read an archive";
+
 /// An archive or one of its closed books. The methods may block, and verify what they return.
 pub trait Source: Send + Sync {
     /// Returns what the source is verified against.
@@ -104,7 +107,14 @@ impl Live {
         let start = Instant::now();
         loop {
             let read = |floor: Height| members.query_since(floor.max(known), query.clone(), rules);
-            let page = self.pages.recent(read).await?;
+            let page = match self.pages.recent(read).await {
+                Err(AskError::Problem(problem))
+                    if problem.status == 404 && matches!(query, Query::Histories { .. }) =>
+                {
+                    return Err(Error::unsupported(NO_HISTORIES));
+                }
+                page => page?,
+            };
             if page.sequence >= executed || start.elapsed() >= CERTIFIED_WITHIN {
                 return Ok(page);
             }
@@ -222,6 +232,23 @@ impl Origin {
             Self::Members(live) => Box::pin(live.page(query)),
             Self::Archive(source) => Box::pin(blocking(source, move |source| source.page(&query))),
         }
+    }
+
+    /// Returns a page of the answer to `query` in the state at `height`, which an earlier page had.
+    pub(super) fn page_in(
+        &self,
+        height: Height,
+        query: Query,
+    ) -> BoxFuture<'_, Result<Page, Error>> {
+        let Self::Members(live) = self else {
+            return self.page(query);
+        };
+        Box::pin(async move {
+            Ok(live
+                .members()?
+                .query_in(height, query, self.trust())
+                .await?)
+        })
     }
 
     /// Returns the page after `page` from the same state, or `None` after the last one.

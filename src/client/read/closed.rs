@@ -61,6 +61,7 @@ pub(crate) fn current_since_us(query: &Query, is_pinned: bool, closings: &Page) 
     let closing = dropped_at(query, closings)?;
     // A wider listing goes on to keys that are still open.
     let is_wider = matches!(query, Query::List(range, _) | Query::Diff(range, ..)
+        | Query::Histories { range, .. }
         if !range.prefix.starts_with(&closing.prefix));
     Some(if is_wider && !is_pinned {
         closings.time_us
@@ -180,12 +181,18 @@ impl TrustRoot {
 }
 
 impl Page {
-    /// Returns this page of a list or diff, changed so that the next one starts after `closing`.
+    /// Returns this page of a range of keys, changed so that the next one starts after `closing`.
     #[doc(hidden)]
     pub fn skipping(&self, closing: &Closing) -> Option<Self> {
         let mut page = self.clone();
         page.answer.next = closing.end().map(Next::Key);
-        matches!(self.query, Query::List(..) | Query::Diff(..)).then_some(page)
+        page.answer.next_version = None;
+
+        let is_range = matches!(
+            self.query,
+            Query::List(..) | Query::Diff(..) | Query::Histories { .. }
+        );
+        is_range.then_some(page)
     }
 }
 

@@ -44,7 +44,8 @@ impl Page {
         let query = self.query.after(&self.answer)?;
 
         let mut later = query.clone();
-        if let Query::List(_, at) | Query::Diff(_, _, at) = &mut later {
+        if let Query::List(_, at) | Query::Diff(_, _, at) | Query::Histories { at, .. } = &mut later
+        {
             let is_ahead = |at: &Moment| matches!(at, Moment::Time(time) if *time > self.time_us);
             let fixed = at.filter(|at| !is_ahead(at));
             *at = fixed.or(Some(Moment::Height(self.height.0)));
@@ -142,6 +143,18 @@ impl Members {
         rules: &TrustRoot,
     ) -> Result<Page, AskError> {
         self.page(known, &PageRequest::newest(query), rules).await
+    }
+
+    /// Runs `query` on the state at `height`, which a member must still hold.
+    pub(crate) async fn query_in(
+        &self,
+        height: Height,
+        query: Query,
+        rules: &TrustRoot,
+    ) -> Result<Page, AskError> {
+        let state = Some(height);
+        self.page(Height(0), &PageRequest { query, state }, rules)
+            .await
     }
 
     /// Returns the page after `page`, like [`Client::next_page`](crate::Client::next_page).

@@ -10,6 +10,7 @@ pub(crate) mod checked;
 pub mod event_check;
 pub(crate) mod known_views;
 pub(crate) mod page;
+pub(crate) mod pages_file;
 pub(crate) mod proof_file;
 pub(crate) mod stale_reason;
 pub(crate) mod trust_root;

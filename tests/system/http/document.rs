@@ -388,10 +388,11 @@ fn operations_of_records(door: &mut Door) {
 }
 
 /// The reads of `records`, each with a query that gives something.
-const PAGES: [(&str, &str, &str); 5] = [
+const PAGES: [(&str, &str, &str); 6] = [
     ("/v1/record", "?key=a/b", "entries"),
     ("/v1/list", "?limit=1", "entries"),
     ("/v1/history", "?key=k&limit=2", "entries"),
+    ("/v1/histories", "?prefix=k&limit=2", "entries"),
     (
         "/v1/diff",
         "?since=1&until=9999-01-01&limit=2",
@@ -522,6 +523,7 @@ fn closed(place: &Place, door: &mut Door) {
         ("/v1/record", "?key=f/2"),
         ("/v1/list", "?from=f/2"),
         ("/v1/history", "?key=f/2"),
+        ("/v1/histories", "?from=f/2"),
         ("/v1/diff", "?since=1&prefix=f/2"),
         ("/v1/provenance", "?key=f/2"),
         ("/v1/forgettable", digest.as_str()),

@@ -48,11 +48,17 @@ pub(crate) enum RecordsCommand {
         #[command(flatten)]
         reader: ReadAs,
     },
-    /// Show the versions of a key with their times and signers, newest first.
-    #[command(after_help = "Example:  consortium history invoices/17 --proof history.proof")]
+    /// Show the versions of a key or prefix with their times and signers, newest first.
+    #[command(after_help = "Examples:
+  consortium history invoices/17 --proof history.proof
+  consortium history --prefix packs/B7/ --proof batch.proof")]
     History {
         /// The key whose versions to show.
-        key: String,
+        #[arg(required_unless_present = "prefix")]
+        key: Option<String>,
+        /// Show all keys that start with this prefix. With --proof, one file proves all pages.
+        #[arg(long, conflicts_with_all = ["key", "from"])]
+        prefix: Option<String>,
         /// Start at this version and continue with older ones.
         #[arg(long, value_name = "VERSION", conflicts_with = "at")]
         from: Option<u64>,
@@ -99,7 +105,7 @@ pub(crate) enum RecordsCommand {
 }
 
 /// The options that all paginated reads share.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Reading {
     /// Print at most N items [default: all].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -169,12 +175,25 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
             read::print(common, query, how, reader, *reveal).await
         }
         RecordsCommand::History {
-            key,
+            key: None,
+            prefix,
+            at,
+            reveal,
+            how,
+            reader,
+            ..
+        } => {
+            let range = how.range(prefix.as_deref().unwrap_or_default(), None)?;
+            read::histories(common, range, *at, how, reader, *reveal).await
+        }
+        RecordsCommand::History {
+            key: Some(key),
             from,
             at,
             reveal,
             how,
             reader,
+            ..
         } => {
             let key = key_of(key, how.hex)?;
             read::history(common, key, *from, *at, how, reader, *reveal).await

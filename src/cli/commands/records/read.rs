@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
-use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query};
+use crate::application::records::{Answer, LIMIT_MAX, Moment, Next, Query, Range};
 use crate::cli::commands::records::Reading;
 use crate::cli::shared::entry_reader::{EntryReader, ReadAs};
 use crate::cli::shared::listing::Listing;
@@ -20,7 +20,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Progress};
 use crate::cli::shell::output::{Output, say};
-use crate::cli::shell::terminal;
+use crate::cli::shell::{packaged, terminal};
 use crate::client::Page;
 use crate::client::confidential::is_private;
 use crate::client::entries::{self, QueryOptions};
@@ -89,12 +89,12 @@ async fn print_all(
     }
     listing.finish(source.chance().await)?;
 
-    note_next(next.as_ref(), how);
+    note_next(&query, next.as_ref(), how);
     Ok(items)
 }
 
 fn lists_public_entries(query: &Query) -> bool {
-    if let Query::List(range, _) = query {
+    if let Query::List(range, _) | Query::Histories { range, .. } = query {
         return !is_private(&range.prefix);
     }
     matches!(query, Query::History { key, .. } if !is_private(key))
@@ -131,13 +131,16 @@ async fn print_agreed(
     }
 
     listing.finish(None)?;
-    note_next(page.answer.next.as_ref(), how);
+    note_next(&query, page.answer.next.as_ref(), how);
     Ok(items)
 }
 
 /// Says how to continue a listing that has stopped before `next`.
-fn note_next(next: Option<&Next>, how: &Reading) {
+fn note_next(query: &Query, next: Option<&Next>, how: &Reading) {
     match next {
+        Some(_) if matches!(query, Query::Histories { .. }) => {
+            say("note: there are more versions; raise --limit, or use a longer prefix");
+        }
         Some(Next::Version(number)) => say(format!(
             "note: there are more versions; continue with --from {number}"
         )),
@@ -344,4 +347,50 @@ pub(crate) async fn history(
         )),
         _ => Ok(()),
     }
+}
+
+/// Prints the versions of all keys in `range`, up to the block height or time `at`.
+pub(crate) async fn histories(
+    common: &Common,
+    range: Range,
+    mut at: Option<Moment>,
+    how: &Reading,
+    reader: &ReadAs,
+    reveals: bool,
+) -> Result<(), Failure> {
+    let source = how.source(common, &range.prefix).await?;
+    let mut reader = reader.of(common, &source, &range.prefix).await?;
+    reader.reveals = reveals;
+
+    if let Some(path) = &how.proof {
+        let entries = match at {
+            Some(moment) => reader.entries.at(moment),
+            None => reader.entries.clone(),
+        };
+        let file = entries.prove_histories(&range.prefix).await;
+        let file = file.map_err(|error| reader.failure(error))?;
+        packaged::write_file(path, file.to_json())?;
+
+        let public = reader.public_prefix(&range.prefix).await?;
+        if public != range.prefix {
+            say(format!(
+                "note: the proof covers all keys under {}, because the rest of the prefix may be \
+                 a hidden name",
+                terminal::bytes(&public)
+            ));
+        }
+
+        // The listing must not show versions that were written after the proved state.
+        let header = file.proof().header();
+        if at.is_none_or(|at| matches!(at, Moment::Time(time) if time > header.timestamp_us)) {
+            at = Some(Moment::Height(header.height.0));
+        }
+    }
+
+    let mut how = how.clone();
+    how.certified |= how.proof.take().is_some();
+    let version = None;
+    let query = Query::Histories { range, version, at };
+    print_all(common, &reader, query, &how, reveals).await?;
+    Ok(())
 }

@@ -4,6 +4,7 @@ pub(crate) mod attachment;
 pub(crate) mod comparison;
 mod disclosure;
 mod document;
+mod pages;
 pub(crate) mod proof;
 pub(crate) mod stamps;
 mod statement;
@@ -286,8 +287,11 @@ impl Report {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
 
-        if let Some(ProofReport::Page { table, .. } | ProofReport::Disclosure { table, .. }) =
-            &self.proof
+        if let Some(
+            ProofReport::Page { table, .. }
+            | ProofReport::Pages { table, .. }
+            | ProofReport::Disclosure { table, .. },
+        ) = &self.proof
         {
             return format!("{}\n\n{table}", pairs(&rows));
         }

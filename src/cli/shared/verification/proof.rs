@@ -14,12 +14,12 @@ use crate::cli::shared::operation_words::Explainer;
 use crate::cli::shared::outcome::describe_ordered;
 use crate::cli::shared::page_tables;
 use crate::cli::shared::verification::document::ProvedValue;
-use crate::cli::shared::verification::{Found, Report, attachment, disclosure, statement};
+use crate::cli::shared::verification::{Found, Report, attachment, disclosure, pages, statement};
 use crate::cli::shell::documents::{self, Document, kind_of};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::terminal;
 use crate::client::confidential::{DisclosureFile, is_private};
-use crate::client::{ProofFile, Shown, check_proof};
+use crate::client::{PagesFile, ProofFile, Shown, check_proof};
 use crate::committee::Height;
 use crate::crypto::Digest;
 
@@ -58,6 +58,13 @@ pub(crate) enum ProofReport {
         query: String,
         #[serde(flatten)]
         page: serde_json::Map<String, serde_json::Value>,
+        #[serde(skip)]
+        table: String,
+    },
+    Pages {
+        /// Whether no answer leaves out a closed prefix.
+        complete: bool,
+        answers: Vec<pages::AnswerReport>,
         #[serde(skip)]
         table: String,
     },
@@ -122,6 +129,16 @@ fn check(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Re
     };
     if is_disclosure {
         disclosure::check(&mut report, path, file, genesis);
+        report.note_predecessor(genesis);
+        return report;
+    }
+
+    let has_pages = match &file {
+        Ok(file) => PagesFile::is_named_in(file.short_text()),
+        Err(_) => PagesFile::is_named_in(&String::from_utf8_lossy(bytes)),
+    };
+    if has_pages {
+        pages::check(&mut report, path, file, genesis);
         report.note_predecessor(genesis);
         return report;
     }
@@ -191,7 +208,11 @@ impl Report {
     fn note_predecessor(&mut self, genesis: &Genesis) {
         let has_signers = matches!(
             self.proof,
-            Some(ProofReport::Page { .. } | ProofReport::Disclosure { .. })
+            Some(
+                ProofReport::Page { .. }
+                    | ProofReport::Pages { .. }
+                    | ProofReport::Disclosure { .. }
+            )
         );
         if let Some(statement) = &mut self.statement
             && has_signers
@@ -346,6 +367,12 @@ impl ProofReport {
                 rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
             }
             Self::Disclosure { .. } => {}
+            Self::Pages {
+                complete, answers, ..
+            } => {
+                rows.extend(answers.iter().map(|answer| ("query", answer.query.clone())));
+                rows.push(("complete", complete.to_string()));
+            }
             Self::Page { query, page, .. } => {
                 let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
                 rows.push(("query", query.clone()));

@@ -147,6 +147,10 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
             let first = newest.map(|entry| format!(" The newest one shown: {}.", change(entry)));
             items(answer.entries.len(), "retained version") + &first.unwrap_or_default()
         }
+        Query::Histories { .. } => {
+            let versions = answer.entries.iter().flat_map(|entry| &entry.version);
+            items(versions.count(), "retained version")
+        }
         Query::List(..) => items(answer.entries.len(), "key"),
         Query::Diff(..) => items(answer.differences.len(), "changed key"),
         Query::Spaces(_) => items(answer.spaces.len(), "space"),
@@ -156,11 +160,11 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
 
 /// Describes `query` in words. Keys are quoted if necessary, because the proof's author chose them
 /// and could otherwise make them look like a part of our own sentence.
-fn question(query: &Query, time_us: u64) -> String {
+pub(crate) fn question(query: &Query, time_us: u64) -> String {
     page_tables::question(query, time_us, terminal::word)
 }
 
-fn moment(header: &Header) -> String {
+pub(crate) fn moment(header: &Header) -> String {
     format!(
         "After block {} ({})",
         header.height,

@@ -16,6 +16,7 @@ mod events;
 mod forgettable;
 mod keys;
 mod once;
+mod pages;
 mod proofs;
 mod pruning;
 mod reads;

@@ -14,8 +14,8 @@ use consortium::application::records::{Operation, Records};
 use serde_json::{Value, json};
 
 use super::{
-    Driver, FOLLOW_LIMIT, Failure, items, reply, rule_file, show_dry_run, show_event, text,
-    transaction,
+    Driver, FOLLOW_LIMIT, Failure, items, reply, rule_file, show_answer, show_dry_run, show_event,
+    text, transaction,
 };
 use crate::support::{Place, Running};
 
@@ -77,7 +77,11 @@ impl<'a> CommandLine<'a> {
                     .as_str()
                     .map(|it| self.file("driver.genesis", it));
                 let mut verify = self.offline(&["verify", "--proof", file], genesis);
-                Ok(self.run(&mut verify)?["proof"]["disclosure"]["name_claimed"].take())
+                let mut proof = self.run(&mut verify)?["proof"].take();
+                if let Some(answers) = proof["pages"]["answers"].as_array() {
+                    return Ok(answers.iter().map(show_answer).collect());
+                }
+                Ok(proof["disclosure"]["name_claimed"].take())
             }
             "create_space" => self.create_space(call),
             "delete" => write(&["submit", "del", key]),

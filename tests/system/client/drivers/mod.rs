@@ -161,3 +161,11 @@ fn show_event(detailed: &DetailedEvent) -> Value {
         "code": event.result.code,
     })
 }
+
+/// Returns the keys and version numbers in the JSON of a whole answer, and its closed prefixes.
+fn show_answer(answer: &Value) -> Value {
+    let list = |name: &str| answer[name].as_array().expect("a list").iter();
+    let entries = list("entries").map(|entry| json!([entry["key"], entry["version"]]));
+    let closed = list("closed").map(|closing| closing["prefix"].clone());
+    json!({ "entries": Value::from_iter(entries), "closed": Value::from_iter(closed) })
+}

@@ -19,15 +19,15 @@ use consortium::client::entries::Entries;
 use consortium::client::feed::Position;
 use consortium::client::{
     Api, AskError, Client, ClientError, Discovery, Doors, Forgettable, Keystore, Members, Options,
-    Rules, StaleReason, check_proof_file, failed_key_of, printable,
+    PagesFile, Rules, StaleReason, check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::{Revision, RuleSet};
 use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::{
-    Driver, FOLLOW_LIMIT, Failure, bytes, items, reply, rule_file, rust_entries, show_dry_run,
-    show_event, text, transaction,
+    Driver, FOLLOW_LIMIT, Failure, bytes, items, reply, rule_file, rust_entries, show_answer,
+    show_dry_run, show_event, text, transaction,
 };
 use crate::support::Place;
 
@@ -235,6 +235,16 @@ impl Connection {
         if DisclosureFile::is_named_in(file) {
             let disclosed = DisclosureFile::from_json(file)?.verify(&Rules::of(genesis)?)?;
             return Ok(disclosed.is_name_claimed.into());
+        }
+        if PagesFile::is_named_in(file) {
+            let answers = PagesFile::from_json(file)?.verify(&Rules::of(genesis)?)?;
+            let shown = answers.iter().map(|proved| {
+                let entries =
+                    Vec::from_iter(proved.answer.entries.iter().map(records::Entry::to_json));
+                let closed = Vec::from_iter(proved.closed.iter().map(records::Closing::to_json));
+                show_answer(&serde_json::json!({ "entries": entries, "closed": closed }))
+            });
+            return Ok(shown.collect());
         }
         Ok(check_proof_file(file, genesis).map(|_| Value::Null)?)
     }

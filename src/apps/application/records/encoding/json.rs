@@ -505,6 +505,10 @@ impl Answer {
             Query::Get(..) | Query::List(..) | Query::History { .. } => {
                 ("entries", self.entries.iter().map(Entry::to_json).collect())
             }
+            Query::Histories { .. } => {
+                page.insert("next_version".into(), self.next_version.into());
+                ("entries", self.entries.iter().map(Entry::to_json).collect())
+            }
             Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
             Query::Closings(_) => {
                 let closings = self.closings.iter().map(Closing::to_json);

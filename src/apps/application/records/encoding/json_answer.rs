@@ -28,6 +28,7 @@ impl Answer {
             Some(number) => Some(Next::Version(number)),
             None => bytes(next, &page["next_encoding"]).map(Next::Key),
         })?;
+        answer.next_version = page["next_version"].as_u64();
         Some(answer)
     }
 }

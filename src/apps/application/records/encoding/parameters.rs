@@ -43,6 +43,14 @@ impl Query {
                 let limit = Some(("limit", limit.to_string()));
                 ("history", key_parameter(key), [from, limit])
             }
+            Self::Histories { range, version, at } => {
+                let version = some("version", version.map(|number| number.to_string()));
+                (
+                    "histories",
+                    range_parameters(range),
+                    [version, moment("at", at)],
+                )
+            }
             Self::Rules(prefix, at) => {
                 let prefix = vec![("prefix", hex::encode(prefix))];
                 ("rules", prefix, [moment("at", at), None])
@@ -131,6 +139,11 @@ impl Query {
                 key: given.bytes("key")?,
                 from: given.parsed("from")?,
                 limit: given.limit()?,
+            },
+            "histories" => Self::Histories {
+                range: given.range()?,
+                version: given.parsed("version")?,
+                at: given.parsed("at")?,
             },
             "rules" => Self::Rules(given.bytes("prefix")?, given.parsed("at")?),
             "confidential" => Self::Confidential {

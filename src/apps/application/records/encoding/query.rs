@@ -41,6 +41,7 @@ const PROVENANCE: u8 = 0x2a;
 const CLOSINGS: u8 = 0x2b;
 const ERASURES: u8 = 0x2c;
 const CLOSING_REQUESTS: u8 = 0x2d;
+const HISTORIES: u8 = 0x2e;
 const SIGNATURES: u8 = 0x2f;
 const AGREEMENT_TERMS: u8 = 0x34;
 
@@ -158,6 +159,16 @@ pub enum Query {
         /// The maximum number of versions, from 1 to [`LIMIT_MAX`].
         limit: u16,
     },
+    /// The versions of all keys under a prefix, in the order of the keys and then newest first. If
+    /// a key's oldest retained version is not number 1, an [`Entry`] without a version follows it.
+    Histories {
+        /// The keys. Its limit counts versions.
+        range: Range,
+        /// The version number at which the key [`Range::from`] starts, or `None` for the newest.
+        version: Option<u64>,
+        /// The moment after which versions are left out.
+        at: Option<Moment>,
+    },
     /// The keys whose versions differ between two moments.
     Diff(Range, Moment, Option<Moment>),
     /// The spaces that overlap the prefix.
@@ -215,9 +226,42 @@ impl Query {
         bytes.first() >= Some(&GET)
     }
 
+    /// Returns the query for the first page of the versions of all keys under `prefix`.
+    pub fn histories(prefix: impl Into<Bytes>, at: Option<Moment>) -> Self {
+        Self::Histories {
+            range: Range::of(prefix),
+            version: None,
+            at,
+        }
+    }
+
+    /// Returns whether the query skips the beginning of its result.
+    #[doc(hidden)]
+    pub fn has_start(&self) -> bool {
+        match self {
+            Self::List(range, _)
+            | Self::Diff(range, ..)
+            | Self::Spaces(range)
+            | Self::Closings(range)
+            | Self::ClosingRequests(range)
+            | Self::Erasures(range) => !range.from.is_empty(),
+            Self::Histories { range, version, .. } => !range.from.is_empty() || version.is_some(),
+            Self::History { from, .. } => from.is_some(),
+            Self::Confidential { from, .. } => *from > 0,
+            Self::Agreements { from, .. } => !from.is_empty(),
+            Self::Get(..)
+            | Self::Rules(..)
+            | Self::ReadingKeys(_)
+            | Self::Signatures(_)
+            | Self::Agreement(_)
+            | Self::Provenance { .. } => false,
+        }
+    }
+
     fn moments(&self) -> [Option<Moment>; 2] {
         match self {
             Self::Get(_, at) | Self::List(_, at) | Self::Rules(_, at) => [*at, None],
+            Self::Histories { at, .. } => [*at, None],
             Self::Diff(_, since, until) => [Some(*since), *until],
             Self::History { .. }
             | Self::Spaces(_)
@@ -259,6 +303,7 @@ impl Query {
             Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range) => {
                 range.limit = most
             }
+            Self::Histories { range, .. } => range.limit = most,
             Self::History { limit, .. }
             | Self::Confidential { limit, .. }
             | Self::Agreements { limit, .. } => *limit = most,
@@ -289,6 +334,10 @@ impl Query {
                 Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range),
                 Next::Key(key),
             ) => range.from = key,
+            (Self::Histories { range, version, .. }, Next::Key(key)) => {
+                range.from = key;
+                *version = answer.next_version;
+            }
             (Self::Confidential { from, .. }, Next::Version(epoch)) => {
                 *from = epoch.try_into().ok()?;
             }
@@ -327,6 +376,13 @@ impl Query {
                 out.push(from.is_some().into());
                 out.extend(from.iter().flat_map(|number| number.to_le_bytes()));
                 out.extend_from_slice(&limit(*most)?.to_le_bytes());
+            }
+            Self::Histories { range, version, at } => {
+                out.push(HISTORIES);
+                range.write(&mut out)?;
+                out.push(version.is_some().into());
+                out.extend(version.iter().flat_map(|number| number.to_le_bytes()));
+                write_moment(*at, &mut out);
             }
             Self::Diff(range, since, until) => {
                 out.push(DIFF);
@@ -420,6 +476,11 @@ impl Query {
                 from: read_some(cursor, Cursor::u64)?,
                 limit: limit(cursor.u16()?)?,
             },
+            HISTORIES => Self::Histories {
+                range: Range::read(cursor)?,
+                version: read_some(cursor, Cursor::u64)?,
+                at: read_moment(cursor)?,
+            },
             DIFF => Self::Diff(
                 Range::read(cursor)?,
                 read_moment(cursor)?.ok_or(unknown("moment", 0))?,
@@ -507,7 +568,7 @@ fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, FormError> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer {
-    /// The results of a get, list, history or provenance query.
+    /// The results of a get, list, history, histories or provenance query.
     pub entries: Vec<Entry>,
     /// The results of a diff query.
     pub differences: Vec<Difference>,
@@ -537,6 +598,9 @@ pub struct Answer {
     pub agreements: Vec<Agreement>,
     /// The start of the next page, or `None` if this is the last.
     pub next: Option<Next>,
+    /// The version at which the next page of a histories query starts, if this page has ended in
+    /// the middle of the key in `next`.
+    pub next_version: Option<u64>,
 }
 
 /// A key with one of its versions.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::answer_terms as terms;
 use super::scan::{each_row, head, read_head};
 use crate::read::cursor_over;
-use crate::records::encoding::closing::{Closing, Erasure};
+use crate::records::encoding::closing::{Closing, Erasure, marker};
 use crate::records::encoding::closing_request::ClosingRequest;
 use crate::records::encoding::forgettable::MARK;
 use crate::records::encoding::form::FormError;
@@ -77,6 +77,9 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         })?,
         Query::History { key, from, limit } => {
             history(walk, key, *from, *limit, &mut page.entries)?
+        }
+        Query::Histories { range, version, at } => {
+            histories(&past, range, *version, *at, &mut page)?
         }
         Query::Rules(prefix, at) => {
             let is_early = |stamp: &Stamp| past.includes(*at, stamp.height, stamp.time_us);
@@ -199,6 +202,55 @@ fn history(
     }
 
     Ok((next >= head.oldest).then_some(Next::Version(next)))
+}
+
+/// Lists the versions up to the moment `at` of the keys in `range`. The key `range.from` begins at
+/// the version `start`.
+fn histories(
+    past: &Past,
+    range: &Range,
+    start: Option<u64>,
+    at: Option<Moment>,
+    page: &mut Answer,
+) -> Result<Option<Next>, Missing> {
+    let found = &mut page.entries;
+    let mut count = 0;
+    let mut unfinished = None;
+    let next = each_row(past.walk, ENTRY, range, |key, body| {
+        let head = read_head(&body)?;
+        if head == marker() {
+            return Ok(count);
+        }
+        let Some(newest) = past.entry(&key, &head, at)? else {
+            return Ok(count);
+        };
+
+        let mut from = newest.version.map_or(0, |version| version.number);
+        if key == range.from {
+            from = from.min(start.unwrap_or(from));
+        }
+
+        let before = found.len();
+        let room = range.limit - count as u16;
+        if let Some(Next::Version(number)) = history(past.walk, &key, Some(from), room, found)? {
+            // The page ends within this key, so the scan must not read another row.
+            unfinished = Some((key, number));
+            return Err(Missing);
+        }
+
+        // A key of which nothing is retained counts as one version, so that a page stays bounded.
+        count += (found.len() - before).max(1);
+        if head.oldest > 1 {
+            found.push(Entry { key, version: None });
+        }
+        Ok(count)
+    });
+
+    let Some((key, number)) = unfinished else {
+        return next;
+    };
+    page.next_version = Some(number);
+    Ok(Some(Next::Key(key)))
 }
 
 /// Returns the time of this ledger's first block, if it took over the state of an earlier ledger.

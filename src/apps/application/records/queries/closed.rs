@@ -360,6 +360,7 @@ impl Source {
         // its end tells the client where to look for the closing.
         let begins_before = || {
             matches!(query, Query::List(range, _) | Query::Diff(range, ..)
+                | Query::Histories { range, .. }
                 if !self.is_released(Ord::max(&range.prefix, &range.from)))
         };
         let is_useless = |found: &Answer| is_empty(found) && !begins_before();

@@ -102,6 +102,54 @@ fn lists_history_and_differences_are_those_of_a_plain_model() {
 }
 
 #[test]
+fn the_history_of_a_prefix_is_that_of_a_plain_model_wherever_its_pages_end() {
+    let (ledger, model) = busy(0);
+    // With a limit of 1,000, the size of a proof ends the pages.
+    for (prefix, height, limit) in [("", 41, 1000), ("s/1", 20, 7), ("s/1", 9, 1), ("t", 41, 5)] {
+        let mut expected = Vec::new();
+        for (key, versions) in model.iter().filter(|(key, _)| key.starts_with(prefix)) {
+            for (index, (written, value)) in versions.iter().enumerate().rev() {
+                if *written <= height {
+                    let version = (index as u64 + 1, value.clone().map(Bytes::from));
+                    expected.push((Bytes::from(key.clone()), version));
+                }
+            }
+        }
+
+        let query = Query::histories(prefix, Some(Moment::Height(height))).limited(limit);
+        let entries = ledger.ask(query).entries;
+        let found = Vec::from_iter(entries.iter().map(|entry| (entry.key.clone(), told(entry))));
+        assert_eq!(found, expected, "'{prefix}' at {height}");
+    }
+}
+
+#[test]
+fn the_history_of_a_prefix_marks_each_key_that_has_lost_versions() {
+    let mut ledger = Ledger::new();
+    ledger.does("bob", create("s/", &["bob"], json!({"keep_versions": 2})));
+    for key in ["s/a", "s/a", "s/a", "s/b", "s/b"] {
+        ledger.does("bob", put(key, "v"));
+    }
+
+    let shown = |at, limit| {
+        let entries = ledger
+            .ask(Query::histories("s/", at).limited(limit))
+            .entries;
+        let shown = entries.iter().map(|entry| {
+            let number = entry.version.as_ref().map(|version| version.number);
+            (entry.key[2], number)
+        });
+        Vec::from_iter(shown)
+    };
+    for limit in 1..=5 {
+        let first = [(b'a', Some(3)), (b'a', Some(2)), (b'a', None)];
+        let second = [(b'b', Some(2)), (b'b', Some(1))];
+        assert_eq!(shown(None, limit), [&first[..], &second].concat());
+        assert_eq!(shown(Some(Moment::Height(2)), limit), [(b'a', None)]);
+    }
+}
+
+#[test]
 fn versions_stay_as_their_space_says_and_what_went_is_called_not_kept() {
     let mut ledger = Ledger::new();
     ledger.does(
