@@ -65,6 +65,8 @@ pub enum Feature {
     LargeStates,
     /// An update sets fields of JSON records, and an agreement can have an update and a title.
     Updates,
+    /// A member can name thousands of clients.
+    ManyClients,
 }
 
 impl Feature {
@@ -98,6 +100,7 @@ impl Feature {
             | Self::StableIds
             | Self::ProportionalCheckpoints
             | Self::Updates
+            | Self::ManyClients
             | Self::LargeStates => 5,
         }
     }

@@ -264,6 +264,16 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// Like [`Host::signers`], but leaves out all keys except `keys`.
+    #[doc(hidden)]
+    fn signers_among(&self, keys: Vec<PublicKey>) -> Answer<'_, Signers> {
+        Box::pin(async move {
+            let mut list = self.signers().await?;
+            list.signers.retain(|signer| keys.contains(&signer.key));
+            Ok(list)
+        })
+    }
+
     /// Returns the keys that have recently had the name that `client` has now.
     #[doc(hidden)]
     fn former_keys(&self, _client: PublicKey) -> Answer<'_, crate::FormerKeys> {

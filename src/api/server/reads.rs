@@ -324,8 +324,27 @@ pub(super) async fn faults(
     member.state.read(faults).await.map(Json)
 }
 
-pub(super) async fn signers(member: Member, _: Ask<NoQuery>) -> Result<Json<Signers>, Problem> {
-    member.state.read(member.host.signers()).await.map(Json)
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SignersQuery {
+    keys: Option<String>,
+}
+
+pub(super) async fn signers(
+    member: Member,
+    Ask(query): Ask<SignersQuery>,
+) -> Result<Json<Signers>, Problem> {
+    let Some(keys) = query.keys else {
+        return member.state.read(member.host.signers()).await.map(Json);
+    };
+
+    let keys: Result<Vec<PublicKey>, _> = keys.split(',').map(str::parse).collect();
+    let keys = keys.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
+    member
+        .state
+        .read(member.host.signers_among(keys))
+        .await
+        .map(Json)
 }
 
 pub(super) async fn former_keys(

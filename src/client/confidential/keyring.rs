@@ -342,13 +342,19 @@ impl Keyring {
         floor.fetch_max(height.0, Ordering::Relaxed);
     }
 
-    /// Returns the members' lists of named keys, which come without a proof.
-    pub(super) async fn signers(&self) -> Vec<Signers> {
+    /// Returns the members' lists of named keys, which come without a proof. If `keys` are given,
+    /// the lists may lack all others, of which there can be thousands.
+    pub(super) async fn signers(&self, keys: Option<&[PublicKey]>) -> Vec<Signers> {
         let Ok(members) = self.client().members() else {
             return Vec::new();
         };
 
-        let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
+        let lists = members.ask_most(|api, limit| async move {
+            match keys {
+                Some(keys) => api.signers_among(keys, limit).await,
+                None => api.signers(limit).await,
+            }
+        });
         lists.await.into_iter().flatten().collect()
     }
 }

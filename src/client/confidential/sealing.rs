@@ -451,7 +451,8 @@ impl Keyring {
     /// Fails if a correct member says that a reader's key has lost its name. The ledger would
     /// reject the write, but whoever has stolen that key could open the attempt.
     async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
-        let lists = self.signers().await;
+        let keys = Vec::from_iter(seen.space.readers.keys().copied());
+        let lists = self.signers(Some(&keys)).await;
         let shared = &self.client().shared;
         let enough = (shared.rules.faults() + 1).min(shared.link().transport.members_count());
 

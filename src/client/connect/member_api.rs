@@ -248,6 +248,19 @@ impl Api {
         self.get("/v1/signers", limit).await
     }
 
+    /// Returns the names of `keys`. A member of an earlier release lists all other keys too.
+    pub(crate) async fn signers_among(
+        &self,
+        keys: &[PublicKey],
+        limit: Duration,
+    ) -> Result<Signers, AskError> {
+        let keys = Vec::from_iter(keys.iter().map(PublicKey::to_string)).join(",");
+        match self.get(&format!("/v1/signers?keys={keys}"), limit).await {
+            Err(AskError::Problem(problem)) if problem.status == 400 => self.signers(limit).await,
+            listed => listed,
+        }
+    }
+
     /// Returns the members' API addresses and the clients' scopes (`GET /v1/access`).
     #[doc(hidden)]
     pub async fn access(&self, limit: Duration) -> Result<Directory, AskError> {

@@ -91,7 +91,7 @@ impl<'a> MemoryRoom<'a> {
             reserved: BTreeMap::new(),
         };
 
-        // Counting by account visits every named key, so it is skipped while there is ample room.
+        // Counting by account visits every active key, so it is skipped while there is ample room.
         if room.free < transactions as u64 {
             let accounts = ledger.remembered_by_number();
             let counts = accounts
@@ -188,11 +188,23 @@ impl Ledger {
         let mut unnamed = of(None, UNNAMED);
         unnamed.count = self.memory.len() as u64;
 
-        for (key, number, name) in self.register.accounts() {
-            let (count, _) = self.memory.of_client(key);
-            let account = accounts.entry(Some(number));
-            account.or_insert_with(|| of(Some(number), name)).count += count;
-            unnamed.count -= count;
+        for (number, name) in self.register.member_accounts() {
+            accounts.insert(Some(number), of(Some(number), name));
+        }
+
+        // Either set of keys can have thousands, so go through the smaller one.
+        let keys = match self.memory.clients(self.register.named_count()) {
+            Some(active) => active,
+            None => self.register.accounts().map(|(key, ..)| key).collect(),
+        };
+        for key in keys {
+            if let Some(number) = self.register.account_of(key)
+                && let Some(account) = accounts.get_mut(&Some(number))
+            {
+                let (count, _) = self.memory.of_client(key);
+                account.count += count;
+                unnamed.count -= count;
+            }
         }
 
         let former = self.register.former_keys(self.height().next());

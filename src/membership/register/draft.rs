@@ -13,16 +13,20 @@
 //!   `nobody_lists_a_key_that_did_not_consent_or_is_somebody_else`.
 //! - The register is not modified until [`Register::install`]. Enforced by `Draft`.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::{Outcome, Signer};
+use consortium_blocks::{Feature, Outcome, Signer};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 
 use super::act::{Act, ClientRefusal, Consent};
-use super::names::{CLIENTS_PER_MEMBER_MAX, Holder, Moment, NAMED_CLIENTS_MAX};
+use super::names::{
+    ALL_FIRST_CLIENTS_MAX, ALL_FURTHER_CLIENTS_MAX, CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX,
+    Holder, Moment,
+};
 use super::quotas::RETIRED_KEYS_MAX;
 use super::roster::{ApplicationBallot, Roster};
 use super::{
@@ -54,6 +58,8 @@ pub struct Draft<'a> {
     /// The signer of the previous transaction. It is cached because most blocks contain many
     /// consecutive transactions from the same client.
     last: Option<Signer>,
+    /// The result of [`Register::retired_keys`], which does not change during a block.
+    retired_keys: OnceCell<u64>,
 }
 
 /// The changes to names and ballots that the first pass over a block has produced. They have not
@@ -93,6 +99,7 @@ impl<'a> Draft<'a> {
                 notes: Vec::new(),
             },
             last: None,
+            retired_keys: OnceCell::new(),
         }
     }
 
@@ -211,7 +218,9 @@ impl<'a> Draft<'a> {
                 self.roster_mut().names.end(&client, until, rules);
             }
             Act::LimitClient(name, limit) => {
-                self.roster_mut().set_limit(member.number, name, limit)?;
+                let rules = self.register.rules_in_effect();
+                self.roster_mut()
+                    .set_limit(member.number, name, limit, rules)?;
             }
             Act::MoveApplication(operation) => {
                 let id = ballot
@@ -243,13 +252,35 @@ impl<'a> Draft<'a> {
 
     /// Returns the key of `member`'s client called `name`.
     fn client(&self, member: &Holder, name: &str) -> Option<PublicKey> {
-        let mut clients = self.roster().names.clients();
-        let is_meant = |holder: &Holder| {
-            holder.number == member.number && holder.client.as_deref() == Some(name)
-        };
-        clients
-            .find(|(_, holder)| is_meant(holder))
-            .map(|(key, _)| *key)
+        let present = &self.roster().names.present;
+        present.client(member.number, name).copied()
+    }
+
+    /// Returns whether the member with this serial number may name another client.
+    fn has_room(&self, member: u32) -> bool {
+        let present = &self.roster().names.present;
+        let own = present.clients_of(member);
+        if own < FIRST_CLIENTS_MAX {
+            let first = present
+                .client_counts()
+                .map(|count| count.min(FIRST_CLIENTS_MAX));
+            return first.sum::<usize>() < ALL_FIRST_CLIENTS_MAX;
+        }
+        if own >= CLIENTS_PER_MEMBER_MAX
+            || !self.register.rules_in_effect().has(Feature::ManyClients)
+        {
+            return false;
+        }
+
+        // The marks of revoked keys use this room too. Otherwise one member after another could
+        // fill it and revoke all its clients, and their marks would grow with the members.
+        let retired = self
+            .retired_keys
+            .get_or_init(|| self.register.retired_keys(self.next.height));
+        let further = present
+            .client_counts()
+            .map(|count| count.saturating_sub(FIRST_CLIENTS_MAX));
+        retired.saturating_add(further.sum::<usize>() as u64) < ALL_FURTHER_CLIENTS_MAX as u64
     }
 
     fn list(&mut self, member: Holder, name: String, consent: &Consent) -> Result<(), Refused> {
@@ -264,10 +295,7 @@ impl<'a> Draft<'a> {
             return Err(Refusal::KeyUsed.into());
         }
 
-        let own = names
-            .clients()
-            .filter(|(_, holder)| holder.number == member.number);
-        if own.count() >= CLIENTS_PER_MEMBER_MAX || names.clients().count() >= NAMED_CLIENTS_MAX {
+        if !self.has_room(member.number) {
             return Err(Refusal::Full.into());
         }
         self.register

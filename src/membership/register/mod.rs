@@ -32,6 +32,7 @@ mod member;
 mod names;
 mod next_view;
 mod operation;
+mod present_names;
 mod quotas;
 mod refusal;
 mod requests;
@@ -84,6 +85,8 @@ pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
 };
 #[doc(hidden)]
+pub use self::present_names::names_visited_in_thread;
+#[doc(hidden)]
 pub use self::quotas::Charge;
 use self::quotas::Quotas;
 pub use self::quotas::{ShareChange, VOTED_SHARES_MAX};
@@ -91,7 +94,7 @@ pub use self::refusal::{LimitRefusal, Refusal};
 pub use self::roster::ApplicationBallot;
 use self::roster::Roster;
 #[doc(hidden)]
-pub use self::rows::CONTINUED_KEYS;
+pub use self::rows::{CONTINUED_KEYS, FURTHER_KEYS};
 pub use self::rows::{ROW_KEYS, RowsError};
 pub use self::slate::{CommitteeError, Footing, Slate, Stake};
 pub use self::text::{TAG_BYTES_MAX, TAGS_MAX, is_tags};
@@ -470,8 +473,14 @@ impl Register {
             && let Some(roster) = &self.roster
         {
             // The entry `Clients::MEMBERS` stands for the named clients and is not a key itself.
-            let named = roster.names.clients();
-            let unlisted = named.filter(|(key, _)| !listed.contains(key)).count();
+            let present = &roster.names.present;
+            let is_named = |key: &&PublicKey| {
+                present
+                    .get(key)
+                    .is_some_and(|holder| holder.client.is_some())
+            };
+            let named: usize = present.client_counts().sum();
+            let unlisted = named - listed.iter().filter(is_named).count();
             return Some(listed.len() - 1 + unlisted);
         }
         Some(listed.len())

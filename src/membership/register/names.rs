@@ -15,19 +15,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use consortium_blocks::is_signer_name;
-use consortium_blocks::{Feature, Founder, LedgerRules, Signer};
+use consortium_blocks::{Feature, Founder, LedgerRules, Signer, codec};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::audit::largest_holders;
+use super::present_names::PresentNames;
 use super::rows::Fields;
 use super::{Member, Register, Status};
 
-/// The maximum number of named clients per member.
-pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
-/// The maximum number of named clients of all members together.
-pub const NAMED_CLIENTS_MAX: usize = 4096;
+/// The maximum number of named clients per member. Below format 5, it is 128.
+pub const CLIENTS_PER_MEMBER_MAX: usize = 4096;
+/// The maximum number of named clients of all members together. Below format 5, it is 4,096.
+pub const NAMED_CLIENTS_MAX: usize = ALL_FIRST_CLIENTS_MAX + ALL_FURTHER_CLIENTS_MAX;
+/// A member's first clients have room of their own, so that members with thousands of clients
+/// cannot keep another from naming any. Below format 5, a member can have no further ones.
+pub(super) const FIRST_CLIENTS_MAX: usize = 128;
+/// The room for the first clients of all members.
+pub(super) const ALL_FIRST_CLIENTS_MAX: usize = 4096;
+/// The room for the further clients of all members.
+pub(super) const ALL_FURTHER_CLIENTS_MAX: usize = 12_288;
+/// The number of present names that are encoded together with the former ones. Any others are
+/// encoded apart, because one encoding has at most 4 MiB. No ledger below format 5 has more.
+const ENCODED_NAMES_MAX: usize = 8192;
 /// The number of former names that are retained. When there are more, the one that has been out of
 /// use longest is dropped, which from format 4 is chosen among those of the member with the most.
 pub const FORMER_NAMES_MAX: usize = 4096;
@@ -106,6 +117,16 @@ impl Holder {
         }
     }
 
+    fn until<'a>(&'a self, key: &'a PublicKey, until: Moment) -> NameHolder<'a> {
+        NameHolder {
+            until: until.height,
+            index: until.index,
+            member: &self.member,
+            client: self.client.as_deref(),
+            key,
+        }
+    }
+
     fn hash_into(&self, out: &mut Fields<'_>) {
         out.number(self.number.into()).text(&self.member);
         out.text(self.client.as_deref().unwrap_or_default());
@@ -117,8 +138,7 @@ impl Holder {
 /// The current and former names on a version 2 ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Names {
-    /// The identity keys of the voting members, and the keys of their clients.
-    pub(super) present: BTreeMap<PublicKey, Holder>,
+    pub(super) present: PresentNames,
     /// The names that keys used to have. Each is indexed by the key and by the position in the
     /// chain at which the name stopped applying.
     former: BTreeMap<(PublicKey, Moment), Holder>,
@@ -180,7 +200,9 @@ impl Names {
         }
 
         for (key, holder) in wanted {
-            self.present.entry(key).or_insert(holder);
+            if !self.present.contains_key(&key) {
+                self.present.insert(key, holder);
+            }
         }
     }
 
@@ -191,7 +213,7 @@ impl Names {
         members: &BTreeMap<MemberId, Member>,
         voters: &BTreeMap<u32, &Member>,
     ) -> BTreeMap<u32, String> {
-        let identities = self.present.values().filter(|old| old.client.is_none());
+        let identities = self.present.members();
         let stay = identities.filter(|old| voters.contains_key(&old.number));
         let mut called: BTreeMap<u32, String> =
             stay.map(|old| (old.number, old.member.clone())).collect();
@@ -254,8 +276,9 @@ impl Names {
             moment
         };
 
-        for holder in self.present.values_mut().chain(self.former.values_mut()) {
-            holder.since = shift(holder.since);
+        let former = self.former.values_mut().map(|holder| &mut holder.since);
+        for since in self.present.starts_mut().chain(former) {
+            *since = shift(*since);
         }
 
         let former = std::mem::take(&mut self.former).into_iter();
@@ -286,12 +309,26 @@ impl Names {
 
     /// Returns whether any client has been registered or any key has lost its name.
     pub(super) fn is_touched(&self) -> bool {
-        !self.former.is_empty() || self.clients().next().is_some()
+        !self.former.is_empty() || self.present.client_counts().next().is_some()
+    }
+
+    /// Encodes the names. The second part has the present names that do not fit into the first.
+    pub(super) fn encode(&self) -> (Vec<u8>, Vec<u8>) {
+        // A list of pairs has the same encoding as a map.
+        let present = Vec::from_iter(self.present.iter());
+        let (first, rest) = present.split_at(present.len().min(ENCODED_NAMES_MAX));
+        let names = (first, &self.former, &self.taken, &self.heirs);
+        (codec::encode(&names), codec::encode(&rest))
+    }
+
+    /// Returns whether the second part of [`Names::encode`] has any names.
+    pub(super) fn needs_second_part(&self) -> bool {
+        self.present.len() > ENCODED_NAMES_MAX
     }
 
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         out.number(self.present.len() as u64);
-        for (key, holder) in &self.present {
+        for (key, holder) in self.present.iter() {
             holder.hash_into(out.raw(key.as_bytes()));
         }
 
@@ -438,7 +475,12 @@ impl Register {
     /// clients.
     pub fn named(&self) -> Vec<Named> {
         let mut all: Vec<(PublicKey, Holder)> = match &self.roster {
-            Some(roster) => roster.names.present.clone().into_iter().collect(),
+            Some(roster) => {
+                let present = roster.names.present.iter();
+                present
+                    .map(|(key, holder)| (*key, holder.clone()))
+                    .collect()
+            }
             None => {
                 let named = |member: &Member| Some((member.identity, self.legacy_holder(member)?));
                 self.members.values().filter_map(named).collect()
@@ -453,6 +495,45 @@ impl Register {
         all.iter().map(named).collect()
     }
 
+    /// Returns the number of keys that currently have a name, or 0 on a version 1 ledger.
+    #[doc(hidden)]
+    pub fn named_count(&self) -> usize {
+        let roster = self.roster.as_ref();
+        roster.map_or(0, |roster| roster.names.present.len())
+    }
+
+    /// Returns the key that currently has the name of `member`, or of its `client`.
+    #[doc(hidden)]
+    pub fn key_named(&self, member: &str, client: Option<&str>) -> Option<PublicKey> {
+        let Some(roster) = &self.roster else {
+            let is_meant = |listed: &&Member| {
+                let holder = self.legacy_holder(listed);
+                client.is_none() && holder.is_some_and(|holder| holder.member == member)
+            };
+            return Some(self.members.values().find(is_meant)?.identity);
+        };
+
+        let present = &roster.names.present;
+        let identity = present.member(member)?;
+        match client {
+            Some(name) => present.client(present.get(identity)?.number, name).copied(),
+            None => Some(*identity),
+        }
+    }
+
+    /// Returns the entry of [`Register::named`] for `key`.
+    #[doc(hidden)]
+    pub fn current_name(&self, key: &PublicKey) -> Option<Named> {
+        let holder = match &self.roster {
+            Some(roster) => roster.names.present.get(key)?.clone(),
+            None => self.legacy_holder(self.members.get(&MemberId::of(key))?)?,
+        };
+        Some(Named {
+            signer: holder.signer(key),
+            since: holder.since.height,
+        })
+    }
+
     /// Returns the names that members' identity keys have or had, former ones first.
     #[doc(hidden)]
     pub fn assigned_names(&self) -> impl Iterator<Item = (MemberId, &str)> {
@@ -460,7 +541,7 @@ impl Register {
             let former = roster.names.former.iter();
             former
                 .map(|((key, _), holder)| (key, holder))
-                .chain(&roster.names.present)
+                .chain(roster.names.present.iter())
         });
 
         let members = all.filter(|(_, holder)| holder.client.is_none());
@@ -503,21 +584,20 @@ impl Register {
     /// Returns every key that has a name, and the retained former names, unsorted.
     #[doc(hidden)]
     pub fn name_holders(&self) -> impl Iterator<Item = NameHolder<'_>> {
-        let all = self.roster.iter().flat_map(|roster| {
-            let never = Moment::start(Height(u64::MAX));
-            let former = roster.names.former.iter();
-            let former = former.map(|((key, until), holder)| (key, holder, *until));
-            let present = roster.names.present.iter();
-            former.chain(present.map(move |(key, holder)| (key, holder, never)))
-        });
+        let never = Moment::start(Height(u64::MAX));
+        let present = self
+            .roster
+            .iter()
+            .flat_map(|roster| roster.names.present.iter());
+        let present = present.map(move |(key, holder)| holder.until(key, never));
+        self.former_holders().chain(present)
+    }
 
-        all.map(|(key, holder, until)| NameHolder {
-            until: until.height,
-            index: until.index,
-            member: &holder.member,
-            client: holder.client.as_deref(),
-            key,
-        })
+    /// Returns the retained former names, unsorted.
+    #[doc(hidden)]
+    pub fn former_holders(&self) -> impl Iterator<Item = NameHolder<'_>> {
+        let former = self.roster.iter().flat_map(|roster| &roster.names.former);
+        former.map(|((key, until), holder)| holder.until(key, *until))
     }
 
     /// Returns the last name of `key` and the height at which it ended, if the key has none now.

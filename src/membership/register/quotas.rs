@@ -21,7 +21,7 @@ use super::{Refusal, Register};
 /// The maximum number of shares that can be set by vote at one time.
 pub const VOTED_SHARES_MAX: usize = 1024;
 /// A member cannot add a client while this many of its earlier keys have a [`Charge::Former`].
-/// That bounds those marks, and still lets it replace all of its clients twice within one expiry.
+/// That bounds those marks. Only a key with remembered transactions leaves one.
 pub(super) const RETIRED_KEYS_MAX: u64 = 256;
 /// The same limit for a change of identity. Revoking clients cannot reach it, so that they never
 /// keep a member from replacing a leaked identity key.
@@ -105,13 +105,7 @@ impl Quotas {
 
     /// Returns the shares as they would be after `change`. Former members' shares are dropped.
     pub(super) fn changed(&self, change: &ShareChange, names: &Names) -> Result<Self, Refusal> {
-        let exists = |account: &str| {
-            account == UNNAMED
-                || names
-                    .present
-                    .values()
-                    .any(|holder| holder.member == account)
-        };
+        let exists = |account: &str| account == UNNAMED || names.present.member(account).is_some();
         if !exists(&change.account) {
             return Err(Refusal::NoMember);
         }
@@ -168,8 +162,21 @@ impl Register {
     /// Iterates over the keys that have a name, each with its member's serial number and name.
     #[doc(hidden)]
     pub fn accounts(&self) -> impl Iterator<Item = (&PublicKey, u32, &str)> {
-        let holders = self.roster.iter().flat_map(|roster| &roster.names.present);
+        let holders = self
+            .roster
+            .iter()
+            .flat_map(|roster| roster.names.present.iter());
         holders.map(|(key, holder)| (key, holder.number, holder.member.as_str()))
+    }
+
+    /// Iterates over the serial numbers and names of the members that [`Register::accounts`] has.
+    #[doc(hidden)]
+    pub fn member_accounts(&self) -> impl Iterator<Item = (u32, &str)> {
+        let members = self
+            .roster
+            .iter()
+            .flat_map(|roster| roster.names.present.members());
+        members.map(|holder| (holder.number, holder.member.as_str()))
     }
 
     /// Returns the serial number of the member under whose name `key` signs.
@@ -199,6 +206,15 @@ impl Register {
         } else {
             Err(Refusal::Full)
         }
+    }
+
+    /// Returns the number of marked earlier keys that all members have in the block at `height`.
+    pub(super) fn retired_keys(&self, height: Height) -> u64 {
+        let charges = self.roster.iter().flat_map(|roster| &roster.quotas.charges);
+        let marks = charges.filter(|((charge, until), _)| {
+            matches!(charge, Charge::Retired(_)) && *until >= height
+        });
+        marks.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
     /// Iterates over the keys that have a [`Charge::Former`] in the block at `height`.

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
-use consortium_blocks::{LedgerRules, ViewRules};
+use consortium_blocks::{Feature, LedgerRules, ViewRules};
 use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, Hasher, PublicKey};
 use consortium_util::{Malformed, Reader};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::names::Founders;
+use super::names::{Founders, Holder, Names};
 use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
 
@@ -41,6 +41,22 @@ pub const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-5",
     b"register-clients-6",
     b"register-clients-7",
+];
+/// The keys that follow [`CONTINUED_KEYS`] from format 5, which allows more names and limits.
+#[doc(hidden)]
+pub const FURTHER_KEYS: [&[u8]; 12] = [
+    b"register-clients-7a",
+    b"register-clients-7b",
+    b"register-clients-7c",
+    b"register-clients-7d",
+    b"register-clients-7e",
+    b"register-clients-7f",
+    b"register-clients-7g",
+    b"register-clients-7h",
+    b"register-clients-7i",
+    b"register-clients-7j",
+    b"register-clients-7k",
+    b"register-clients-7l",
 ];
 /// The maximum size of one piece of the clients row.
 const PIECE_BYTES: usize = 1 << 20;
@@ -117,8 +133,14 @@ impl Register {
         if self.roster.is_some() {
             let whole = std::mem::take(&mut rows[1].1);
             let mut pieces = whole.chunks(PIECE_BYTES).map(<[u8]>::to_vec);
-            let keys = [ROW_KEYS[1]].into_iter().chain(CONTINUED_KEYS);
-            let split = keys.map(|key| (key, pieces.next().unwrap_or_default()));
+            let mut keys = [&ROW_KEYS[1..2], &CONTINUED_KEYS].concat();
+            if self.rules_in_effect.has(Feature::ManyClients) {
+                keys.extend(FURTHER_KEYS);
+            }
+
+            let split = keys
+                .into_iter()
+                .map(|key| (key, pieces.next().unwrap_or_default()));
             rows.splice(1..2, split);
             assert!(
                 pieces.next().is_none(),
@@ -136,7 +158,7 @@ impl Register {
             return clients;
         };
 
-        let names = codec::encode(&roster.names);
+        let (names, further_names) = roster.names.encode();
         let ballots = codec::encode(&roster.ballots);
 
         let mut row = Vec::new();
@@ -154,6 +176,7 @@ impl Register {
             codec::encode(&roster.invitations),
             codec::encode(&roster.times_and_limits),
             codec::encode(&self.audit.origins),
+            further_names,
         ];
         parts.extend(later.into_iter().take(later_parts(roster, &self.audit)));
 
@@ -345,8 +368,12 @@ fn split_roster<'a>(
     }
 
     let [clients, names, ballots] = parts;
+    let mut names: Names = codec::decode(names, ENCODED_BYTES_MAX)?;
+    let further_names: BTreeMap<PublicKey, Holder> = decode_or_default(later.get(4))?;
+    names.present.extend(further_names);
+
     let roster = Roster {
-        names: codec::decode(names, ENCODED_BYTES_MAX)?,
+        names,
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
         quotas: decode_or_default(later.first())?,
         invitations: decode_or_default(later.get(1))?,
@@ -360,7 +387,7 @@ fn split_roster<'a>(
     Ok((clients, Some(roster)))
 }
 
-/// Returns how many of the parts that formats 3 and 4 added are stored. Empty parts at the end are
+/// Returns how many of the parts that formats 3 to 5 added are stored. Empty parts at the end are
 /// left out, so that the row of an earlier format stays the same.
 fn later_parts(roster: &Roster, audit: &Audit) -> usize {
     let are_empty = [
@@ -368,6 +395,7 @@ fn later_parts(roster: &Roster, audit: &Audit) -> usize {
         roster.invitations.is_empty(),
         !roster.times_and_limits.is_used,
         audit.origins.is_empty(),
+        !roster.names.needs_second_part(),
     ];
     let last = are_empty.iter().rposition(|is_empty| !is_empty);
     last.map_or(0, |index| index + 1)

@@ -5,17 +5,19 @@
 
 use std::collections::BTreeSet;
 
-use consortium_blocks::{NAME_BYTES_MAX, WriteLimit, WriteLimits};
+use consortium_blocks::{Feature, LedgerRules, NAME_BYTES_MAX, WriteLimit, WriteLimits};
 use consortium_crypto::PublicKey;
 use consortium_util::{Malformed, Reader};
 
-use super::names::{CLIENTS_PER_MEMBER_MAX, Holder};
+use super::names::{CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX, Holder};
 use super::operation::{Writer, read_text};
 use super::roster::Roster;
 use super::{Refusal, Register};
 
 /// The maximum number of limits of all members together. Each has an equal share of them.
-pub(super) const LIMITS_MAX: usize = 2048;
+pub(super) const LIMITS_MAX: usize = 8192;
+/// The same below format 5.
+const EARLIER_LIMITS_MAX: usize = 2048;
 
 pub(super) fn write<'a>(limit: Option<&WriteLimit>, out: &'a mut Writer) -> &'a mut Writer {
     match limit {
@@ -49,29 +51,37 @@ impl Roster {
         member: u32,
         client: String,
         limit: Option<WriteLimit>,
+        rules: LedgerRules,
     ) -> Result<(), Refusal> {
         let name = (member, client);
         if self.times_and_limits.limits.get(&name) == limit.as_ref() {
             return Err(Refusal::NoChange);
         }
 
-        let mut limits = self.times_and_limits.limits.clone();
-        limits.remove(&name);
-        if let Some(limit) = limit {
-            let members =
-                BTreeSet::from_iter(self.names.present.values().map(|holder| holder.number));
-            limits.retain(|(number, _), _| members.contains(number));
+        let Some(limit) = limit else {
+            self.times_and_limits_mut().limits.remove(&name);
+            return Ok(());
+        };
 
-            let share = (LIMITS_MAX / members.len().max(1)).clamp(1, CLIENTS_PER_MEMBER_MAX);
-            let own = limits.keys().filter(|(number, _)| *number == member);
-            let is_new = !self.times_and_limits.limits.contains_key(&name);
-            if is_new && (own.count() >= share || limits.len() >= LIMITS_MAX) {
-                return Err(Refusal::Full);
-            }
-            limits.insert(name, limit);
+        let (own_max, all_max) = if rules.has(Feature::ManyClients) {
+            (CLIENTS_PER_MEMBER_MAX, LIMITS_MAX)
+        } else {
+            (FIRST_CLIENTS_MAX, EARLIER_LIMITS_MAX)
+        };
+        let members = BTreeSet::from_iter(self.names.present.members().map(|holder| holder.number));
+        let share = (all_max / members.len().max(1)).clamp(1, own_max);
+
+        // The limits of members that have gone do not count, and are dropped.
+        let limits = &self.times_and_limits.limits;
+        let own = limits.keys().filter(|(number, _)| *number == member);
+        let all = limits.keys().filter(|(number, _)| members.contains(number));
+        if !limits.contains_key(&name) && (own.count() >= share || all.count() >= all_max) {
+            return Err(Refusal::Full);
         }
 
-        self.times_and_limits_mut().limits = limits;
+        let limits = &mut self.times_and_limits_mut().limits;
+        limits.retain(|(number, _), _| members.contains(number));
+        limits.insert(name, limit);
         Ok(())
     }
 }
@@ -96,17 +106,15 @@ impl Register {
         let members = self
             .roster
             .iter()
-            .flat_map(|roster| roster.names.present.values());
-        let members = members
-            .filter(|holder| holder.client.is_none())
-            .map(|member| {
-                let later = times_and_limits
-                    .limits
-                    .range((member.number, String::new())..);
-                let own = later.take_while(|((number, _), _)| *number == member.number);
-                let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
-                (member.member.clone(), own.collect())
-            });
+            .flat_map(|roster| roster.names.present.members());
+        let members = members.map(|member| {
+            let later = times_and_limits
+                .limits
+                .range((member.number, String::new())..);
+            let own = later.take_while(|((number, _), _)| *number == member.number);
+            let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
+            (member.member.clone(), own.collect())
+        });
         members.collect()
     }
 }

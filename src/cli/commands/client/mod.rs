@@ -411,7 +411,10 @@ fn refused(name: &str, code: u16) -> Failure {
     };
     let next = if refusal == Refusal::Full {
         next![
-            format!("a member can have {CLIENTS_PER_MEMBER_MAX} clients, so remove one with "),
+            format!(
+                "a member can have {CLIENTS_PER_MEMBER_MAX} clients, or 128 below format 5 or if \
+                 the other members have filled the ledger's room, so remove one with "
+            ),
             on_member("client revoke NAME"),
             ". If it has removed hundreds recently, wait until their transactions expire",
         ]

@@ -68,7 +68,7 @@ impl ReplacedKeys {
             return keys.contains(key);
         }
 
-        // Finding the keys visits every name, which most keys without a name do not need.
+        // Finding the keys visits every former name, which most keys without a name do not need.
         let has_inherited = ledger.ids.agreed.inherited_keys().next().is_some();
         (has_inherited || register.lost_name(key).is_some())
             && self.0.insert(ledger.replaced_keys()).contains(key)
@@ -86,7 +86,7 @@ impl Ledger {
                 Some((member, client)) => (member, Some(client)),
                 None => (name.as_str(), None),
             };
-            self.holders(|other| other == name)
+            self.former_holders(|other| other == name)
         } else {
             self.holders_before_restore(key)
         };
@@ -131,10 +131,9 @@ impl Ledger {
         })
     }
 
-    /// Returns the holders of the wanted names in the order in which they lost them, followed by
-    /// the present holders.
-    fn holders(&self, is_wanted: impl Fn(SignerName<'_>) -> bool) -> Vec<Holder<'_>> {
-        let own = self.register.name_holders();
+    /// Returns the earlier holders of the wanted names, in the order in which they lost them.
+    fn former_holders(&self, is_wanted: impl Fn(SignerName<'_>) -> bool) -> Vec<Holder<'_>> {
+        let own = self.register.former_holders();
         let mut own =
             Vec::from_iter(own.filter(|holder| is_wanted((holder.member, holder.client))));
         own.sort();
@@ -149,15 +148,19 @@ impl Ledger {
         inherited.chain(own).collect()
     }
 
-    /// Returns the keys that are not the last holder of the last name that they have had.
+    /// Returns the keys that are not the last holder of the last name that they have lost.
     fn replaced_keys(&self) -> BTreeSet<PublicKey> {
         let mut replaced = BTreeSet::new();
         let mut last_holders = BTreeMap::new();
         let mut seen = BTreeSet::new();
 
-        for holder in self.holders(|_| true).iter().rev() {
-            let last_holder = *last_holders.entry(holder.name).or_insert(holder.key);
-            if seen.insert(holder.key) && last_holder != holder.key {
+        for holder in self.former_holders(|_| true).iter().rev() {
+            let (member, client) = holder.name;
+            let last_holder = *last_holders.entry(holder.name).or_insert_with(|| {
+                let present = self.register.key_named(member, client);
+                present.unwrap_or(*holder.key)
+            });
+            if seen.insert(holder.key) && last_holder != *holder.key {
                 replaced.insert(*holder.key);
             }
         }

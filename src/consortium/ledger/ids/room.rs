@@ -79,7 +79,7 @@ impl IdRoom {
             unused: BTreeMap::new(),
         };
 
-        // Naming the accounts visits every named key, so it is skipped while there is ample room.
+        // Naming the accounts visits every member, so it is skipped while there is ample room.
         if room.free < room.held_back + transactions as u64 {
             let used = ledger.ids_in(table);
             room.free = division.free(used.values().copied());
@@ -128,8 +128,8 @@ impl Ledger {
 
     /// Returns the name of each present or former account, and its number of ids in `table`.
     fn ids_in(&self, table: &IdTable) -> BTreeMap<Account, (&str, u64)> {
-        let named = self.register.accounts();
-        let named = named.map(|(_, number, name)| (number, (name, 0)));
+        let named = self.register.member_accounts();
+        let named = named.map(|(number, name)| (number, (name, 0)));
         let mut used: BTreeMap<_, _> = named.chain([(UNNAMED_ACCOUNT, (UNNAMED, 0))]).collect();
 
         for (account, count) in table.accounts() {

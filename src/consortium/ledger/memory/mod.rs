@@ -164,6 +164,13 @@ impl Memory {
         (count + external_count, last.max(external_last))
     }
 
+    /// Returns the keys that have remembered transactions, unless there are more than `most` or an
+    /// external table may have others.
+    pub(super) fn clients(&self, most: usize) -> Option<Vec<&PublicKey>> {
+        let keys = Vec::from_iter(self.interned.clients().take(most + 1));
+        (keys.len() <= most && self.external.is_none()).then_some(keys)
+    }
+
     /// Unpacks an entry.
     pub(super) fn executed(&self, entry: Entry) -> Executed {
         self.executed_at(entry.at)

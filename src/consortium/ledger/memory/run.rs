@@ -222,6 +222,11 @@ impl InternedValues {
         (count.into(), self.last_expiries[number.index()])
     }
 
+    /// Iterates over the keys that have remembered transactions.
+    pub(super) fn clients(&self) -> impl Iterator<Item = &PublicKey> {
+        self.clients.values()
+    }
+
     /// Releases the references of a run's transactions to their client and their outcomes.
     pub(super) fn release(&mut self, run: &Run) {
         self.last_outcome = None;

@@ -29,6 +29,11 @@ impl<T> Shared<T> {
         &self.things[number].0
     }
 
+    /// Iterates over the values.
+    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
+        self.things.numbers().map(|number| self.get(number))
+    }
+
     /// Returns the reference count of the value with this number.
     pub(super) fn count(&self, number: Number) -> u32 {
         self.things[number].1.get()

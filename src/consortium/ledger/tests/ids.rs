@@ -15,7 +15,7 @@ const EXPIRY_BLOCKS: u64 = 100;
 const STRANGER: u8 = 99;
 
 pub(super) struct Run {
-    genesis: Genesis,
+    pub(super) genesis: Genesis,
     pub(super) ledger: Ledger,
     now_us: u64,
     /// What a store would contain that has applied all changes.

@@ -1,13 +1,13 @@
 //! The frames with which members compare and exchange their statements (anti-entropy).
 //!
-//! A member sends its peers a summary with one digest for each company. A peer responds with its
-//! own statements of the companies whose digests differ.
+//! A member sends its peers a summary with one digest for each *bundle* of statements. A peer
+//! responds with its own bundles whose digests are missing. A company's statements are one bundle,
+//! as earlier releases expect, unless it has more clients than their formats allow.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_membership::register::CLIENTS_PER_MEMBER_MAX;
 
 use super::book::{Book, Rejected};
 use super::roster::{Company, Roster};
@@ -19,15 +19,19 @@ const MARK: [u8; 4] = [0xfd; 4];
 const SUMMARY: u8 = 0;
 /// The kind of a frame that has one statement on each line.
 const STATEMENTS: u8 = 1;
-/// A frame gets no further company once it has this size.
+/// A frame gets no further bundle once it has this size.
 const FULL_BYTES: usize = 64 << 10;
-/// The maximum size of a frame. It has room for a company with the longest possible grants.
+/// The maximum size of a frame. It has room for a bundle with the longest possible grants.
 const FRAME_BYTES_MAX: usize = 640 << 10;
 /// A lower bound for the size of a statement, which has a key, the chain id and a signature.
 const STATEMENT_BYTES_MIN: usize = 320;
+/// The most statements in a bundle, which is enough for an address and 128 grants.
+const BUNDLE_STATEMENTS_MAX: usize = 129;
+/// The number of groups between which a company with more statements is divided by their digests,
+/// so that a new statement changes only one group.
+const GROUPS: u8 = 64;
 /// The most statements in a correct peer's frame. It bounds the signature checks for any other.
-pub(super) const STATEMENTS_MAX: usize =
-    FULL_BYTES / STATEMENT_BYTES_MIN + CLIENTS_PER_MEMBER_MAX + 1;
+pub(super) const STATEMENTS_MAX: usize = FULL_BYTES / STATEMENT_BYTES_MIN + BUNDLE_STATEMENTS_MAX;
 
 /// The unprocessed frames of one peer. A frame replaces the previous one of its kind.
 #[derive(Debug, Default)]
@@ -62,23 +66,25 @@ impl Mail {
     }
 }
 
-/// The statements of each company that a peer would accept, under their digest.
+/// The bundles of the statements that a peer would accept, under their digests.
 #[derive(Debug, Default)]
 pub(super) struct Offer(BTreeMap<Digest, String>);
 
 impl Offer {
     pub(super) fn of(book: &Book, roster: &Roster) -> Self {
-        let mut companies = BTreeMap::<&PublicKey, String>::new();
+        let mut companies = BTreeMap::<&PublicKey, Vec<&str>>::new();
         for (issuer, text) in book.texts().filter(|(issuer, _)| roster.is_voter(issuer)) {
-            companies.entry(issuer).or_default().extend([text, "\n"]);
+            companies.entry(issuer).or_default().push(text);
         }
 
-        let lines = companies.into_values();
-        Self(
-            lines
-                .map(|text| (sha256(&[text.as_bytes()]), text))
-                .collect(),
-        )
+        let mut bundles = BTreeMap::new();
+        for group in companies.into_values().flat_map(groups) {
+            for bundle in group.chunks(BUNDLE_STATEMENTS_MAX) {
+                let lines = bundle.join("\n") + "\n";
+                bundles.insert(sha256(&[lines.as_bytes()]), lines);
+            }
+        }
+        Self(bundles)
     }
 
     pub(super) fn summary(&self) -> Vec<u8> {
@@ -90,7 +96,7 @@ impl Offer {
     }
 
     /// Returns the response to a peer's sorted `summary`, if it lacks anything. `turn` chooses the
-    /// first company, so that one that keeps changing its statements cannot crowd out the others.
+    /// first bundle, so that a company that keeps changing its statements cannot crowd out others.
     pub(super) fn respond(&self, summary: &[u8], turn: usize) -> Option<Bytes> {
         let (theirs, _) = summary.as_chunks::<32>();
         let lacking = self
@@ -110,6 +116,20 @@ impl Offer {
         }
         Some(frame.into())
     }
+}
+
+/// Divides the statements of one company, if they do not fit into one bundle.
+fn groups(texts: Vec<&str>) -> Vec<Vec<&str>> {
+    if texts.len() <= BUNDLE_STATEMENTS_MAX {
+        return vec![texts];
+    }
+
+    let mut groups = vec![Vec::new(); GROUPS.into()];
+    for text in texts {
+        let group = sha256(&[text.as_bytes()]).0[0] % GROUPS;
+        groups[usize::from(group)].push(text);
+    }
+    groups
 }
 
 /// For the fuzzer: returns the statements that are kept from `frame`, which lacks its first four

@@ -2,7 +2,7 @@
 
 use consortium_api::statements::{ApiAddress, ClientGrant, Statement, StatementError};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, SecretKey};
+use consortium_crypto::{Digest, PublicKey, SecretKey, sha256};
 
 use super::book::{Book, Rejected};
 use super::gossip::{Mail, Offer, STATEMENTS_MAX};
@@ -171,4 +171,37 @@ fn a_frame_causes_a_bounded_number_of_signature_checks() {
     let mut book = Book::load(CHAIN, &[]);
     mail.deliver(&mut book, &roster(ALICE, 5));
     assert_eq!(book.version(), most);
+}
+
+#[test]
+fn the_grants_of_many_clients_spread_in_small_frames_and_a_change_in_one() {
+    let mut roster = roster(ALICE, 5);
+    let billing = roster.clients[&key(BILLING).public()].clone();
+    let alice = key(ALICE);
+    let mut from = Book::load(CHAIN, &[]);
+    let count = consortium_testing::tiered(300, 4095);
+    for number in 0..count {
+        let client = PublicKey(sha256(&[number.to_string().as_bytes()]));
+        roster.clients.insert(client, billing.clone());
+        let grant = ClientGrant::new(client, Height(5), "read".into(), 1);
+        from.add(&grant.sign(&alice, &CHAIN), &roster).unwrap();
+    }
+
+    let offer = Offer::of(&from, &roster);
+    let mut to = Book::load(CHAIN, &[]);
+    for turn in 0..200 {
+        let Some(frame) = offer.respond(&Offer::of(&to, &roster).summary(), turn) else {
+            break;
+        };
+        assert!(frame.len() < 128 << 10);
+
+        let mut mail = Mail::default();
+        mail.put(&frame);
+        mail.deliver(&mut to, &roster);
+    }
+    assert_eq!(to.texts().count(), count);
+
+    from.add(&grant(ALICE, "read:a/", 2), &roster).unwrap();
+    pull(&mut to, &from, &roster);
+    assert_eq!(to.texts().count(), count + 1);
 }

@@ -80,13 +80,14 @@ fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Ref
         return Ok(register.signer(&key, height));
     }
 
-    let named = register.named();
-    let found = named
-        .iter()
-        .find(|entry| entry.signer.name().as_deref() == Some(text));
+    let key = match text.split_once('/') {
+        Some((member, client)) => register.key_named(member, Some(client)),
+        None => register.key_named(text, None),
+    };
+    let found = key.and_then(|key| register.current_name(&key));
     let unknown = "the signer is neither a public key nor the name of a member or client";
     found
-        .map(|entry| entry.signer.clone())
+        .map(|entry| entry.signer)
         .ok_or_else(|| invalid(unknown.into()))
 }
 

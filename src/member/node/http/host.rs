@@ -306,6 +306,10 @@ impl api::Host for Handle {
         self.read(|parts| Ok(super::signers::named(parts)))
     }
 
+    fn signers_among(&self, keys: Vec<PublicKey>) -> Answer<'_, api::Signers> {
+        self.read(move |parts| Ok(super::signers::among(parts, &keys)))
+    }
+
     fn former_keys(&self, client: PublicKey) -> Answer<'_, api::FormerKeys> {
         Box::pin(former_keys::of(self, client))
     }

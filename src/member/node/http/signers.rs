@@ -16,6 +16,14 @@ pub(super) fn named(parts: &Parts) -> Signers {
     Signers { height, signers }
 }
 
+/// Returns those of `keys` that currently have a name.
+pub(super) fn among(parts: &Parts, keys: &[PublicKey]) -> Signers {
+    let (height, register) = parts.shared_status.register();
+    let named = keys.iter().filter_map(|key| register.current_name(key));
+    let signers = named.filter_map(|named| entry(&named)).collect();
+    Signers { height, signers }
+}
+
 /// Explains why `key` may not submit. Only a key that never had a name should ask for admission.
 pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
     let (height, register) = parts.shared_status.register();

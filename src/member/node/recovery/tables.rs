@@ -15,7 +15,9 @@ use consortium_datadir::store::application_entries::ApplicationEntries;
 use consortium_datadir::store::saved_state::{is_paged, reopen};
 use consortium_datadir::store::table_writer::{Files, STANDING, Standing, affirm};
 use consortium_datadir::store::{TABLES, ids, index, remembered};
-use consortium_membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsError};
+use consortium_membership::register::{
+    CONTINUED_KEYS, FURTHER_KEYS, ROW_KEYS, Register, RowsError,
+};
 use consortium_replica::Ledger;
 use consortium_storage::{
     PageFile, Position, TableError, TableOptions, Tables, open_tables, pages_need_verification,
@@ -214,7 +216,7 @@ fn register(
         return Ok(Ok(None));
     }
 
-    for key in CONTINUED_KEYS {
+    for key in CONTINUED_KEYS.into_iter().chain(FURTHER_KEYS) {
         let piece = tables.get(index::META, key)?;
         rows[1].extend_from_slice(&piece.unwrap_or_default());
     }

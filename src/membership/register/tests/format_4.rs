@@ -297,7 +297,7 @@ fn the_new_operations_have_one_encoding_and_need_format_4() {
 fn a_limit_stays_with_its_name_and_is_never_dropped_to_make_room() {
     let mut land = Land::fourth(4);
     assert_eq!(act(&mut land, 0, &limit("audit", &[])), 0);
-    for number in 1..CLIENTS_PER_MEMBER_MAX {
+    for number in 1..128 {
         assert_eq!(act(&mut land, 0, &limit(&format!("c{number}"), &[])), 0);
     }
     assert_eq!(act(&mut land, 0, &limit("more", &[])), Refusal::Full.code());

@@ -5,7 +5,7 @@ use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Domain, SecretKey, Signature};
 use proptest::prelude::*;
 
-use super::super::names::{Holder, Moment};
+use super::super::names::{ALL_FURTHER_CLIENTS_MAX, FIRST_CLIENTS_MAX, Holder, Moment};
 use super::land::{digest, reread};
 use super::*;
 
@@ -211,13 +211,10 @@ fn a_client_that_becomes_a_member_is_nobodys_client() {
 #[test]
 fn a_member_lists_so_many_clients_and_moves_so_many_operations() {
     let mut land = Land::second(4);
-    let codes: Vec<u16> = (0..=CLIENTS_PER_MEMBER_MAX as u16)
+    let codes: Vec<u16> = (0..=128)
         .map(|n| list(&mut land, &secret(0), &format!("c{n}"), &secret(100 + n)))
         .collect();
-    assert_eq!(
-        codes[CLIENTS_PER_MEMBER_MAX - 1..],
-        [0, Refusal::Full.code()]
-    );
+    assert_eq!(codes[127..], [0, Refusal::Full.code()]);
     let moved = |n: usize| Act::MoveApplication(n.to_string().into());
     let codes: Vec<u16> = (0..=BALLOTS_PER_MEMBER_MAX)
         .map(|n| act(&mut land, &secret(0), &moved(n)))
@@ -230,19 +227,70 @@ fn a_member_lists_so_many_clients_and_moves_so_many_operations() {
 }
 
 #[test]
+fn members_with_thousands_of_clients_leave_every_other_its_first_128() {
+    let mut land = Land::fourth(5);
+    land.register.switch_to(LedgerRules::new(5, 0), Height(1));
+    let fill = |land: &mut Land, member: u16, count: usize| {
+        let roster = Arc::make_mut(land.register.roster.as_mut().expect("names"));
+        let present = &mut roster.names.present;
+        let identity = present
+            .get(&secret(member).public())
+            .expect("a founder")
+            .clone();
+        for number in present.clients_of(identity.number)..count {
+            let key = land::made_up_key(Domain::Map, u32::from(member) << 16 | number as u32);
+            let client = Some(number.to_string());
+            present.insert(
+                key,
+                Holder {
+                    client,
+                    ..identity.clone()
+                },
+            );
+        }
+    };
+    let mut keys = (100..).map(secret);
+    let mut add = |land: &mut Land, member: u16| {
+        let key = keys.next().expect("a key");
+        let name = format!("c{}", land.height);
+        list(land, &secret(member), &name, &key)
+    };
+    let full = Refusal::Full.code();
+
+    fill(&mut land, 0, CLIENTS_PER_MEMBER_MAX - 1);
+    assert_eq!([add(&mut land, 0), add(&mut land, 0)], [0, full]);
+
+    fill(&mut land, 1, CLIENTS_PER_MEMBER_MAX);
+    fill(&mut land, 2, CLIENTS_PER_MEMBER_MAX);
+    let left = ALL_FURTHER_CLIENTS_MAX - 3 * (CLIENTS_PER_MEMBER_MAX - FIRST_CLIENTS_MAX);
+    fill(&mut land, 3, FIRST_CLIENTS_MAX + left - 1);
+
+    // The mark of a revoked key takes the last place until it ends.
+    let height = land.height;
+    land.register.charge(Charge::Retired(0), 1, height, height);
+    assert_eq!(add(&mut land, 3), full);
+    assert_eq!([add(&mut land, 3), add(&mut land, 3)], [0, full]);
+
+    fill(&mut land, 4, FIRST_CLIENTS_MAX - 1);
+    assert_eq!([add(&mut land, 4), add(&mut land, 4)], [0, full]);
+    assert!(reread(&land.register).as_ref() == Ok(&land.register));
+}
+
+#[test]
 fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
     let mut land = Land::second(4);
+    land.register.switch_to(LedgerRules::new(5, 0), Height(1));
     let key = |n: usize| PublicKey(Digest::of(Domain::Audit, &n.to_le_bytes()));
     let at = |n: usize| Moment {
         height: Height(n as u64),
         index: 0,
     };
     let roster = Arc::make_mut(land.register.roster.as_mut().expect("version 2"));
-    for n in 0..=FORMER_NAMES_MAX + 2 * NAMED_CLIENTS_MAX {
+    for n in 0..=FORMER_NAMES_MAX + NAMED_CLIENTS_MAX + consortium_committee::MEMBERS_MAX {
         let holder = Holder {
             number: 0,
             member: "m".repeat(64),
-            client: Some("c".repeat(64)),
+            client: Some(format!("{n:064}")),
             since: at(n),
         };
         roster.names.present.insert(key(n), holder);
