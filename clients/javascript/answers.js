@@ -9,6 +9,7 @@ import { need, ProofError } from "./errors.js";
 import * as format3 from "./format3.js";
 import { eachRow, earlier, overlapping, readHead, readSpace } from "./records.js";
 import { readVersion, wasThereAt } from "./records.js";
+import { placeholderChanges, readUpdate, titleOf } from "./updates.js";
 
 /** @import { Query } from "./queries.js" */
 /** @import { Answer, Entry } from "./records.js" */
@@ -43,8 +44,10 @@ import { readVersion, wasThereAt } from "./records.js";
  * @property {string} deadline
  * @property {Stamp | null} closedBy
  * @property {{name: string, acceptance: Stamp | null}[]} parties
- * @property {Uint8Array} operation The encoded transaction.
+ * @property {Uint8Array} operation The encoded transaction, or the encoded update.
  * @property {format3.Steps} transaction
+ * @property {string} [title]
+ * @property {import("./updates.js").Update} [update]
  */
 /** @typedef {{subject: string, signer: string, signature: Uint8Array}} StoredSignature */
 /**
@@ -112,6 +115,11 @@ export function answerFormat3(walk, page, now) {
       page.agreements = body ? [readAgreement(query.id, body, now)] : [];
       return null;
     }
+    case "agreement-terms": {
+      const body = walk.get(row("a", unhex(query.id)));
+      page.agreements = body ? [withUpdate(walk, readAgreement(query.id, body, now))] : [];
+      return null;
+    }
     case "agreements": {
       const found = (page.agreements = /** @type {Agreement[]} */ ([]));
       const range = { ...query, prefix: bytes(`${query.member}/`) };
@@ -129,6 +137,21 @@ export function answerFormat3(walk, page, now) {
     default:
       throw new ProofError("the query is of an unknown kind");
   }
+}
+
+/**
+ * Adds the update. Anybody can propose a placeholder, so only the update's row is proof.
+ * @param {Walk} walk @param {Agreement} agreement @returns {Agreement}
+ */
+function withUpdate(walk, agreement) {
+  if (placeholderChanges(agreement.transaction) === null) return agreement;
+  const body = walk.get(row("tu", unhex(agreement.id)));
+  if (!body) return agreement;
+
+  const reader = new Reader(body);
+  const operation = reader.part();
+  reader.end();
+  return { ...agreement, operation, update: readUpdate(operation) };
 }
 
 /**
@@ -329,5 +352,7 @@ export const readAgreement = (id, body, now) =>
     const parties = reader.list(8, () => ({ name: reader.text(), acceptance: stamp() }));
     const operation = reader.part();
     const transaction = format3.readTransaction(operation);
-    return { id, state, proposer, deadline, closedBy, parties, operation, transaction };
+    const title = titleOf(transaction);
+    const terms = { operation, transaction, ...(title !== null && { title }) };
+    return { id, state, proposer, deadline, closedBy, parties, ...terms };
   });

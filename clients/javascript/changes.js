@@ -3,12 +3,14 @@
 //
 // Members stream the operations of format 3 as hex, and confidential values as envelopes. This
 // module decodes the former and opens the latter. The acceptance that executes an agreement becomes
-// a `transact`, so that a program that keeps a copy of the data needs no case for agreements.
+// a `transact`, so that a program that keeps a copy of the data needs no case for agreements. So
+// does an update that has executed, with a put of each record's new value.
 
 import { bytes, hex, text, unhex } from "./bytes.js";
 import { describeOperation } from "./format3.js";
 import { memberPrefix } from "./keyring.js";
 import { renderDecoded } from "./rendering.js";
+import { describeUpdate, outline, resolve, splitResult } from "./updates.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Event, Following } from "./events.js" */
@@ -36,8 +38,7 @@ export async function* followChanges(ledger, opener, following) {
     sent.length === prefix.length || keys.length === 0 || keys.some(mayMatch);
   const isRecords = ledger.verifier.genesis.application === "records";
   for await (const event of ledger.events({ ...following, prefix: sent })) {
-    const operation =
-      isRecords && !UNDECODED.includes(event.result.code) && decode(event.operation);
+    const operation = isRecords && !UNDECODED.includes(event.result.code) && decodeEvent(event);
     if (!operation) yield event;
     else if (isWanted(keysOf(operation))) {
       const [shown, keys] = await show(ledger, opener, event, operation);
@@ -48,8 +49,30 @@ export async function* followChanges(ledger, opener, following) {
 
 /** @typedef {{name: string, [field: string]: any}} Decoded */
 
+/** @param {Event} event */
+const resultOf = ({ result }) => (result.encoding === "hex" ? unhex : bytes)(result.value);
+
+/**
+ * Like `decode`, but turns an update that has executed into its ordinary form. With `outlines`, the
+ * other steps of an agreement on an update get a transaction too, which must never be shown.
+ * @param {Event} event @returns {Decoded | null}
+ */
+export function decodeEvent(event, outlines = false) {
+  const found = typeof event.operation === "string" && describeUpdate(unhex(event.operation));
+  if (!found) return decode(event.operation);
+  if (event.result.code !== 0) return null;
+
+  const { name, update, ...fields } = found;
+  const result = resultOf(event);
+  if (name !== "update" && !splitResult(result).head.startsWith("executed ")) {
+    return outlines ? { name, ...fields, transaction: outline(update) } : null;
+  }
+  const transaction = resolve(update, result);
+  return transaction && { name: name === "update" ? "transact" : name, ...fields, transaction };
+}
+
 /** Returns an event's operation with keys and values as bytes. @param {any} json */
-export function decode(json) {
+function decode(json) {
   if (typeof json === "string") return describeOperation(unhex(json));
   const [[name, fields]] = Object.entries(json);
   if ("ledger" in json) return null;
@@ -114,13 +137,14 @@ async function show(ledger, opener, event, operation) {
  * @param {Event} event @param {Decoded} operation
  * @returns {{agreement?: AgreementStep, proposer?: Writer}}
  */
-export function agreementIn({ result }, { name, id }) {
+export function agreementIn(event, { name, id }) {
+  const { result } = event;
   if (result.code !== 0) return {};
   if (name === "propose") return { agreement: { id: result.value, step: "proposed" } };
   if (name === "reject") return { agreement: { id, step: "rejected" } };
   if (name !== "accept") return {};
   // A name can contain spaces.
-  const [word, client, ...names] = result.value.split(" ");
+  const [word, client, ...names] = splitResult(resultOf(event)).head.split(" ");
   if (word !== "executed") return { agreement: { id, step: "accepted" } };
   const signers = names.join(" ").split(",");
   return { agreement: { id, step: "executed", signers }, proposer: { client, signer: signers[0] } };

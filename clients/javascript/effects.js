@@ -1,9 +1,10 @@
 // @ts-check
 // Lists what a verified event has changed, with keys and values as the ledger stores them.
 
-import { Reader, startsWith, unhex } from "./bytes.js";
-import { agreementIn, decode } from "./changes.js";
+import { bytes, Reader, startsWith, unhex } from "./bytes.js";
+import { agreementIn, decodeEvent } from "./changes.js";
 import { mayHide } from "./opening.js";
+import { titleOf } from "./updates.js";
 
 /** @import { Event } from "./events.js" */
 /** @import { Step } from "./format3.js" */
@@ -12,6 +13,9 @@ import { mayHide } from "./opening.js";
 const CLAIM_SPACE = "15";
 /** The operations that close a prefix or cancel that. They change no key. */
 const CLOSING = /^3[0-3]/;
+/** The operations that manage the rulebook, which change only its own keys. */
+const RULEBOOK = /^3[a-f]/;
+const RULEBOOK_KEYS = bytes("_tables/rulebook");
 /** The first bytes of an approval, and of a proposal to vote on an operation of the application. */
 const VOTES = ["0003", "0015"];
 /** The result of a vote that leaves its ballot open. */
@@ -74,7 +78,10 @@ export function effects(event, prefix, reader) {
     return reload(event, "eviction", prefix, new Reader(unhex(shown).subarray(1)).part());
   }
   if (typeof shown === "string" && CLOSING.test(shown)) return [];
-  const operation = decode(shown);
+  if (typeof shown === "string" && RULEBOOK.test(shown)) {
+    return reload(event, "rulebook", prefix, RULEBOOK_KEYS);
+  }
+  const operation = decodeEvent(event, true);
   if (!operation) return reload(event, "unknown", prefix);
   const base = { ...blank(event), client, signers: signer ? [signer] : [] };
   const { name, key, grants, check, parties = [] } = operation;
@@ -90,12 +97,14 @@ export function effects(event, prefix, reader) {
   const { agreement, proposer } = agreementIn(event, operation);
   if (!agreement) return writes(base, steps);
   const step = { ...base, kind: agreement.step, agreement: agreement.id };
+  const title = operation.transaction && titleOf(operation.transaction);
+  const titled = title ? { title } : {};
   if (proposer) {
     const executed = { ...step, client: proposer.client, signers: agreement.signers ?? [] };
-    return [...writes(executed, steps), executed];
+    return [...writes(executed, steps), { ...executed, ...titled }];
   }
   const waitingFor = name === "accept" ? result.value.slice(WAITING.length).split(",") : parties;
-  return [{ ...step, waitingFor: waitingFor.sort() }];
+  return [{ ...step, ...titled, waitingFor: waitingFor.sort() }];
 }
 
 /** @param {FeedChange} base @param {Step[]} steps @returns {FeedChange[]} */

@@ -9,14 +9,17 @@ import { checkCall, checkNoSurplus } from "./arguments.js";
 import { bytes } from "./bytes.js";
 import { Contents } from "./entry-content.js";
 import { prepareErasure } from "./entry-erasure.js";
+import { setSecretFields } from "./entry-fields.js";
 import { EntryFollower } from "./entry-follower.js";
 import { EntryReader } from "./entry-reads.js";
 import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
+import { Patch } from "./field-patch.js";
 import { toJson } from "./json.js";
 import * as operations from "./operations.js";
 import { momentOf } from "./queries.js";
 import { Salter } from "./salting.js";
+import { encodeSet } from "./updates.js";
 
 /** @import { Data } from "./bytes.js" */
 /** @import { Connection } from "./connection.js" */
@@ -74,6 +77,26 @@ class Entries {
   async writeJson(key, value, once, ...surplus) {
     checkCall("writeJson(key, value", ["id"], once, surplus);
     return this.write(key, toJson(value), once);
+  }
+
+  /**
+   * @param {Data} key @param {object | string} fields
+   * @param {Once & {expected?: object | string}} [options] @param {unknown[]} surplus
+   */
+  async set(key, fields, options = {}, ...surplus) {
+    checkCall("set(key, fields", ["expected", "id"], options, surplus);
+    this.#requireRecords();
+    this.#requireWritable();
+
+    const { expected = "{}", id } = options;
+    const patch = new Patch(jsonText(fields), jsonText(expected));
+    const copy = keyOf(key);
+    const { ledger, salter } = this.#parts;
+    const guard = ledger.guard(id);
+    if (await salter.isSecret(copy, guard)) {
+      return written(setSecretFields(this.#parts, copy, patch, id));
+    }
+    return written(ledger.submit(encodeSet(copy, patch), { id }, guard));
   }
 
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */
@@ -212,6 +235,9 @@ class Entries {
     throw new LedgerError("unsupported", message, "With kv, use write, delete, read and follow.");
   }
 }
+
+/** @param {object | string} object An object, or its JSON. */
+const jsonText = (object) => (typeof object === "string" ? object : toJson(object));
 
 /** Checks a key, and copies it so that the caller can reuse its buffer. @param {Data} key */
 function keyOf(key) {

@@ -17,6 +17,7 @@ import { digestIn, readOperation } from "./operations.js";
 import { keepOutPrivateValues } from "./reservation.js";
 import { ruleWarnings } from "./rule-warnings.js";
 import { firstSegment, pageQuery, Spaces } from "./space-search.js";
+import { describeUpdate, outline } from "./updates.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Step, Steps } from "./format3.js" */
@@ -82,9 +83,9 @@ export class Guard {
     if (this.#ledger.verifier.genesis.application !== "records") return;
     if (data[0] === CLAIM_SPACE) data = join([Uint8Array.of(CREATE_SPACE), data.subarray(1)]);
     /** @type {Record<string, any>} */
-    const operation = readOperation(data) ?? describeOperation(data) ?? {};
-    const { name, key, prefix } = operation;
-    const steps = stepsOf(data);
+    const operation = readOperation(data) ?? describeOperation(data) ?? describeUpdate(data) ?? {};
+    const { name, key, prefix, update } = operation;
+    const steps = update ? outline(update) : stepsOf(data);
     if (steps) {
       // An acceptance repeats keys that its proposal has already published.
       if ((await this.inspect([...steps.if, ...steps.do], name === "accept")).length > 0) {

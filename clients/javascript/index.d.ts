@@ -288,6 +288,7 @@ export type Query =
   | { name: "reading-keys"; keys: string[] }
   | { name: "signatures"; keys: string[] }
   | { name: "agreement"; id: string }
+  | { name: "agreement-terms"; id: string }
   | { name: "agreements"; member: string; from: Uint8Array; limit: number }
   | { name: "provenance"; key: Uint8Array; version: number | null };
 
@@ -411,9 +412,11 @@ export interface FeedChange {
   /** Why the change is `unreadable`. */
   problem: string | null;
   /** The reason for a `reload`. */
-  cause: "vote" | "eviction" | "removal" | "grant" | "pruned" | "unknown" | null;
+  cause: "vote" | "eviction" | "removal" | "grant" | "pruned" | "rulebook" | "unknown" | null;
   /** The id of the agreement that took this step or made this write. */
   agreement: string | null;
+  /** The title of the agreement that took this step, unless the step is a rejection. */
+  title?: string;
   waitingFor: string[];
   /** The key that signed, which is the proposer's if an agreement executed. */
   client: string | null;
@@ -524,6 +527,21 @@ export interface Agreement {
     if: { key: Uint8Array; value?: Uint8Array | null; version?: bigint }[];
     do: { key: Uint8Array; value: Uint8Array | null }[];
   };
+  /** The proposer's title, which need not be true and can contain control characters. */
+  title?: string;
+  /**
+   * The update that executes instead of `transaction`, which is then only a placeholder. `get`
+   * reads it, but `list` does not. If it is there, `operation` is the stored update.
+   */
+  update?: { transaction: Agreement["transaction"]; sets: FieldSet[] };
+}
+
+/** New values for some fields of the records at `keys`. Both objects are given as JSON text. */
+export interface FieldSet {
+  keys: Uint8Array[];
+  fields: string;
+  /** The values that fields must have before. */
+  expected: string;
 }
 
 /** An agreement whose `transaction` has plain keys and values, except those in `unreadable`. */
@@ -536,10 +554,15 @@ export interface Agreements {
   propose(
     parties: string[],
     transaction: Transaction,
-    options?: WriteOptions & { seconds?: number },
+    options?: WriteOptions & { seconds?: number; title?: string },
   ): Promise<ProvedTransaction & { agreement: string }>;
   /** Accepts the agreement with this id. Throws if one of its envelopes does not open. */
   accept(
+    agreement: string,
+    options?: WriteOptions,
+  ): Promise<ProvedTransaction & { isExecuted: boolean; waitingFor: string[] }>;
+  /** Like `accept`, but also accepts an agreement that has an `update`. */
+  acceptUpdate(
     agreement: string,
     options?: WriteOptions,
   ): Promise<ProvedTransaction & { isExecuted: boolean; waitingFor: string[] }>;
@@ -717,6 +740,16 @@ export interface Entries {
   write(key: Data, value: Data, options?: WriteOptions): Promise<Written>;
   /** Throws `TypeError` for what JSON would drop or change, such as `undefined` or a `Date`. */
   writeJson(key: Data, value: unknown, options?: WriteOptions): Promise<Written>;
+  /**
+   * Replaces or adds top-level fields of the JSON object at `key`. Throws the code `unmet` unless
+   * it exists and has the `expected` values. Give JSON text to keep decimals exact. This needs
+   * format 5, unless the record is confidential or forgettable.
+   */
+  set(
+    key: Data,
+    fields: object | string,
+    options?: WriteOptions & { expected?: object | string },
+  ): Promise<Written>;
   /** Removes the value, and keeps the history. Throws the code `absent` if there is no value. */
   delete(key: Data, options?: WriteOptions): Promise<Written>;
   /** Erases all past and current values of a key in a forgettable space (owner only). */

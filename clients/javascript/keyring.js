@@ -216,12 +216,18 @@ export class Keyring {
 
   /**
    * Returns what `pick` makes of the named keys, on which f + 1 members must agree. They have no
-   * proof, so no secret may depend on the result alone.
-   * @template T @param {(signers: NamedKey[]) => T} pick
+   * proof, so no secret may depend on the result alone. If `keys` are given, the members leave out
+   * all others, of which there can be thousands.
+   * @template T @param {(signers: NamedKey[]) => T} pick @param {string[]} [keys]
    */
-  async names(pick) {
+  async names(pick, keys = []) {
+    const selection = keys.length > 0 ? `?keys=${keys.join(",")}` : "";
     const { answer } = await this.#ledger.agreed(async (ask) => {
-      const { json } = await ask("v1/signers");
+      const { json } = await ask(`v1/signers${selection}`).catch((error) => {
+        // A member of an earlier release can only list all keys.
+        if (error?.status !== 400) throw error;
+        return ask("v1/signers");
+      });
       const isSound = (/** @type {NamedKey} */ { name, key }) =>
         typeof name === "string" && typeof key === "string" && /^[0-9a-f]{64}$/.test(key);
       need(json.signers.every(isSound), "the list of signers is malformed");
@@ -235,10 +241,11 @@ export class Keyring {
    * @param {Uint8Array} prefix @param {NamedKey[]} readers
    */
   async checkNamed(prefix, readers) {
+    const keys = readers.map(({ key }) => key);
     const [revoked] = await this.names((signers) => {
       const named = new Set(signers.map(({ name, key }) => `${key}${name}`));
       return readers.filter(({ name, key }) => !named.has(`${key}${name}`));
-    });
+    }, keys);
     if (revoked) throw revokedReader(prefix, revoked.name);
   }
 

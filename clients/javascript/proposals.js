@@ -13,6 +13,7 @@ import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
 import * as format3 from "./format3.js";
 import { transact } from "./operations.js";
+import { acceptUpdate, placeholderChanges, readUpdate, withTitle } from "./updates.js";
 
 /** @import { Agreement } from "./answers.js" */
 /** @import { Data } from "./bytes.js" */
@@ -45,12 +46,13 @@ export class Agreements {
   /**
    * Records a transaction for `parties` to accept. The proposer counts as having accepted.
    * @param {string[]} parties @param {Transaction} transaction
-   * @param {{seconds?: number, id?: string}} [options] @param {unknown[]} surplus
+   * @param {{seconds?: number, title?: string, id?: string}} [options] @param {unknown[]} surplus
    */
   async propose(parties, transaction, options = {}, ...surplus) {
-    checkCall("agreements.propose(parties, transaction", ["seconds", "id"], options, surplus);
-    const { seconds = SECONDS, id } = options;
-    const plain = transact(transaction);
+    const known = ["seconds", "id", "title"];
+    checkCall("agreements.propose(parties, transaction", known, options, surplus);
+    const { seconds = SECONDS, title, id } = options;
+    const plain = transact(title === undefined ? transaction : withTitle(transaction, title));
     const operation = format3.propose(parties, seconds, plain);
     const proved = await this.#sealer
       .submit(operation, { id })
@@ -61,24 +63,54 @@ export class Agreements {
   /** @param {string} agreement @param {{id?: string}} [once] @param {unknown[]} surplus */
   async accept(agreement, once, ...surplus) {
     checkCall("agreements.accept(agreement", ["id"], once, surplus);
+    return this.#accept(agreement, once, false);
+  }
+
+  /**
+   * This is a separate method so that a program which checks only `transaction` accepts no update.
+   * @param {string} agreement @param {{id?: string}} [once] @param {unknown[]} surplus
+   */
+  async acceptUpdate(agreement, once, ...surplus) {
+    checkCall("agreements.acceptUpdate(agreement", ["id"], once, surplus);
+    return this.#accept(agreement, once, true);
+  }
+
+  /**
+   * @param {string} agreement @param {{id?: string} | undefined} once
+   * @param {boolean} allowsUpdate
+   */
+  async #accept(agreement, once, allowsUpdate) {
     const { agreement: found } = await this.get(agreement);
     if (!found) {
       const help = "Check the id. An agreement is dropped 30 days after it was closed.";
       throw new LedgerError("not_found", `no agreement has the id ${agreement}`, help);
     }
     if (found.unreadable.length > 0) throw found.unreadable[0].error;
-    for (const { key } of [...found.transaction.if, ...found.transaction.do]) {
+    if (found.update && !allowsUpdate) {
+      const message = "the agreement sets fields of records, so nothing was sent";
+      throw new LedgerError("invalid", message, "Check its update, and use acceptUpdate.");
+    }
+
+    const plain = found.update?.transaction ?? found.transaction;
+    const sealed = found.update
+      ? readUpdate(found.operation).transaction
+      : format3.readTransaction(found.operation);
+    for (const { key } of [...plain.if, ...plain.do]) {
       const view = this.#keyring.cached(key);
       if (view) await this.#keyring.pins.checkKey(view.space, key);
     }
     // The proposer may have given forgettable values only to a member that will drop them.
-    for (const { key, value } of format3.readTransaction(found.operation).do) {
+    for (const { key, value } of sealed.do) {
       if (!value || !this.#opener.isNeeded(key) || !standInOf(value)) continue;
       await upload(this.#ledger, key, await this.#opener.behind(key, value, 0), true);
     }
-    const proved = await this.#ledger
-      .submit(format3.accept(agreement, found.operation), once)
-      .catch((error) => throwWithKey(this.#ledger.members, found.transaction, error));
+
+    // The rejection of an update names its key itself.
+    const proved = found.update
+      ? await this.#ledger.submit(acceptUpdate(agreement, found.operation), once)
+      : await this.#ledger
+          .submit(format3.accept(agreement, found.operation), once)
+          .catch((error) => throwWithKey(this.#ledger.members, found.transaction, error));
     const [, missing] = /^waiting for (.*)/.exec(text(proved.result) ?? "") ?? [];
     return { ...proved, isExecuted: !missing, waitingFor: missing?.split(",") ?? [] };
   }
@@ -95,10 +127,12 @@ export class Agreements {
   /** @param {string} id @param {unknown[]} surplus */
   async get(id, ...surplus) {
     checkNoSurplus("agreements.get(agreement)", surplus);
-    const { agreements, certified, proof, stale } = await this.#ledger.page({
-      name: "agreement",
-      id,
-    });
+    let page = await this.#ledger.page({ name: "agreement", id });
+    if (page.agreements?.some(({ transaction }) => placeholderChanges(transaction) !== null)) {
+      page = await this.#ledger.page({ name: "agreement-terms", id });
+    }
+
+    const { agreements, certified, proof, stale } = page;
     const agreement = agreements?.length ? await this.#open(agreements[0], certified.height) : null;
     return { agreement, certified, proof, ...(stale && { stale }) };
   }
@@ -127,8 +161,12 @@ export class Agreements {
 
   /** @param {Agreement} agreement @param {number} height */
   async #open(agreement, height) {
-    const { transaction, proposer } = agreement;
-    const opened = await this.#opener.transaction(transaction, proposer, height, true);
-    return { ...agreement, ...opened };
+    const { proposer, update } = agreement;
+    const sealed = (update ?? agreement).transaction;
+    const opened = await this.#opener.transaction(sealed, proposer, height, true);
+    if (!update) return { ...agreement, ...opened };
+
+    const { transaction, unreadable } = opened;
+    return { ...agreement, update: { ...update, transaction }, unreadable };
   }
 }

@@ -23,7 +23,7 @@ import { keyPart } from "./operations.js";
  *   | {name: "confidential", key: Uint8Array, reader: string | null, from: number, limit: number}
  *   | {name: "reading-keys", keys: string[]}
  *   | {name: "signatures", keys: string[]}
- *   | {name: "agreement", id: string}
+ *   | {name: "agreement" | "agreement-terms", id: string}
  *   | {name: "agreements", member: string, from: Uint8Array, limit: number}
  *   | {name: "provenance", key: Uint8Array, version: number | null}} Query
  */
@@ -35,7 +35,7 @@ const NAMES = /** @type {const} */ ([
   "closings",
 ]);
 const FIRST = 0x20;
-const LATER_TAGS = { histories: 0x2e, signatures: 0x2f };
+const LATER_TAGS = { histories: 0x2e, signatures: 0x2f, "agreement-terms": 0x34 };
 const LIMIT_MAX = 1000;
 const BYTES_MAX = { prefix: 1024, from: 1025, member: 64 };
 /** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
@@ -68,7 +68,9 @@ export function writeQuery(query) {
   const tag = [LATER_TAGS[query.name] ?? FIRST + NAMES.indexOf(query.name)];
   if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
   if (query.name === "rules") return join([tag, keyPart(query.prefix), writeMoment(query.at)]);
-  if (query.name === "agreement") return join([tag, digestBytes(query.id, "an agreement's id")]);
+  if (query.name === "agreement" || query.name === "agreement-terms") {
+    return join([tag, digestBytes(query.id, "an agreement's id")]);
+  }
   if (query.name === "provenance") return join([tag, keyPart(query.key), optional(query.version)]);
   if (query.name === "reading-keys" || query.name === "signatures") {
     if (query.keys.length < 1 || query.keys.length > READERS_MAX) {
@@ -125,6 +127,7 @@ export function readQuery(data) {
     "reading-keys": () => ({ keys: reader.list(8, () => reader.digest()) }),
     signatures: () => ({ keys: reader.list(8, () => reader.digest()) }),
     agreement: () => ({ id: reader.digest() }),
+    "agreement-terms": () => ({ id: reader.digest() }),
     agreements: () => ({ member: reader.text(), from: reader.part(), limit: reader.uint(16) }),
     provenance: () => ({ key: reader.part(), version: from() }),
   };

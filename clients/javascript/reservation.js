@@ -11,6 +11,7 @@ import { LedgerError } from "./errors.js";
 import { hasPlainPrivateValue } from "./format3.js";
 import { Key } from "./key.js";
 import { readOperation, transact } from "./operations.js";
+import { hasPlainPrivateField } from "./updates.js";
 
 /** @import { Connection } from "./connection.js" */
 
@@ -42,7 +43,7 @@ export async function isUnreserved(ledger) {
  */
 export async function keepOutPrivateValues(ledger, operation) {
   const isRecords = ledger.verifier.genesis.application === "records";
-  if (!isRecords || !hasPlainPrivateValue(operation)) return;
+  if (!isRecords || !(hasPlainPrivateValue(operation) || hasPlainPrivateField(operation))) return;
   if (mayBeUnreserved(ledger, operation) && (await isUnreserved(ledger))) {
     ledger.warn(
       "values under _private/ are not encrypted on this ledger, and every member can read them. " +

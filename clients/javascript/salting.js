@@ -124,6 +124,16 @@ export class Salter {
     return settle(outcome);
   }
 
+  /**
+   * Returns whether members cannot read the value of `key`, and must not see any part of it.
+   * @param {Uint8Array} key @param {Guard} guard
+   */
+  async isSecret(key, guard) {
+    if (isPrivate(key)) return true;
+    const secrets = await this.#secretsOf({ if: [], do: [{ key, value: bytes("{}") }] }, guard);
+    return secrets.length > 0;
+  }
+
   /** @param {Steps} steps @param {Guard} guard */
   async #secretsOf(steps, guard) {
     /** @type {Secret[]} */

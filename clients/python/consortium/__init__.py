@@ -52,6 +52,7 @@ from .proofs import Disclosed, Genesis, Page, Pages, Result, Value
 from .proposals import Accepted, Proposed
 from .records import Difference, Entry, Query, Space
 from .terms import Step, Transaction
+from .updates import FieldSet, Update
 
 __all__ = [
     "Accepted",
@@ -81,6 +82,7 @@ __all__ = [
     "Event",
     "Events",
     "Feed",
+    "FieldSet",
     "Forgotten",
     "FoundRules",
     "Genesis",
@@ -109,6 +111,7 @@ __all__ = [
     "Transaction",
     "Unreachable",
     "Unreadable",
+    "Update",
     "Value",
     "WholeAnswer",
     "printable",

@@ -27,6 +27,7 @@ from .records import (
     read_version,
 )
 from .terms import Grant, Transaction
+from .updates import Update, is_placeholder, read_update, title_of
 
 STATES = ("open", "executed", "rejected", "expired")
 PHASES = ("sealing", "copying", "dropping", "closed")
@@ -112,6 +113,22 @@ class Agreement:
     """The transaction as the ledger stores it."""
     proof: dict[str, Any] = field(repr=False, compare=False)
     unreadable: tuple[Unreadable, ...] = ()
+    update: Update | None = field(default=None, kw_only=True)
+    """The update that executes instead of `transaction`, which is then only a placeholder.
+
+    `Client.agreement` reads it, but `Client.agreements` does not. If it is there, `operation` is
+    the update as the ledger stores it.
+    """
+
+    @property
+    def title(self) -> str | None:
+        """The proposer's title, which need not be true and can contain control characters."""
+        return title_of(self.transaction)
+
+    @property
+    def lacks_update(self) -> bool:
+        """Whether `transaction` has the form of a placeholder, but no update was read."""
+        return self.update is None and is_placeholder(self.transaction)
 
 
 @dataclass(frozen=True)
@@ -212,6 +229,9 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     if query.name == "agreement":
         if body := tree.get(b"a" + query.key):
             items.append(read_agreement(query.key, body, proof, now))
+    elif query.name == "agreement-terms":
+        if body := tree.get(b"a" + query.key):
+            items.append(with_update(tree, read_agreement(query.key, body, proof, now)))
     elif query.name == "reading-keys":
         bodies = (tree.get(b"k" + key) for key in query.signing_keys())
         items.extend(read_announced_key(body) for body in bodies if body)
@@ -229,6 +249,18 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     elif found := provenance(tree, query.key, query.start, proof):
         items.append(found)
     return None
+
+
+def with_update(tree: Tree, agreement: Agreement) -> Agreement:
+    """Adds the update. Anybody can propose a placeholder, so only the update's row is proof."""
+    body = tree.get(b"tu" + fixed(agreement.id)) if agreement.lacks_update else None
+    if body is None:
+        return agreement
+
+    r = Reader(body)
+    stored = r.part()
+    r.end()
+    return replace(agreement, update=read_update(stored), operation=stored)
 
 
 def find_rules(

@@ -53,6 +53,7 @@ class AsyncEntries:
 
     write = awaited(Entries.write)
     write_json = awaited(Entries.write_json)
+    set = awaited(Entries.set)
     delete = awaited(Entries.delete)
     forget = awaited(Entries.forget)
     transact = awaited(Entries.transact)

@@ -276,6 +276,7 @@ class AsyncClient:
 
     propose = awaited(Client.propose)
     accept = awaited(Client.accept)
+    accept_update = awaited(Client.accept_update)
     reject = awaited(Client.reject)
     agreement = awaited(Client.agreement)
     agreements = listed(Client.agreements)

@@ -2,13 +2,14 @@
 
 Members stream the operations of format 3 as hex, and confidential values as envelopes. This module
 decodes the former and opens the latter. The acceptance that executes an agreement becomes a
-`transact`, so that a program that keeps a copy of the data needs no case for agreements.
+`transact`, so that a program that keeps a copy of the data needs no case for agreements. So does
+an update that has executed, with a put of each record's new value.
 """
 
 from dataclasses import dataclass
 from typing import Any
 
-from . import terms
+from . import terms, updates
 from .answers import Unreadable
 from .disclosure import PRIVATE
 from .encoding import decode
@@ -44,7 +45,7 @@ class Changes:
             return event
         is_records = self._opener.client.genesis.parameters["application"] == "records"
         is_understood = is_records and event.code not in (CODES.index("malformed"), INVALID)
-        operation = from_json(event.operation) if is_understood else None
+        operation = from_event(event) if is_understood else None
         if operation is None:
             return event
         if not self._is_wanted(operation):
@@ -93,6 +94,28 @@ class Changes:
         return not keys or any(self._opener.may_match(key, self._prefix) for key in keys)
 
 
+def from_event(event: Event, *, outlines: bool = False) -> Operation | None:
+    """Like `from_json`, but turns an update that has executed into its ordinary form.
+
+    With `outlines`, the other steps of an agreement on an update get a transaction too. It names
+    the right keys, but must never be shown.
+    """
+    shown = event.operation
+    found = updates.decode(bytes.fromhex(shown)) if isinstance(shown, str) else None
+    if not found:
+        return from_json(shown)
+
+    transaction = updates.resolve(found.update, event.value) if event.code == 0 else None
+    is_pending = found.name != "update" and not event.value.startswith(b"executed ")
+    if is_pending and outlines:
+        transaction = updates.outline(found.update)
+    if not transaction:
+        return None
+
+    transact = read_operation(transaction.to_bytes(), "records") or {}
+    return transact if found.name == "update" else {found.name: found.fields | transact}
+
+
 def from_json(shown: Any) -> Operation | None:
     """Returns an event's operation with keys and values as bytes."""
     if isinstance(shown, str):
@@ -123,7 +146,8 @@ def agreement_in(
     if not event.value.startswith(b"executed "):
         return AgreementStep(fields["id"], f"{name}ed"), None
     # A name can contain spaces.
-    _, client, names = event.value.decode().split(" ", 2)
+    text, _, _ = event.value.partition(updates.SEPARATOR)
+    _, client, names = text.decode().split(" ", 2)
     signers = tuple(names.split(","))
     return AgreementStep(fields["id"], "executed", signers), (client, signers[0])
 

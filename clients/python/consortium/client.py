@@ -850,6 +850,7 @@ class Client:
 
     propose = proposals.propose
     accept = proposals.accept
+    accept_update = proposals.accept_update
     reject = proposals.reject
     agreement = proposals.agreement
     agreements = proposals.agreements

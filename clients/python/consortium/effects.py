@@ -3,8 +3,8 @@
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from . import terms
-from .changes import agreement_in, from_json
+from . import terms, updates
+from .changes import agreement_in, from_event
 from .encoding import Reader
 from .event_proofs import Event
 from .opening import may_hide
@@ -12,6 +12,9 @@ from .opening import may_hide
 CLAIM_SPACE = "15"
 CLOSING = ("30", "31", "32", "33")
 """The tags of the operations that close a prefix or cancel that. They change no key."""
+RULEBOOK = ("3a", "3b", "3c", "3d", "3e", "3f")
+"""The tags of the operations that manage the rulebook, which change only its own keys."""
+RULEBOOK_KEYS = b"_tables/rulebook"
 VOTES = ("0003", "0015")
 """The first bytes of an approval, and of a proposal to vote on an operation of the application."""
 OPEN_BALLOT_BYTES = 41
@@ -34,9 +37,11 @@ class Change:
     problem: str | None = None
     """Why the change is `unreadable`."""
     cause: str | None = None
-    """For a `reload`: `vote`, `eviction`, `removal`, `grant`, `pruned` or `unknown`."""
+    """For a `reload`: `vote`, `eviction`, `removal`, `grant`, `pruned`, `rulebook` or `unknown`."""
     agreement: str | None = None
     """The id of the agreement that took this step or made this write."""
+    title: str | None = None
+    """The title of the agreement that took this step, unless the step is a rejection."""
     waiting_for: tuple[str, ...] = ()
     client: str | None = None
     """The key that signed, which is the proposer's if an agreement executed."""
@@ -80,7 +85,9 @@ def effects(event: Event, base: Change, prefix: bytes, reader: str | None) -> li
         return reload(base, "eviction", prefix, Reader(bytes.fromhex(shown)[1:]).part())
     if isinstance(shown, str) and shown.startswith(CLOSING):
         return []
-    if (operation := from_json(shown)) is None:
+    if isinstance(shown, str) and shown.startswith(RULEBOOK):
+        return reload(base, "rulebook", prefix, RULEBOOK_KEYS)
+    if (operation := from_event(event, outlines=True)) is None:
         return reload(base, "unknown", prefix)
     [(name, fields)] = operation.items()
     if name == "forget":
@@ -97,13 +104,14 @@ def effects(event: Event, base: Change, prefix: bytes, reader: str | None) -> li
     if not agreement:
         return [write(base, it) for it in steps]
     base = replace(base, kind=agreement.step, agreement=agreement.id)
+    title = updates.title_of(transaction) if transaction else None
     if proposer:
         base = replace(base, client=proposer[0], signers=agreement.signers)
-        return [*(write(base, it) for it in steps), base]
+        return [*(write(base, it) for it in steps), replace(base, title=title)]
     waiting_for = fields.get("parties", ())
     if name == "accept":
         waiting_for = event.value.decode().removeprefix("waiting for ").split(",")
-    return [replace(base, waiting_for=tuple(sorted(waiting_for)))]
+    return [replace(base, title=title, waiting_for=tuple(sorted(waiting_for)))]
 
 
 def write(base: Change, step: terms.Step) -> Change:

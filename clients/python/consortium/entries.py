@@ -15,13 +15,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from . import entry_lookup, entry_writer
+from . import entry_fields, entry_lookup, entry_writer
 from .encoding import Text, raw
 from .entry import Content, Entry, EntryProof, NoValue, Reload, Written
 from .entry_follower import Follower
 from .entry_listing import EntryListing
 from .entry_reader import EntryReader
 from .errors import Error
+from .fields import Patch
 from .interface import ClientInterface
 from .records import Moment, Query
 from .terms import Transaction
@@ -40,6 +41,10 @@ __all__ = [
 
 PAGE_ITEMS = 256
 """The number of items in a page of a listing or a history."""
+
+
+def compact_json(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 @dataclass(frozen=True)
@@ -72,8 +77,25 @@ class Entries:
 
     def write_json(self, key: Text, value: object, id: str | None = None) -> Written:
         """Sets `key` to the JSON of `value`. A retry needs its fields in the same order."""
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-        return self.write(key, text, id)
+        return self.write(key, compact_json(value), id)
+
+    def set(
+        self,
+        key: Text,
+        fields: Mapping[str, object] | str,
+        *,
+        expected: Mapping[str, object] | str = "{}",
+        id: str | None = None,
+    ) -> Written:
+        """Replaces or adds top-level `fields` of the JSON object at `key`, and keeps the others.
+
+        It fails with the code `unmet` unless the record exists and has the `expected` values. Give
+        either argument as JSON text to keep its decimals exact. The members set the fields, which
+        needs format 5, unless the record is confidential or forgettable.
+        """
+        self._require("records")
+        texts = (it if isinstance(it, str) else compact_json(dict(it)) for it in (fields, expected))
+        return entry_fields.set_fields(self._client, raw(key), Patch(*texts), id)
 
     def delete(self, key: Text, id: str | None = None) -> Written:
         """Deletes `key`, whose history stays. The ledger rejects this if the key is absent."""

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from functools import cached_property
 
-from . import terms
+from . import terms, updates
 from .disclosure import PRIVATE, ConfidentialError, sealed_epoch
 from .errors import AccessError, Error, Refused, warn_signer
 from .interface import ClientInterface
@@ -86,16 +86,14 @@ class Guard:
         keep_out_private_values(self._client, data)
         if data.startswith(CLAIM_SPACE):
             data = bytes([CREATE_SPACE]) + data[1:]
+        if self._has_spaces and (found := updates.decode(data)):
+            self._need_no_salt(updates.outline(found.update), found.name)
+            return
         if not (self._has_spaces and (operation := terms.decode(data))):
             return
         [(name, fields)] = operation.items()
         if transaction := terms.transaction_of(operation):
-            # An acceptance repeats keys that its proposal has already published.
-            for space in self.inspect(transaction.steps, is_published=name == "accept"):
-                advice = "use put_forgettable; nothing was sent"
-                error = NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
-                error.prefix = space.prefix
-                raise error
+            self._need_no_salt(transaction, name)
             if name in ("propose", "accept"):
                 self._agreement(transaction, fields.get("id"))
         elif name == "get":
@@ -113,6 +111,14 @@ class Guard:
                 remember(self._client._creations, prefix, time.monotonic() + CREATION_SECONDS)
             elif name == "remove_space":
                 self._client._creations.pop(prefix, None)
+
+    def _need_no_salt(self, transaction: Transaction, name: str) -> None:
+        # An acceptance repeats keys that its proposal has already published.
+        for space in self.inspect(transaction.steps, is_published=name == "accept"):
+            advice = "use put_forgettable; nothing was sent"
+            error = NeedsSalt(f"the space {space.prefix!r} is forgettable: {advice}")
+            error.prefix = space.prefix
+            raise error
 
     def inspect(self, steps: tuple[Step, ...], *, is_published: bool = False) -> list[Found]:
         """Checks the keys, and returns the forgettable spaces for which there are plain values."""

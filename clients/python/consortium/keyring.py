@@ -10,7 +10,7 @@ Invariants:
 
 import importlib
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -263,14 +263,24 @@ class Keyring:
             raise ConfidentialError("changed", f"{message}: ask its owner to create it again")
         return view
 
-    def names(self, is_wanted: Callable[[str, str], bool]) -> dict[str, str]:
+    def names(
+        self, is_wanted: Callable[[str, str], bool], keys: Iterable[str] = ()
+    ) -> dict[str, str]:
         """Returns the wanted names by their keys, on which f + 1 members must agree.
 
-        They have no proof, so no secret may depend on the result alone.
+        They have no proof, so no secret may depend on the result alone. If `keys` are given, the
+        members leave out all others, of which there can be thousands.
         """
+        selection = f"?keys={','.join(keys)}" if keys else ""
 
         def ask(member: Member, seconds: float) -> tuple[dict[str, str], int]:
-            told = member.ask("/v1/signers", seconds)
+            try:
+                told = member.ask(f"/v1/signers{selection}", seconds)
+            except Refused as error:
+                # A member of an earlier release can only list all keys.
+                if error.status != 400:
+                    raise
+                told = member.ask("/v1/signers", seconds)
             named = {fixed(it["key"]).hex(): it["name"] for it in told["signers"]}
             need(all(isinstance(it, str) for it in named.values()), "a signer's name is malformed")
             return {key: name for key, name in named.items() if is_wanted(key, name)}, told[
@@ -283,7 +293,7 @@ class Keyring:
 
     def check_named(self, prefix: bytes, readers: Readers) -> None:
         """Raises if a reader's key has lost its name, because it may have been stolen."""
-        named = self.names(lambda key, name: readers.get(key) == name)
+        named = self.names(lambda key, name: readers.get(key) == name, readers)
         for name in (name for key, name in readers.items() if key not in named):
             raise revoked_reader(prefix, name)
 

@@ -83,6 +83,11 @@ class Opener(Keyring):
             return Difference(self.cache.names.get(item.key, item.key), sides[0], sides[1])
         if isinstance(item, Agreement):
             writer = item.proposer.client, item.proposer.signer
+            if item.update:
+                ordinary = item.update.transaction
+                opened, unreadable = self.transaction(ordinary, *writer, height, True)
+                update = replace(item.update, transaction=opened)
+                return replace(item, update=update, unreadable=unreadable)
             transaction, unreadable = self.transaction(item.transaction, *writer, height, True)
             return replace(item, transaction=transaction, unreadable=unreadable)
         return item

@@ -6,11 +6,11 @@ envelope that does not open must never be accepted.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
-from . import erasable, sealing, terms
+from . import erasable, sealing, terms, updates
 from .answers import Agreement
 from .disclosure import SEALED_STAND_IN
 from .encoding import Text, part, raw
@@ -57,10 +57,16 @@ def propose(
     if_value: Mapping[Any, Text | None] | None = None,
     if_version: Mapping[Any, int] | None = None,
     lifetime: timedelta = timedelta(days=7),
+    title: str | None = None,
     id: str | None = None,
 ) -> Proposed:
-    """Records a transaction for `parties` to accept. The proposer counts as having accepted."""
+    """Records a transaction for `parties` to accept. The proposer counts as having accepted.
+
+    A `title` is never encrypted.
+    """
     transaction = terms.Transaction.of(changes, if_value, if_version)
+    if title is not None:
+        transaction = updates.with_title(transaction, title)
     operation = terms.propose(names_of(parties), lifetime // timedelta(seconds=1), transaction)
     with naming_the_key(self._members, transaction):
         return Proposed(**vars(sealing.submit(self, operation, id)))
@@ -68,22 +74,50 @@ def propose(
 
 def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> Accepted:
     """Accepts an agreement. Raises `ConfidentialError` if one of its envelopes does not open."""
+    return accept_terms(self, agreement, id, allows_update=False)
+
+
+def accept_update(self: ClientInterface, agreement: str, *, id: str | None = None) -> Accepted:
+    """Like `accept`, but also accepts an agreement that has an `update`.
+
+    This is a separate method so that a program which checks only `transaction` accepts no update.
+    """
+    return accept_terms(self, agreement, id, allows_update=True)
+
+
+def accept_terms(
+    self: ClientInterface, agreement: str, id: str | None, *, allows_update: bool
+) -> Accepted:
     found = self.agreement(agreement)
     if not found:
         advice = "check the id; an agreement is dropped 30 days after it was closed"
         raise Refused(404, "not_found", f"no agreement has the id {agreement}: {advice}")
     if found.unreadable:
         raise found.unreadable[0].error
+    if found.update and not allows_update:
+        advice = "check its update, and accept it with accept_update"
+        what = "the agreement sets fields of records, so nothing was sent"
+        raise Refused(422, "invalid", f"{what}: {advice}")
+
+    if found.update:
+        tag, plain = updates.ACCEPT_UPDATE, found.update.transaction
+        sealed: terms.Transaction | None = updates.read_update(found.operation).transaction
+    else:
+        tag, plain = terms.ACCEPT, found.transaction
+        sealed = terms.transaction_of(terms.decode(found.operation))
+
     keyring = Keyring(self)
-    for step in found.transaction.steps:
+    for step in plain.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
     # The proposer may have given forgettable values only to a member that will drop them.
-    sealed = terms.transaction_of(terms.decode(found.operation))
     for step in sealed.changes if sealed else ():
         if keyring.is_needed(step.key) and step.value and SEALED_STAND_IN.fullmatch(step.value):
             envelope = erasable.fetch(self, keyring.cache, step.key, step.value)
             erasable.upload(self, step.key, envelope, is_proposed=True)
-    operation = terms.ACCEPT + terms.agreement_id(agreement) + part(found.operation)
+    operation = tag + terms.agreement_id(agreement) + part(found.operation)
+    if found.update:
+        # The rejection of an update names its key itself.
+        return Accepted(**vars(self.submit(operation, id=id)))
     with naming_the_key(self._members, found.transaction):
         return Accepted(**vars(self.submit(operation, id=id)))
 
@@ -96,7 +130,10 @@ def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> R
 def agreement(self: ClientInterface, agreement: str) -> Agreement | None:
     """Returns the agreement with this id, or None if the ledger has none."""
     query = Query("agreement", terms.agreement_id(agreement))
-    return next(iter(Listing[Agreement](self, query)), None)
+    found = next(iter(Listing[Agreement](self, query)), None)
+    if found and found.lacks_update:
+        return next(iter(Listing[Agreement](self, replace(query, name="agreement-terms"))), None)
+    return found
 
 
 def agreements(self: ClientInterface, member: str, limit: int = 100) -> Listing[Agreement]:

@@ -25,6 +25,7 @@ FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreeme
 """The queries that answers.py replays."""
 HISTORIES_TAG = 0x2E
 SIGNATURES_TAG = 0x2F
+AGREEMENT_TERMS_TAG = 0x34
 CLOSINGS = 0x2B
 """The tag of the query `closings`, whose fields are those of `spaces`."""
 MODES = ("change", "grow", "once")
@@ -88,7 +89,7 @@ class Query:
     """A request for one page of results from one state."""
 
     name: str
-    """One of `NAMES` or `FORMAT_3_NAMES`, `signatures`, `closings` or `histories`."""
+    """One of `NAMES` or `FORMAT_3_NAMES`, or one of the later queries with a tag above."""
     key: bytes
     """The key, the prefix, the agreement's id, the member's name, or the joined signing keys."""
     start: Next = None
@@ -110,12 +111,21 @@ class Query:
         """Returns the first key whose entry the query reads. It fails if that key is closed."""
         if self.name in ("list", "diff", "histories") and isinstance(self.start, bytes):
             return max(self.key, self.start)
-        reads_entries = self.name in ("record", "history", "provenance", "list", "diff", "histories")
+        reads_entries = self.name in (
+            "record",
+            "history",
+            "provenance",
+            "list",
+            "diff",
+            "histories",
+        )
         return self.key if reads_entries else None
 
     def to_bytes(self) -> bytes:
         if self.name == "signatures":
             return u(8, SIGNATURES_TAG, len(self.signing_keys())) + self.key
+        if self.name == "agreement-terms":
+            return u(8, AGREEMENT_TERMS_TAG) + self.key
         if self.name == "closings":
             return u(8, CLOSINGS) + replace(self, name="spaces").to_bytes()[1:]
         if self.name == "histories":
@@ -185,6 +195,8 @@ class Query:
         kind = r.u(8) - 0x20
         if data[0] == SIGNATURES_TAG:
             return cls._read_format_3("signatures", r)
+        if data[0] == AGREEMENT_TERMS_TAG:
+            return cls._read_format_3("agreement-terms", r)
         if data[0] == HISTORIES_TAG:
             query = cls("histories", r.part(), r.part() or None, r.u(16))
             query = replace(query, version=r.u(64) if r.flag() else None, at=read_moment(r))
@@ -215,12 +227,12 @@ class Query:
         subject = {"key" if is_one else "prefix": self.key.hex()}
         if self.name in ("reading-keys", "signatures"):
             subject = {"keys": ",".join(key.hex() for key in self.signing_keys())}
-        elif self.name == "agreement":
+        elif self.name in ("agreement", "agreement-terms"):
             subject = {"id": self.key.hex()}
         elif self.name == "agreements":
             subject = {"member": self.key.decode()}
         is_paged = self.name not in ("record", "rules", "reading-keys", "agreement", "provenance")
-        is_paged &= self.name != "signatures"
+        is_paged &= self.name not in ("signatures", "agreement-terms")
         start = self.start.hex() if isinstance(self.start, bytes) else self.start
         given = subject | {
             "version": self.version,

@@ -8,7 +8,7 @@ that no confidential space existed when the call began. The result is never cach
 
 import secrets
 
-from . import terms
+from . import terms, updates
 from .disclosure import PRIVATE, ConfidentialError
 from .errors import AccessError, Refused, Rejected, Unreachable, warn_signer
 from .interface import ClientInterface
@@ -48,7 +48,8 @@ def is_unreserved(client: ClientInterface) -> bool:
 def keep_out_private_values(client: ClientInterface, operation: bytes) -> None:
     """Raises if `operation` has a plain value under `_private/`, and that may be reserved."""
     is_records = client.genesis.parameters["application"] == "records"
-    if not is_records or not terms.has_plain_private_value(operation):
+    checks = (terms.has_plain_private_value, updates.has_plain_private_value)
+    if not is_records or not any(check(operation) for check in checks):
         return
     if not (may_be_unreserved(client, operation) and is_unreserved(client)):
         message = "a value under _private/ must be encrypted, so nothing was sent"

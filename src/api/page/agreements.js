@@ -10,6 +10,7 @@ import { itemOf } from "./reading.js";
 import * as show from "./shown.js";
 import { terms } from "./terms.js";
 import { verdict, verdictOfAll } from "./trust.js";
+import { placeholderChanges } from "./updates.js";
 import { summary } from "./values.js";
 
 /** @import { View } from "./app.js" */
@@ -37,18 +38,30 @@ const isOverdue = (/** @type {Agreement} */ it) =>
 /** @param {Agreement} it */
 const deadline = (it) => [show.time(it.deadline), " ", isOverdue(it) && tag("bad", "has passed")];
 
+/** The quotes set a title apart from what the page itself says. @param {string} title */
+const titled = (title) => el("q", {}, show.words(title));
+
+/** @param {Agreement} agreement @returns {Content[]} */
+function briefTerms({ transaction }) {
+  const count = placeholderChanges(transaction);
+  if (count !== null) return [soft(`Open it to read its ${show.count(count, "change")}`)];
+
+  const [first, ...more] = transaction.do;
+  return [
+    first.value ? "Set " : "Delete ",
+    show.data(first.key, show.BRIEF),
+    more.length > 0 && soft(` and ${show.count(more.length, "more change")}`),
+    first.value && el("div", {}, summary(itemOf(first.key, first.value), null)),
+  ];
+}
+
 /** @param {Agreement[]} all @param {string} [none] */
 export function agreementsTable(all, none) {
   const rows = all.map((it) => {
-    const [[first, ...more], state] = [it.transaction.do, it.state];
+    const { state } = it;
     return [
       link(to("agreement", it.id), show.short(it.id)),
-      [
-        first.value ? "Set " : "Delete ",
-        show.data(first.key, show.BRIEF),
-        more.length > 0 && soft(` and ${show.count(more.length, "more change")}`),
-        first.value && el("div", {}, summary(itemOf(first.key, first.value), null)),
-      ],
+      el("div", {}, it.title !== undefined && el("div", {}, titled(it.title)), ...briefTerms(it)),
       show.signer(it.proposer),
       state === "open" ? el("span", {}, show.listed(missing(it))) : tag(TONES[state], state),
       deadline(it),
@@ -90,8 +103,12 @@ function standing(it) {
   return el("p", { class: "note statement" }, proposal, isOverdue(it) ? lapsed : outcomes[state]);
 }
 
-/** @param {Agreement} it @param {Item[]} [present] @returns {Content[]} */
-export function agreementFacts(it, present = []) {
+/**
+ * @param {Agreement} it @param {Item[]} [present]
+ * @param {boolean} [lacksTerms] Whether its transaction may stand for an update that was not read.
+ * @returns {Content[]}
+ */
+export function agreementFacts(it, present = [], lacksTerms = false) {
   const { state } = it;
   const parties = it.parties.map(({ name, acceptance }) => [
     show.words(name),
@@ -102,11 +119,15 @@ export function agreementFacts(it, present = []) {
   const command = (/** @type {string} */ verb) =>
     el("div", {}, el("code", {}, `consortium agreement ${verb} ${it.id}`));
   const compared = "Highlighted fields differ from the entry's current value";
-  const isPartly = it.transaction.do.length > KEYS_COMPARED;
+  const { transaction } = it.update ?? it;
+  const isPartly = transaction.do.length > KEYS_COMPARED;
   return [
     standing(it),
     el("h2", {}, "Terms"),
-    ...terms(it.transaction, present),
+    it.title !== undefined && el("p", {}, "The proposer calls them ", titled(it.title), "."),
+    ...(lacksTerms
+      ? [note("open", "This proof does not contain the terms.", "They may set fields of records.")]
+      : terms(transaction, present, it.update?.sets)),
     present.length > 0 &&
       remark(compared, isPartly && ` in the first ${KEYS_COMPARED} changes`, "."),
     el("h2", {}, "Parties"),
@@ -191,10 +212,14 @@ export async function agreement(member, { subject }) {
   if (member.genesis.application !== "records") return lacking(member, "Agreement");
   const id = text(subject) ?? "";
   if (!ID.test(id)) return [heading("", "No such agreement"), remark("An id has 64 hex digits.")];
-  const page = await member.page({ name: "agreement", id });
+  let page = await member.page({ name: "agreement", id });
+  if (page.agreements?.some(({ transaction }) => placeholderChanges(transaction) !== null)) {
+    page = await member.page({ name: "agreement-terms", id });
+  }
   const found = page.agreements?.[0];
   const why = "The ledger drops an agreement 30 days after it has closed.";
-  const changes = found?.state === "open" ? found.transaction.do.slice(0, KEYS_COMPARED) : [];
+  const ordinary = found?.state === "open" ? (found.update ?? found).transaction.do : [];
+  const changes = ordinary.slice(0, KEYS_COMPARED);
   const read = (/** @type {{key: Uint8Array}} */ { key }) =>
     member
       .page({ name: "record", key, at: null })

@@ -9,6 +9,7 @@ import { el, link, nodes, soft, tag } from "./dom.js";
 import { describeOperation } from "./format3.js";
 import { INVISIBLE } from "./invisible.js";
 import { to } from "./places.js";
+import { describeUpdate } from "./updates.js";
 
 /** @import { Content } from "./dom.js" */
 
@@ -165,6 +166,13 @@ export function summary(operation) {
   if (newer) {
     const about = newer.prefix ?? newer.transaction?.do[0]?.key;
     return [newer.name.replaceAll("_", " "), about && " ", about && data(about, BRIEF)];
+  }
+  const isUpdate = typeof operation === "string" && /^3[459][0-9a-f]+$/.test(operation);
+  const found = isUpdate && operation.length % 2 === 0 && describeUpdate(unhex(operation));
+  if (found) {
+    const keys = found.update.sets.flatMap((set) => set.keys);
+    const others = keys.length > 1 && ` and ${number(keys.length - 1)} more`;
+    return [found.name, " ", keys.length > 0 && data(keys[0], BRIEF), others];
   }
   const [name, fields] = (operation instanceof Object && Object.entries(operation)[0]) || [];
   const [first, ...more] = Array.isArray(fields?.do) ? fields.do : [];

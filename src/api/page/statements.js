@@ -11,6 +11,7 @@ import { digestIn } from "./operations.js";
 import * as show from "./shown.js";
 import { readersTable, rulesTable } from "./space.js";
 import { operationOf, provedFacts } from "./transaction.js";
+import { placeholderChanges } from "./updates.js";
 
 /** @import { FoundRules } from "./answers.js" */
 /** @import { Content } from "./dom.js" */
@@ -221,9 +222,11 @@ function ofPage(page, closed = []) {
       const sentence = say`${show.words(query.member)} had ${those} ${now}.${part}`;
       return [sentence, agreementsTable(agreements)];
     }
-    case "agreement": {
+    case "agreement":
+    case "agreement-terms": {
       const [found] = agreements;
       if (!found) return [say`the ledger had no agreement ${show.short(query.id)} ${now}.`];
+      const mayHaveUpdate = placeholderChanges(found.transaction) !== null;
       const parties = show.listed(found.parties.map(({ name }) => name));
       const outcome =
         found.state === "executed"
@@ -231,7 +234,7 @@ function ofPage(page, closed = []) {
           : say`It had not executed ${now}, and was ${found.state}.`;
       return [
         say`${show.signer(found.proposer)} proposed this transaction to ${parties}. ${outcome}`,
-        ...agreementFacts(found),
+        ...agreementFacts(found, [], mayHaveUpdate && query.name === "agreement"),
       ];
     }
   }

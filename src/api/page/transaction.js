@@ -6,7 +6,9 @@ import { describeOperation } from "./format3.js";
 import { hasKeys, readOperation } from "./operations.js";
 import { to } from "./places.js";
 import * as show from "./shown.js";
+import { fieldSet } from "./terms.js";
 import { hearsay, verdict } from "./trust.js";
+import { describeUpdate, titleOf } from "./updates.js";
 
 /** @import { View } from "./app.js" */
 
@@ -60,9 +62,13 @@ export async function transaction(member, { subject }) {
   ].flat();
 }
 
-/** @param {import("./proofs.js").ProvedTransaction} proved @param {string} application */
+/**
+ * @param {import("./proofs.js").ProvedTransaction} proved @param {string} application
+ * @returns {{name: string, [field: string]: any} | null}
+ */
 export function operationOf({ operation }, application) {
-  const newer = application === "records" ? describeOperation(operation) : null;
+  const isRecords = application === "records";
+  const newer = isRecords ? (describeOperation(operation) ?? describeUpdate(operation)) : null;
   return newer ?? (hasKeys(application) ? readOperation(operation) : null);
 }
 
@@ -76,8 +82,10 @@ export function provedFacts(proved, operation) {
   const isOwnBlock = proved.height === proved.certified.height;
   // A put says in one byte whether it replaced something.
   const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
-  const isPending =
-    proved.code === 0 && operation?.transaction && !text(proved.result)?.startsWith("executed ");
+  const { transaction, sets } = operation?.update ?? operation ?? {};
+  const isStep = operation?.name === "propose" || operation?.name === "accept";
+  const isPending = proved.code === 0 && isStep && !text(proved.result)?.startsWith("executed ");
+  const title = isStep ? titleOf(transaction) : null;
   const pending = "The changes below take effect only if all parties accept the agreement.";
   return [
     isPending && note("open", "This operation did not execute the agreement.", pending),
@@ -88,6 +96,7 @@ export function provedFacts(proved, operation) {
       ],
       [proved.code > 0 ? "Reason" : "Result"]: Boolean(result?.length) && show.whole(proved.result),
       ...(operation ? fields(operation) : { Bytes: show.whole(proved.operation) }),
+      Title: title !== null && show.words(title),
       Block: show.blockLink(proved.height),
       Time: isOwnBlock && show.time(proved.certified.time),
       "Signing key": link(to("client", client), show.digest(client)),
@@ -95,7 +104,8 @@ export function provedFacts(proved, operation) {
       "Position in the ledger": show.number(proved.sequence),
     }),
     operation?.name === "transact" && steps(operation),
-    operation?.transaction && steps(operation.transaction),
+    transaction && transaction.if.length + transaction.do.length > 0 && steps(transaction),
+    sets && el("ol", { class: "terms" }, sets.map(fieldSet)),
   ];
 }
 

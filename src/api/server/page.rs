@@ -45,7 +45,7 @@ const FILES: &[(&str, &str)] = files! {
         "ed25519.js" "errors.js" "forgettable.js" "format3.js" "freshness.js" "genesis.js"
         "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js"
         "view-chain.js" "views.js" "finality.js" "invisible.js" "closed.js" "attachment.js"
-        "attestations.js" "read-round.js" "nearest.js" "pages-file.js";
+        "attestations.js" "read-round.js" "nearest.js" "pages-file.js" "updates.js";
 };
 
 /// The Content Security Policy. [`INDEX`] has one inline script, which loads the other scripts. The

@@ -254,6 +254,7 @@ impl Query {
             | Self::ReadingKeys(_)
             | Self::Signatures(_)
             | Self::Agreement(_)
+            | Self::AgreementTerms(_)
             | Self::Provenance { .. } => false,
         }
     }
