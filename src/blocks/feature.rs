@@ -67,6 +67,8 @@ pub enum Feature {
     Updates,
     /// A member can name thousands of clients.
     ManyClients,
+    /// One file declares the spaces, and an owner can correct a space that has never had an entry.
+    Rulebooks,
 }
 
 impl Feature {
@@ -98,6 +100,7 @@ impl Feature {
             Self::AgreedClosings
             | Self::LastingWriteTimes
             | Self::StableIds
+            | Self::Rulebooks
             | Self::ProportionalCheckpoints
             | Self::Updates
             | Self::ManyClients

@@ -73,8 +73,14 @@ pub use self::encoding::reader_rows::{
 };
 pub use self::encoding::rows::Version;
 pub use self::encoding::rule_rows::RuleVersion;
+pub use self::encoding::rulebook::{
+    OpenRulebook, RULEBOOK, RULEBOOK_PARTIES, RULEBOOK_PROPOSALS, ReaderSecrets, RulebookAnswer,
+    RulebookParties, RulebookProposal,
+};
+pub use self::encoding::rulebook_consent::{MissingApprovals, RulebookConsent, SpaceTransition};
 pub use self::encoding::size_class::with_size_class;
 pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
+pub use self::encoding::space_terms::SpaceTerms;
 pub use self::encoding::title::TITLE_BYTES_MAX;
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 pub use self::encoding::update::{FieldSet, UPDATE_RECORDS_MAX, Update};

@@ -64,6 +64,8 @@ impl Step<'_, '_> {
             } => self.confirm_closing(&prefix, content, location)?,
             Operation::AgreeToClosing(prefix) => return self.agree_to_closing(&prefix),
             Operation::CancelClosing(prefix) => self.cancel_closing(&prefix)?,
+            Operation::ProposeRulebook(proposal) => return self.propose_rulebook(*proposal),
+            Operation::AnswerRulebook(answer) => return self.answer_rulebook(&answer),
             Operation::RemoveAccount(account) => self.remove_account(&account)?,
             Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
             Operation::SetRules {

@@ -220,6 +220,10 @@ pub(crate) fn operation(operation: &Operation) -> Value {
             let (prefix, encoding) = named(&prefix);
             Form::CancelClosing { prefix, encoding }
         }
+        // These have no JSON form, because only a client that compiles the file can make them.
+        Operation::ProposeRulebook(_) | Operation::AnswerRulebook(_) => {
+            return hex::encode(operation.to_bytes().unwrap_or_default()).into();
+        }
         Operation::RemoveAccount(account) => Form::RemoveAccount { account },
         Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
         Operation::ClaimSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), true),

@@ -50,6 +50,8 @@ impl Operation {
                 writes: vec![key.clone()],
                 ..of_management(key, None)
             },
+            // A rulebook can manage any prefix.
+            Self::ProposeRulebook(_) | Self::AnswerRulebook(_) => of_management(Bytes::new(), None),
             // These name no key, and their results do not depend on any.
             Self::RemoveAccount(_)
             | Self::AnnounceReadingKey(_)

@@ -15,6 +15,7 @@ use super::closing::{read_location, write_location};
 use super::form::{FormError, copy, read_some, write_some};
 use super::reader_operations::{NewSpace, ReaderChange, read_reading_key};
 use super::rule_rows::RULE_SET;
+use super::rulebook::{RULEBOOK, RulebookAnswer, RulebookProposal};
 use super::space::{Mode, PREFIX, Rules, Who};
 use super::transaction::{TRANSACT, Transaction};
 use super::update::Update;
@@ -45,6 +46,8 @@ const ANNOUNCE_SIGNED_KEY: u8 = 0x36;
 const CREATE_SIGNED_SPACE: u8 = 0x37;
 const CHANGE_SIGNED_READERS: u8 = 0x38;
 const ACCEPT_UPDATE: u8 = 0x39;
+const PROPOSE_RULEBOOK: u8 = 0x3a;
+const ANSWER_RULEBOOK: u8 = 0x3b;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -139,6 +142,12 @@ pub enum Operation {
     Update(Update),
     /// Like [`Operation::Accept`], for an agreement on an update. It requires format 5.
     AcceptUpdate(Digest, Update),
+    /// Proposes a new version of the rulebook, in place of the member's earlier proposal. The
+    /// result is its id in hex. It requires a voting member's identity key and format 5.
+    ProposeRulebook(Box<RulebookProposal>),
+    /// Approves or rejects a proposed rulebook. The result of an approval begins with `waiting for`
+    /// or with `in effect`. It requires a voting member's identity key and format 5.
+    AnswerRulebook(Box<RulebookAnswer>),
 }
 
 /// The changes to make to a space. The default changes nothing.
@@ -200,6 +209,7 @@ impl Operation {
             Some(CLAIM_SPACE..=REJECT) => Some(3),
             Some(AGREE_TO_CLOSING..=CANCEL_CLOSING) => Some(5),
             Some(UPDATE | PROPOSE_UPDATE | ACCEPT_UPDATE) => Some(5),
+            Some(PROPOSE_RULEBOOK..=ANSWER_RULEBOOK) => Some(5),
             Some(0x30..=0x3f) => Some(4),
             _ => None,
         }
@@ -308,6 +318,7 @@ impl Operation {
             | Self::ConfirmClosing { prefix: key, .. }
             | Self::SetRules { prefix: key, .. }
             | Self::ChangeReaders(key, _) => vec![key.clone()],
+            Self::ProposeRulebook(_) | Self::AnswerRulebook(_) => vec![RULEBOOK.into()],
             Self::RemoveAccount(_)
             | Self::AnnounceSignedKey(..)
             | Self::AnnounceReadingKey(_)
@@ -371,6 +382,14 @@ impl Operation {
             Self::CancelClosing(prefix) => {
                 out.push(CANCEL_CLOSING);
                 PREFIX.write(prefix, &mut out)?;
+            }
+            Self::ProposeRulebook(proposal) => {
+                out.push(PROPOSE_RULEBOOK);
+                proposal.write(&mut out)?;
+            }
+            Self::AnswerRulebook(answer) => {
+                out.push(ANSWER_RULEBOOK);
+                answer.write(&mut out)?;
             }
             Self::RemoveAccount(account) => {
                 out.push(REMOVE_ACCOUNT);
@@ -474,6 +493,8 @@ impl Operation {
             },
             AGREE_TO_CLOSING => Self::AgreeToClosing(copy(cursor, PREFIX)?),
             CANCEL_CLOSING => Self::CancelClosing(copy(cursor, PREFIX)?),
+            PROPOSE_RULEBOOK => Self::ProposeRulebook(Box::new(RulebookProposal::read(cursor)?)),
+            ANSWER_RULEBOOK => Self::AnswerRulebook(Box::new(RulebookAnswer::read(cursor)?)),
             REMOVE_ACCOUNT => match str::from_utf8(ACCOUNT.read(cursor)?) {
                 Ok(name) if name.is_empty() || consortium_blocks::is_name(name) => {
                     Self::RemoveAccount(name.to_owned())

@@ -149,7 +149,7 @@ impl NewConfidential {
         }
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         out.extend_from_slice(&self.origin);
         out.push(self.names as u8);
         out.extend_from_slice(&self.id);
@@ -158,7 +158,7 @@ impl NewConfidential {
         write_grants(&self.grants, out)
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+    pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         Ok(Self {
             origin: cursor.array()?,
             names: read_names(cursor)?,

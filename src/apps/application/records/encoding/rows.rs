@@ -94,6 +94,9 @@ pub(crate) const SIZE_CLASSES: &[u8] = b"tc";
 /// The start of an empty row that exists while a closing can be cancelled without looking at its
 /// keys, because its suspended [`DUE`] rows are all that they have missed. The prefix follows.
 pub(crate) const RESUMABLE: &[u8] = b"tr";
+/// The start of an empty row that exists while a space from format 5 has lost no key. The prefix
+/// follows.
+pub(crate) const INTACT: &[u8] = b"ti";
 /// The start of the row with the serial number of a space (u64). The prefix follows.
 pub(crate) const SERIAL: &[u8] = b"ts";
 /// The start of the row for a space from before format 4 that has been removed since. The

@@ -1,7 +1,7 @@
 //! The encoding of the rule sets that a space has had. `rule_checks` enforces them.
 
 use bytes::Bytes;
-use consortium_rules::{RULES_BYTES_MAX, RuleSet};
+use consortium_rules::{LARGE_RULES_BYTES_MAX, RULES_BYTES_MAX, RuleSet};
 
 use super::form::{FormError, copy, read_name, write_name};
 use super::paid::Stamp;
@@ -14,6 +14,12 @@ pub(crate) const RULE_SET: Bound = Bound {
     field: "rule set",
     min: 2,
     max: RULES_BYTES_MAX,
+};
+
+/// A rule set in a row or a rulebook, which can be larger than that of an operation on one space.
+pub(crate) const STORED_RULE_SET: Bound = Bound {
+    max: LARGE_RULES_BYTES_MAX,
+    ..RULE_SET
 };
 
 /// The business rules that a space had from one time on.
@@ -54,7 +60,7 @@ impl RuleVersion {
         self.stamp.write(&mut out);
         let owners = self.joint_owners.as_ref().and_then(Who::member);
         write_name(owners.unwrap_or_default(), &mut out);
-        let written = RULE_SET.write(&self.rule_set, &mut out);
+        let written = STORED_RULE_SET.write(&self.rule_set, &mut out);
         written.expect("an accepted rule set must be within the size limits");
         out.into()
     }
@@ -73,7 +79,7 @@ impl RuleVersion {
                 "" => None,
                 names => Some(Who::Member(names.to_owned())),
             },
-            rule_set: copy(&mut cursor, RULE_SET)?,
+            rule_set: copy(&mut cursor, STORED_RULE_SET)?,
         };
 
         check_end(key.rest())?;

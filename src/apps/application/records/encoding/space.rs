@@ -283,6 +283,11 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Returns whether entries can change in more ways, or keep less history, than under `earlier`.
+    pub(crate) fn is_looser_than(&self, earlier: &Self) -> bool {
+        self.mode < earlier.mode || !self.keep.covers(earlier.keep)
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         Who::write_all(&self.writers, out)?;
         out.push(self.mode as u8);

@@ -197,6 +197,12 @@ pub(crate) struct Budget<'a> {
     pub(crate) work: u64,
 }
 
+/// The parts of a [`Budget`] that the rehearsal of a change must leave as they were.
+pub(crate) struct Savepoint {
+    free_rooms: Vec<u64>,
+    changed: BTreeMap<Bytes, LaterWrites>,
+}
+
 impl<'a> Budget<'a> {
     /// Creates the budget for a block. `used` has the use of each resource in `limits`.
     pub(crate) fn new(limits: Limits, used: [&Tally; 3], signers: &'a Signers) -> Self {
@@ -230,6 +236,21 @@ impl<'a> Budget<'a> {
             postponed: BTreeSet::new(),
             work: 0,
         }
+    }
+
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            free_rooms: self.rooms.values().map(|room| room.free).collect(),
+            changed: self.checks.changed.clone(),
+        }
+    }
+
+    /// Gives back the room that was taken since `savepoint`. The work stays charged.
+    pub(crate) fn restore(&mut self, savepoint: Savepoint) {
+        for (room, free) in self.rooms.values_mut().zip(savepoint.free_rooms) {
+            room.free = free;
+        }
+        self.checks.changed = savepoint.changed;
     }
 
     /// Estimates the time that each account has used beyond what its operations' sizes allow.

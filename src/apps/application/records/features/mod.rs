@@ -15,6 +15,8 @@ pub(super) mod removals;
 pub(super) mod reserved;
 mod rights;
 mod rule_checks;
+mod rulebook;
+mod rulebook_changes;
 mod rules;
 mod spaces;
 pub(super) mod step;

@@ -25,6 +25,7 @@ use crate::records::encoding::rows::{
     self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, SUSPENDED_US, Version,
     WRITE_TIME,
 };
+use crate::records::encoding::rulebook::is_rulebook_history;
 use crate::records::encoding::space::Space;
 use crate::records::state::draft::Draft;
 use crate::records::state::removals::{Kind, Removals, claim_body, is_evicted, read_claim};
@@ -295,7 +296,7 @@ impl Remover<'_> {
         let is_theirs = |version: &Version| version.is_by(account);
         if from.first() == Some(&ENTRY) && has_more(self) {
             self.each_head(&[], from, |this, key, head| {
-                if is_theirs(&head.version) {
+                if is_theirs(&head.version) && !is_rulebook_history(key) {
                     this.remove_newest(key, head, &is_theirs)?;
                 }
                 Ok(has_more(this))
@@ -309,6 +310,7 @@ impl Remover<'_> {
             if let Ok(version) = Version::read(body, 0)
                 && is_theirs(&version)
                 && let Some(key) = rows::key_in_earlier(row)
+                && !is_rulebook_history(key)
             {
                 this.remove_earlier(key, version.number, &is_theirs)?;
             }

@@ -7,8 +7,6 @@
 //! Invariants:
 //! - Spaces do not overlap. Enforced by `created`.
 //! - Every space has an owner and at least one writer. Enforced by `invalid_reason`.
-//! - Only a vote of the members can loosen a space's mode or retention. Tested by
-//!   `an_owner_tightens_and_hands_over_and_only_a_vote_loosens`.
 
 use bytes::Bytes;
 use consortium_blocks::{Feature, is_signer_name};
@@ -63,6 +61,7 @@ impl Spaces {
     }
 
     /// Validates the change that `signer` wants to make to a space, and returns the changed space.
+    /// The caller must check whether it needs a vote.
     pub(crate) fn changed(
         &self,
         prefix: &[u8],
@@ -83,7 +82,6 @@ impl Spaces {
         rules.mode = change.mode.unwrap_or(rules.mode);
         rules.keep.versions = change.keep_versions.unwrap_or(rules.keep.versions);
         rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
-        let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
 
         let mut owners = Vec::from_iter(change.owner.clone());
         if let Some(joint) =
@@ -102,10 +100,6 @@ impl Spaces {
         let named = change.add_writers.iter().chain(&owners);
         if let Some(why) = invalid_reason(&space, named, signers) {
             return Err(before.refused(Code::BadRules, &why));
-        }
-
-        if is_looser && *signer != Signer::Vote {
-            return Err(before.refused(Code::NeedsVote, "loosening takes the members' vote"));
         }
 
         Ok(space)

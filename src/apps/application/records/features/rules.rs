@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! - A rule disappears only by a vote, or with the consent of several owners who have set it
-//!   together and have owned the space ever since. Enforced by `needs_vote`.
+//!   together and have owned the space ever since, or from a space that has never had an entry.
+//!   Enforced by `needs_vote`.
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
@@ -106,6 +107,7 @@ impl Step<'_, '_> {
             && !is_vote
             && let Some(current) = ruled.of(prefix)
             && !rules.includes(current)
+            && !self.is_unused(prefix)?
         {
             let why = "changing or removing a rule requires a vote of the members";
             return Err(space.refused(Code::NeedsVote, why));
@@ -188,7 +190,12 @@ impl Step<'_, '_> {
         } else {
             Revision::First
         };
-        let rules = RuleSet::from_bytes_in(rule_set, revision).ok_or_else(invalid)?;
+        let rules = if self.has(Feature::Rulebooks) {
+            RuleSet::from_large_bytes_in(rule_set, revision)
+        } else {
+            RuleSet::from_bytes_in(rule_set, revision)
+        };
+        let rules = rules.ok_or_else(invalid)?;
         self.check_erasure_rules(space, &rules)?;
         Ok(rules)
     }

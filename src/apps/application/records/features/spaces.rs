@@ -2,6 +2,10 @@
 //!
 //! As in `writes`, all checks happen before the first change. The texts are part of certified
 //! results, so they must not change.
+//!
+//! Invariants:
+//! - Only a vote of the members can loosen the mode or retention of a space that has had an entry.
+//!   Tested by `an_owner_tightens_and_hands_over_and_only_a_vote_loosens`.
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
@@ -15,6 +19,7 @@ use crate::records::encoding::paid::Paid;
 use crate::records::encoding::reader_operations::NewSpace;
 use crate::records::encoding::rows::{self, ENTRY, Head, SPACE};
 use crate::records::encoding::space::{Keep, Rules, Space};
+use crate::records::encoding::space_terms::SpaceTerms;
 use crate::records::state::removals::{Kind, claim_body, is_evicted};
 use crate::tree::LEAF_BYTES_MAX;
 use crate::{Outcome, Signer};
@@ -122,6 +127,12 @@ impl Step<'_, '_> {
             .spaces
             .changed(prefix, change, self.signer, self.signers)?;
         let before = self.spaces.owned(prefix, self.signer)?.clone();
+        if space.rules.is_looser_than(&before.rules)
+            && *self.signer != Signer::Vote
+            && !self.is_unused(prefix)?
+        {
+            return Err(before.refused(Code::NeedsVote, "loosening takes the members' vote"));
+        }
 
         if !self.has(Feature::Quotas) {
             self.spaces.store(self.draft, space, None);
@@ -169,7 +180,10 @@ impl Step<'_, '_> {
         self.spaces.check_remove(prefix, was_written, self.signer)?;
 
         // The owner could otherwise replace the space with one that has weaker rules.
-        if *self.signer != Signer::Vote && self.spaces.ruled.needs_vote(self.draft, prefix) {
+        if *self.signer != Signer::Vote
+            && self.spaces.ruled.needs_vote(self.draft, prefix)
+            && !self.is_unused(prefix)?
+        {
             let why = "removing a space that has rules requires a vote of the members";
             return Err(space.refused(Code::NeedsVote, why));
         }
@@ -208,6 +222,38 @@ impl Step<'_, '_> {
         self.removals
             .set(self.draft, Kind::Account, account.as_bytes(), from);
         Ok(())
+    }
+
+    /// Returns whether the space at `prefix` has never had an entry. From format 5, its owner can
+    /// then correct it without a vote, because no data has relied on it.
+    pub(crate) fn is_unused(&mut self, prefix: &[u8]) -> Result<bool, Outcome> {
+        if !self.has(Feature::Rulebooks) {
+            return Ok(false);
+        }
+
+        // One row decides it, so the work does not depend on the size of the space.
+        let entries = rows::row(ENTRY, prefix);
+        self.meter.touch(self.draft, &entries, false)?;
+        let is_closed = self.spaces.closings.overlapping(prefix).is_some();
+        let mut has_entry = is_closed;
+        if !is_closed {
+            self.draft.rows_of(&entries, |_, _| {
+                has_entry = true;
+                false
+            });
+        }
+
+        Ok(!has_entry && !self.draft.may_have_lost_keys(prefix))
+    }
+
+    /// Checks that the signer could create a confidential space, apart from its readers.
+    pub(crate) fn check_confidential_creation(
+        &mut self,
+        terms: &SpaceTerms,
+    ) -> Result<(), Outcome> {
+        let space = self.new_space(terms.prefix.clone(), terms.settings.clone(), true)?;
+        self.first_rules(&space, &terms.rule_set)?;
+        self.deleted_keys(&space.prefix).map(drop)
     }
 
     fn check_vote(&self) -> Result<(), Outcome> {

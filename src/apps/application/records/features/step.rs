@@ -34,6 +34,7 @@ pub(crate) struct Step<'a, 'b> {
     pub(crate) block: &'a Block<'a>,
     pub(crate) signer: &'a Signer,
     /// The parties that have accepted, while an agreement executes. `signer` is then its proposer.
+    /// While a rulebook changes a space, they are the other joint owners.
     pub(crate) cosigners: &'a [Signer],
     pub(crate) signers: &'a Signers,
     /// A cache of the values that this block's read operations have returned. A value is removed
@@ -214,6 +215,10 @@ impl Step<'_, '_> {
         let mut requests: BTreeMap<&str, Digest> = space.owner.accounts().zip(requests).collect();
 
         requests.insert(member, wanted);
+        for cosigner in self.cosigners {
+            requests.insert(cosigner.account(), wanted);
+        }
+
         let missing = requests.iter().filter(|(_, request)| **request != wanted);
         let missing: Vec<&str> = missing.map(|(owner, _)| *owner).collect();
         if missing.is_empty() {

@@ -111,6 +111,8 @@ pub(crate) struct Draft {
     pub(super) retired: Retired,
     /// The size class that the operation which is executing has declared.
     pub(crate) declared_class: Option<SizeClass>,
+    /// Whether this is a copy that will be thrown away. Its rows are never applied to the trees.
+    is_trial: bool,
 }
 
 impl Draft {
@@ -133,7 +135,21 @@ impl Draft {
             rules: LedgerRules::default(),
             retired: Retired::default(),
             declared_class: None,
+            is_trial: false,
         }
+    }
+
+    /// Returns a copy on which operations on spaces can be tried, in the middle of a block.
+    pub(crate) fn trial_copy(&mut self, signers: &Signers) -> Self {
+        self.apply();
+
+        let mut copy = Self::new(self.state.clone(), Cache::default(), Counters::default());
+        copy.is_trial = true;
+        copy.applications = self.applications;
+        copy.counters.key_bytes = self.counters.key_bytes.clone();
+        copy.counters.stored_bytes = self.counters.stored_bytes.clone();
+        copy.begin_block(signers);
+        copy
     }
 
     /// Takes note of the format and the members of the block that is about to execute.
@@ -495,7 +511,7 @@ impl Draft {
 
     /// Applies the buffered rows to the tree and the map.
     pub(crate) fn apply(&mut self) {
-        if self.rows.is_empty() {
+        if self.rows.is_empty() || self.is_trial {
             return;
         }
 

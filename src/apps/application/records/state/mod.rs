@@ -16,4 +16,5 @@ mod serials;
 mod size_classes;
 pub(super) mod spaces;
 pub(super) mod stored;
+mod unused;
 mod waiting;

@@ -64,6 +64,9 @@ impl Draft {
         if self.has(Feature::ExpiringMarkers) {
             self.retire(key, head.version.number, spaces);
         }
+        if let Some(space) = spaces.of(key) {
+            self.end_intact(&space.prefix);
+        }
         self.drop_key(key, head);
     }
 

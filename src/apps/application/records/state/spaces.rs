@@ -102,6 +102,7 @@ impl Spaces {
         let before = self.at(&space.prefix);
         if before.is_none() && draft.has(Feature::SpaceSerials) {
             draft.add_serial(&space.prefix);
+            draft.mark_intact(&space.prefix);
         }
         if before.is_some_and(|before| before.owner.is_joint() && before.owner != space.owner) {
             self.ruled.on_new_owner(draft, &space);
@@ -134,6 +135,7 @@ impl Spaces {
             self.confidential.on_remove(draft, space);
             if draft.has(Feature::SpaceSerials) {
                 draft.remove_serial(prefix);
+                draft.end_intact(prefix);
             }
         }
 

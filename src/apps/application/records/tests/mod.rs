@@ -13,6 +13,7 @@ mod reads;
 mod removals;
 mod retired;
 mod rights;
+mod rulebooks;
 mod ruled;
 mod saved;
 mod state;

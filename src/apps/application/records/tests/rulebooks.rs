@@ -1,0 +1,554 @@
+//! Proposing and approving rulebooks, and correcting spaces that have never had an entry.
+
+use consortium_confidential::{Names, ReadingKey};
+use consortium_crypto::Signature;
+use consortium_rules::{Revision, RuleSet};
+
+use super::*;
+
+const DAY: u64 = 86_400 * SECOND;
+const DEALS: &str = "_private/alice/deals/";
+const OUTDATED: &str =
+    "unmet: the plan is outdated, because the rulebook, a space or the members have changed";
+
+fn who(name: &str) -> Who {
+    name.parse().expect("a name")
+}
+
+fn terms(prefix: &'static str, owner: &str, writers: &[&str]) -> SpaceTerms {
+    let settings = Rules {
+        writers: writers.iter().map(|name| who(name)).collect(),
+        ..Rules::default()
+    };
+    SpaceTerms::new(prefix.into(), who(owner), settings)
+}
+
+fn ruled(mut terms: SpaceTerms, expressions: &[&str]) -> SpaceTerms {
+    let mut set = RuleSet::large(Revision::Second);
+    for expression in expressions {
+        set.add(expression, expression).expect("a valid rule");
+    }
+    terms.rule_set = set.to_bytes().into();
+    terms
+}
+
+fn deals(readers: &[&str]) -> SpaceTerms {
+    let mut terms = terms(DEALS, "alice", &["alice"]);
+    terms.readers = Some(readers.iter().map(|name| who(name)).collect());
+    terms
+}
+
+fn grants(readers: &[&str], epoch: u32) -> Vec<Grant> {
+    let grant = |name: &&str| Grant::new(key_of(name), 0, epoch, [7; 112]);
+    let mut grants = Vec::from_iter(readers.iter().map(grant));
+    grants.sort_by_key(|grant| grant.reader);
+    grants
+}
+
+fn new_secrets(readers: &[&str]) -> ReaderSecrets {
+    let named = readers.iter().map(|name| (key_of(name), who(name)));
+    ReaderSecrets::New(NewConfidential {
+        origin: [1; 32],
+        names: Names::Visible,
+        id: [2; 32],
+        check: [3; 32],
+        readers: named.collect(),
+        grants: grants(readers, 1),
+        signature: Some(Signature([4; 64])),
+    })
+}
+
+/// Returns a ledger with four members, each of which has a reading key.
+fn four() -> Ledger {
+    let mut ledger = Ledger::of(5, Records::new());
+    ledger.members = ["alice", "bob", "carol", "dave"].map(Arc::from).into();
+
+    let bytes = [&[1, 0, 0, 0, 0][..], &[9; 32]].concat();
+    let key = ReadingKey::from_bytes(&bytes).expect("a valid point");
+    for member in ["alice", "bob", "carol", "dave"] {
+        let announced = ledger.result(member, &Operation::AnnounceReadingKey(key));
+        assert_eq!(announced, "done: ");
+    }
+    ledger
+}
+
+impl Ledger {
+    /// Executes one operation, and checks that a rejection changes nothing and that a restart
+    /// derives the same state.
+    fn result(&mut self, signer: &str, operation: &Operation) -> String {
+        let before = self.root();
+        let bytes = operation.to_bytes().expect("within bounds");
+        assert_eq!(Operation::from_bytes(&bytes).as_ref(), Ok(operation));
+
+        let outcome = self.block(&[(signer, bytes)]).remove(0);
+        assert!(outcome.code == 0 || self.root() == before, "{operation:?}");
+        self.reloaded();
+
+        let code = code_name(outcome.code).expect("a known code");
+        format!("{code}: {}", outcome.bytes.escape_ascii())
+    }
+
+    fn newest(&self, key: &str) -> Option<Version> {
+        let query = Query::Get(key.to_owned().into(), None);
+        self.ask(query).entries.pop()?.version
+    }
+
+    fn stored_terms(&self, prefix: &Bytes) -> Option<SpaceTerms> {
+        let spaces = &self.records.spaces;
+        let rules = self.ask(Query::Rules(prefix.clone(), None)).rules;
+        let rule_set = rules.map(|rules| rules.rule_set);
+        let confidential = spaces.confidential.at(prefix);
+        Some(SpaceTerms::of(spaces.at(prefix)?, rule_set, confidential))
+    }
+
+    fn proposal(&self, spaces: &[SpaceTerms]) -> Operation {
+        let number = self.newest(RULEBOOK).map_or(0, |version| version.number);
+        let text = format!("the text after version {number}");
+        let mut proposal = RulebookProposal::new(Digest::ZERO, text, spaces.to_vec());
+
+        let prefixes = proposal.spaces.iter().map(|space| &space.prefix);
+        let existing = Vec::from_iter(prefixes.filter_map(|prefix| self.stored_terms(prefix)));
+        proposal.basis = RulebookProposal::basis_of(number, &existing);
+        Operation::ProposeRulebook(Box::new(proposal))
+    }
+
+    fn propose_spaces(&mut self, proposer: &str, spaces: &[SpaceTerms]) -> OpenRulebook {
+        let result = self.result(proposer, &self.proposal(spaces));
+        let stored = self.newest(&format!("{RULEBOOK_PROPOSALS}{proposer}"));
+        let stored = stored.unwrap_or_else(|| panic!("{result}"));
+
+        let open = OpenRulebook::from_version(&stored).expect("it decodes");
+        let open = open.unwrap_or_else(|| panic!("{result}"));
+        assert_eq!(result, format!("done: {}", open.id));
+        open
+    }
+
+    fn answer(&mut self, member: &str, answer: RulebookAnswer) -> String {
+        self.result(member, &Operation::AnswerRulebook(Box::new(answer)))
+    }
+
+    fn approve(&mut self, member: &str, open: &OpenRulebook) -> String {
+        self.answer(member, RulebookAnswer::approval(open))
+    }
+
+    fn approve_with(&mut self, open: &OpenRulebook, secrets: ReaderSecrets) -> String {
+        let mut answer = RulebookAnswer::approval(open);
+        answer.secrets.insert(DEALS.into(), secrets);
+        self.answer("alice", answer)
+    }
+
+    /// Has the first of `members` propose `spaces`, and checks that the approval of the last one
+    /// puts them into effect.
+    fn adopt(&mut self, members: &[&str], spaces: &[SpaceTerms]) {
+        let open = self.propose_spaces(members[0], spaces);
+        let (last, others) = members.split_last().expect("a member");
+        for member in others {
+            let result = self.approve(member, &open);
+            assert!(result.starts_with("done: waiting for "), "{result}");
+        }
+
+        let result = self.approve(last, &open);
+        assert!(result.starts_with("done: in effect as "), "{result}");
+        for space in spaces {
+            assert_eq!(self.stored_terms(&space.prefix).as_ref(), Some(space));
+        }
+    }
+}
+
+#[test]
+fn a_rulebook_takes_effect_with_the_approval_of_the_last_member_that_it_names() {
+    let mut ledger = four();
+    let orders = ruled(terms("orders/", "bob", &["carol/shop"]), &["old == null"]);
+    let spaces = [orders, terms("notes/", "alice", &["everybody"])];
+
+    let open = ledger.propose_spaces("alice", &spaces);
+    assert_eq!(
+        ledger.approve("alice", &open),
+        "done: waiting for bob,carol"
+    );
+    assert_eq!(ledger.approve("dave", &open), "done: waiting for bob,carol");
+    assert_eq!(ledger.approve("bob", &open), "done: waiting for carol");
+    assert_eq!(ledger.records.spaces.len(), 0);
+    assert_eq!(
+        ledger.approve("carol", &open),
+        "done: in effect as version 1"
+    );
+
+    for space in &spaces {
+        assert_eq!(ledger.stored_terms(&space.prefix).as_ref(), Some(space));
+    }
+    assert_eq!(ledger.used(Resource::Spaces, "bob"), 1);
+    assert_eq!(ledger.says("carol/shop", put("orders/1", "1")), "done");
+    assert_eq!(ledger.says("carol/shop", put("orders/1", "2")), "rule");
+
+    let text = ledger.newest(RULEBOOK).expect("a version");
+    assert_eq!(text.value.as_deref(), Some(open.proposal.text.as_bytes()));
+    assert_eq!(text.signer.as_deref(), Some("alice"));
+    let parties = ledger.newest(RULEBOOK_PARTIES).expect("a version").value;
+    let expected = r#"{"approved":["alice","bob","carol","dave"],"bound":["alice","bob","carol"]}"#;
+    assert_eq!(parties.as_deref(), Some(expected.as_bytes()));
+
+    let again = ledger.approve("carol", &open);
+    assert_eq!(again, "agreement: no open rulebook has this id");
+}
+
+#[test]
+fn only_identity_keys_take_part_and_nobody_writes_the_entries_directly() {
+    let mut ledger = four();
+    let spaces = [terms("a/", "alice", &["alice"])];
+    let open = ledger.propose_spaces("alice", &spaces);
+
+    for signer in ["alice/shop", "stranger", "vote"] {
+        let proposed = ledger.result(signer, &ledger.proposal(&spaces));
+        assert!(proposed.starts_with("denied: "), "{signer}: {proposed}");
+        let approved = ledger.approve(signer, &open);
+        assert!(approved.starts_with("denied: "), "{signer}: {approved}");
+    }
+
+    for signer in ["alice", "vote"] {
+        let transact = json!({"transact": {"do": [put(RULEBOOK, "forged")]}});
+        assert_eq!(ledger.says(signer, put(RULEBOOK, "forged")), "denied");
+        assert_eq!(ledger.says(signer, transact), "denied");
+    }
+    assert_eq!(ledger.says("alice", space(RULEBOOK, &["alice"])), "denied");
+
+    ledger.format = 4;
+    assert_eq!(ledger.approve("alice", &open), "malformed: ");
+}
+
+#[test]
+fn one_member_of_four_cannot_put_a_rulebook_into_effect() {
+    let mut ledger = four();
+    let open = ledger.propose_spaces("dave", &[terms("d/", "dave", &["dave"])]);
+    for _ in 0..2 {
+        assert_eq!(ledger.approve("dave", &open), "done: waiting for 1 more");
+    }
+    assert_eq!(ledger.approve("bob", &open), "done: in effect as version 1");
+}
+
+#[test]
+fn a_quorum_replaces_a_rulebook_without_a_member_that_it_leaves_out() {
+    let mut ledger = four();
+    ledger.adopt(&["dave", "bob"], &[terms("d/", "dave", &["dave"])]);
+
+    // Taking over the space overrules its owner, as a vote can today.
+    let open = ledger.propose_spaces("alice", &[terms("d/", "alice", &["alice"])]);
+    assert_eq!(ledger.approve("alice", &open), "done: waiting for dave");
+    assert_eq!(
+        ledger.answer("dave", RulebookAnswer::rejection(&open)),
+        "done: "
+    );
+    assert_eq!(ledger.approve("bob", &open), "done: waiting for dave");
+    assert_eq!(
+        ledger.approve("carol", &open),
+        "done: in effect as version 2"
+    );
+
+    assert_eq!(ledger.says("dave", put("d/1", "x")), "denied");
+    assert_eq!(ledger.used(Resource::Spaces, "dave"), 0);
+}
+
+#[test]
+fn loosening_a_used_space_takes_the_vote_that_it_takes_without_a_rulebook() {
+    let strict = || {
+        let mut strict = ruled(terms("a/", "alice", &["alice", "bob"]), &["new > 0"]);
+        strict.settings.mode = Mode::Grow;
+        strict
+    };
+    let edits: [(fn(&mut SpaceTerms), bool); 5] = [
+        (|terms| terms.settings.mode = Mode::Change, true),
+        (|terms| terms.settings.keep.versions = 5, true),
+        (|terms| *terms = ruled(terms.clone(), &["new > 1"]), true),
+        (|terms| terms.settings.mode = Mode::Once, false),
+        (
+            |terms| *terms = ruled(terms.clone(), &["new < 9", "new > 0"]),
+            false,
+        ),
+    ];
+
+    for (edit, needs_vote) in edits {
+        let mut ledger = four();
+        ledger.adopt(&["alice", "bob"], &[strict()]);
+        assert_eq!(ledger.says("bob", put("a/1", "5")), "done");
+
+        let mut changed = strict();
+        edit(&mut changed);
+        let members = ["alice", "bob", "carol"];
+        ledger.adopt(&members[..2 + usize::from(needs_vote)], &[changed]);
+    }
+}
+
+#[test]
+fn joint_owners_get_the_right_to_weaken_the_first_rules_of_their_space() {
+    let mut ledger = four();
+    let joint = terms("bob/j/", "alice,bob", &["alice"]);
+    ledger.adopt(&["alice", "bob"], &[ruled(joint.clone(), &["new > 0"])]);
+    assert_eq!(ledger.says("alice", put("bob/j/1", "5")), "done");
+
+    ledger.adopt(&["alice", "bob"], &[ruled(joint, &["new > 1"])]);
+    ledger.adopt(&["alice", "bob"], &[terms("bob/j/", "alice", &["alice"])]);
+}
+
+#[test]
+fn a_rulebook_that_fails_at_its_last_space_changes_nothing() {
+    let mut ledger = four();
+    let spaces = [
+        ruled(terms("a/", "alice", &["bob"]), &["true"]),
+        terms("z/", "bob", &["bob"]),
+    ];
+    let open = ledger.propose_spaces("alice", &spaces);
+    ledger.approve("alice", &open);
+
+    assert_eq!(ledger.says("stranger", put("z/1", "in the way")), "done");
+    let expected = "occupied: at z/: the prefix has entries, or too many deleted ones";
+    assert_eq!(ledger.approve("bob", &open), expected);
+    assert_eq!(ledger.result("bob", &ledger.proposal(&spaces)), expected);
+    assert_eq!(ledger.records.spaces.len(), 0);
+
+    // The proposal stays open, and succeeds once the entry is gone.
+    assert_eq!(ledger.says("stranger", del("z/1")), "done");
+    assert_eq!(ledger.approve("bob", &open), "done: in effect as version 1");
+}
+
+#[test]
+fn a_rehearsal_takes_no_room_from_the_real_changes() {
+    let mut ledger = Ledger::of(5, Records::with_limits(1 << 30, 1 << 30, 4));
+    let spaces = ["a/", "b/", "c/"].map(|prefix| terms(prefix, "alice", &["bob"]));
+    ledger.adopt(&["alice", "bob"], &spaces);
+
+    let mut more = spaces.to_vec();
+    more.push(terms("d/", "alice", &["bob"]));
+    let result = ledger.result("alice", &ledger.proposal(&more));
+    assert!(
+        result.starts_with("full: at d/: alice has used"),
+        "{result}"
+    );
+}
+
+#[test]
+fn a_plan_is_outdated_by_a_change_of_its_spaces_the_rulebook_or_its_consent() {
+    let before = ruled(terms("a/", "alice", &["alice", "bob"]), &["new > 0"]);
+    let after = terms("a/", "alice", &["alice", "bob"]);
+    let events: [fn(&mut Ledger); 4] = [
+        |ledger| _ = ledger.does("alice", change("a/", json!({"add_writers": ["dave"]}))),
+        |ledger| ledger.adopt(&["bob", "alice"], &[]),
+        // The empty space could be corrected without a vote, but now it cannot.
+        |ledger| _ = ledger.does("bob", put("a/1", "5")),
+        |ledger| _ = ledger.members.remove("alice"),
+    ];
+
+    for event in events {
+        let mut ledger = four();
+        ledger.adopt(&["alice", "bob"], std::slice::from_ref(&before));
+        let open = ledger.propose_spaces("alice", std::slice::from_ref(&after));
+        ledger.approve("alice", &open);
+
+        event(&mut ledger);
+        assert_eq!(ledger.approve("bob", &open), OUTDATED);
+    }
+
+    let mut ledger = four();
+    let planned = ledger.proposal(&[after]);
+    assert_eq!(ledger.says("alice", space("a/", &["dave"])), "done");
+    assert_eq!(ledger.result("alice", &planned), OUTDATED);
+}
+
+#[test]
+fn approvals_end_with_a_rejection_a_replaced_key_a_new_proposal_and_the_deadline() {
+    let mut ledger = four();
+    let spaces = [terms("a/", "alice", &["bob", "carol"])];
+    let first = ledger.propose_spaces("alice", &spaces);
+    ledger.approve("bob", &first);
+    assert_eq!(ledger.approve("alice", &first), "done: waiting for carol");
+
+    ledger.answer("bob", RulebookAnswer::rejection(&first));
+    assert_eq!(ledger.approve("carol", &first), "done: waiting for bob");
+    ledger.revoked("carol");
+    assert_eq!(ledger.approve("bob", &first), "done: waiting for carol");
+
+    let second = ledger.propose_spaces("alice", &spaces);
+    assert!(ledger.approve("carol", &first).starts_with("agreement: "));
+    assert_eq!(
+        ledger.approve("carol", &second),
+        "done: waiting for alice,bob"
+    );
+
+    ledger.time_us += 14 * DAY;
+    ledger.block(&[]);
+    let late = ledger.approve("bob", &second);
+    assert_eq!(late, "agreement: the proposal has expired");
+
+    let used = ledger.used(Resource::StoredBytes, "alice");
+    assert_eq!(
+        ledger.answer("alice", RulebookAnswer::rejection(&second)),
+        "done: "
+    );
+    assert!(ledger.used(Resource::StoredBytes, "alice") < used);
+}
+
+#[test]
+fn a_confidential_space_gets_exactly_the_declared_readers() {
+    let mut ledger = four();
+    let both = ["alice", "bob"];
+    let open = ledger.propose_spaces("alice", &[ruled(deals(&both), &["true"])]);
+
+    let without = ledger.approve("alice", &open);
+    assert!(
+        without.starts_with("confidential: an approval must have"),
+        "{without}"
+    );
+    let with_spy = ledger.approve_with(&open, new_secrets(&["alice", "bob", "dave"]));
+    assert!(
+        with_spy.ends_with("not for the declared readers"),
+        "{with_spy}"
+    );
+    assert_eq!(
+        ledger.approve_with(&open, new_secrets(&both)),
+        "done: waiting for bob"
+    );
+    assert_eq!(ledger.approve("bob", &open), "done: in effect as version 1");
+
+    let declared = ruled(deals(&["alice", "carol"]), &["true"]);
+    let open = ledger.propose_spaces("carol", std::slice::from_ref(&declared));
+    let mut change = ReaderChange::new(0);
+    change.remove.insert(key_of("bob"));
+    change.add.insert(key_of("carol"), who("carol"));
+    change.check = Some([5; 32]);
+    change.grants = grants(&["alice"], 2);
+    change.signature = Some(Signature([6; 64]));
+
+    // A quorum cannot change the readers without the owner.
+    for member in ["carol", "bob", "dave"] {
+        assert_eq!(ledger.approve(member, &open), "done: waiting for alice");
+    }
+    let approved = ledger.approve_with(&open, ReaderSecrets::Change(change));
+    assert_eq!(approved, "done: in effect as version 2");
+    assert_eq!(ledger.stored_terms(&declared.prefix), Some(declared));
+}
+
+#[test]
+fn writes_after_a_new_rulebook_wait_for_the_next_block() {
+    let mut ledger = four();
+    let spaces = [terms("a/", "alice", &["alice", "bob"])];
+    ledger.adopt(&["alice", "bob"], &spaces);
+    let open = ledger.propose_spaces("alice", &spaces);
+    ledger.approve("alice", &open);
+
+    let approval = Operation::AnswerRulebook(Box::new(RulebookAnswer::approval(&open)));
+    let results = ledger.block(&[
+        ("alice/shop", bytes(&put("a/1", "before"))),
+        ("bob", approval.to_bytes().expect("within bounds")),
+        ("alice", bytes(&put("outside", "after"))),
+        ("bob/shop", bytes(&put("a/2", "after"))),
+    ]);
+    let waits = Vec::from_iter(results.iter().map(Outcome::is_postponed));
+    assert_eq!(waits, [false, false, false, true]);
+    assert_eq!(results[1].bytes, "in effect as version 2");
+}
+
+#[test]
+fn every_version_outlasts_the_years_and_the_removal_of_its_proposer() {
+    let mut ledger = four();
+    for _ in 0..12 {
+        ledger.adopt(&["dave", "alice"], &[]);
+    }
+
+    let removal = Operation::RemoveAccount("dave".into());
+    assert_eq!(ledger.result("vote", &removal), "done: ");
+    ledger.time_us += 3653 * DAY;
+    for _ in 0..3 {
+        ledger.block(&[]);
+    }
+
+    assert_eq!(ledger.records.removals.len(), 0);
+    assert_eq!(ledger.history(RULEBOOK).len(), 12);
+    assert_eq!(ledger.history(RULEBOOK_PARTIES).len(), 12);
+    assert_eq!(ledger.newest(&format!("{RULEBOOK_PROPOSALS}dave")), None);
+}
+
+#[test]
+fn only_a_rulebook_can_set_more_than_4096_bytes_of_rules() {
+    let mut ledger = four();
+    let expressions = Vec::from_iter((0..128).map(|number| format!("new != {number}{:40}+ 0", "")));
+    let expressions = Vec::from_iter(expressions.iter().map(String::as_str));
+    let large = ruled(terms("a/", "alice", &["bob"]), &expressions);
+
+    let operation = Operation::SetRules {
+        prefix: large.prefix.clone(),
+        replaces: 0,
+        rule_set: large.rule_set.clone(),
+    };
+    assert!(matches!(operation.to_bytes(), Err(FormError::Read(_))));
+
+    ledger.adopt(&["alice", "bob"], &[large]);
+    assert_eq!(ledger.says("bob", put("a/1", "127")), "rule");
+    assert_eq!(ledger.says("bob", put("a/1", "128")), "done");
+}
+
+#[test]
+fn a_space_changes_how_it_stores_values_only_while_it_is_unused() {
+    let mut ledger = four();
+    let plain = ruled(terms("a/", "alice", &["bob"]), &["key != ''"]);
+    let mut forgettable = plain.clone();
+    forgettable.settings.is_forgettable = true;
+
+    ledger.adopt(&["alice", "bob"], std::slice::from_ref(&forgettable));
+    ledger.adopt(&["alice", "bob"], &[plain]);
+    assert_eq!(ledger.says("bob", put("a/1", "x")), "done");
+
+    let result = ledger.result("alice", &ledger.proposal(&[forgettable]));
+    let why = "a space that has had entries cannot change how it stores them";
+    assert_eq!(result, format!("bad_rules: at a/: {why}"));
+}
+
+#[test]
+fn an_owner_corrects_a_space_alone_until_its_first_entry_even_if_that_has_expired() {
+    let rules = json!([{"message": "never", "expression": "key == 'a/1'"}]);
+    let settings = json!({"rules": rules, "keep_seconds": 10});
+    let corrections = [
+        json!({"set_rules": {"prefix": "a/", "replaces": 1, "rules": []}}),
+        change("a/", json!({"keep_seconds": 5})),
+        json!({"remove_space": {"prefix": "a/"}}),
+    ];
+
+    // The columns are the formats of the creation and of the correction, and whether it was used.
+    for (created, corrected, is_used, expected) in [
+        (5, 5, false, "done"),
+        (4, 5, false, "done"),
+        (4, 4, false, "needs_vote"),
+        (5, 5, true, "needs_vote"),
+        (4, 5, true, "needs_vote"),
+    ] {
+        for correction in &corrections {
+            let mut ledger = Ledger::of(created, Records::new());
+            let creation = create("a/", &["alice"], settings.clone());
+            assert_eq!(ledger.says("alice", creation), "done");
+
+            if is_used {
+                assert_eq!(ledger.says("alice", put("a/1", "x")), "done");
+                assert_eq!(ledger.says("alice", del("a/1")), "done");
+                for _ in 0..3 {
+                    ledger.time_us += DAY;
+                    ledger.block(&[]);
+                }
+                assert_eq!(ledger.newest("a/1"), None);
+            }
+
+            ledger.format = corrected;
+            let result = ledger.says("alice", correction.clone());
+            assert_eq!(result, expected, "{created} {corrected} {correction}");
+        }
+    }
+}
+
+#[test]
+fn keys_that_were_removed_before_a_space_existed_do_not_count_as_its_entries() {
+    let mut ledger = four();
+    assert_eq!(ledger.says("bob", put("a/1", "x")), "done");
+    assert_eq!(ledger.says("bob", del("a/1")), "done");
+
+    let once = create("a/", &["alice"], json!({"mode": "once"}));
+    assert_eq!(ledger.says("alice", once), "done");
+    let loosen = change("a/", json!({"mode": "change"}));
+    assert_eq!(ledger.says("alice", loosen), "done");
+}
