@@ -41,6 +41,8 @@ mod repair;
 #[cfg(feature = "confidential")]
 mod retry;
 #[cfg(feature = "confidential")]
+mod rulebook;
+#[cfg(feature = "confidential")]
 mod sealing;
 #[cfg(feature = "confidential")]
 mod signatures;
@@ -72,6 +74,7 @@ pub(crate) use self::{
 pub use self::{
     forms::private_keys,
     opener::{Fetched, Opener, Pages, Verified},
+    rulebook::PreparedReaders,
     signatures::first_announcement,
 };
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::records::{
-    GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, ReaderChange, Who,
+    GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, ReaderChange, Rules, Who,
 };
 use consortium_confidential::{EpochKeys, Names, ReadingKey, ReadingSecret};
 use consortium_crypto::{Digest, PublicKey};
@@ -120,39 +120,10 @@ impl Keyring {
         readers: &[Who],
         names: Names,
     ) -> Result<Submitted, ConfidentialError> {
-        let origin = self.client().shared.rules.chain().0;
-        let rng = &mut rng()?;
-        let keys = EpochKeys::create(origin, &space.prefix, names, rng);
-        let mut keys = keys.map_err(<ConfidentialError>::invalid)?;
-        if space.rules.is_forgettable {
-            keys = keys.into_erasable();
-        }
-
-        self.announce().await?;
-        let own = Who::Key(self.client().public());
-        let readers = self
-            .resolve([readers, &[own]].concat(), &BTreeSet::new())
+        let (confidential, list) = self
+            .first_epoch(&space.prefix, &space.rules, readers, names)
             .await?;
-
-        let mut list = List {
-            prefix: space.prefix.clone(),
-            id: Digest(keys.space().id),
-            revision: 0,
-            epoch: 1,
-            check: Digest(keys.epoch().check),
-            readers: Readers::new(),
-        };
-
-        let mut confidential = NewConfidential::new(keys.space(), keys.epoch().check);
-        confidential.grants = grants(&keys, &self.reading_keys(&list, &readers).await?, rng);
-        confidential.readers = readers.clone();
-        list.readers = readers;
-        confidential.signature = self.sign_list(&list).await?;
         let is_signed = confidential.signature.is_some();
-        if keys.is_erasable() && !is_signed {
-            let reason = "a space can be both confidential and forgettable only from format 4";
-            return Err(ConfidentialError::invalid(reason));
-        }
 
         space.confidential = Some(confidential);
         let submitted = self
@@ -167,6 +138,50 @@ impl Keyring {
             self.read_own(&list.prefix, list.id.0).await?;
         }
         Ok(submitted)
+    }
+
+    /// Makes the secrets of a new space, which the client and `readers` can read.
+    pub(super) async fn first_epoch(
+        &self,
+        prefix: &Bytes,
+        rules: &Rules,
+        readers: &[Who],
+        names: Names,
+    ) -> Result<(NewConfidential, List), ConfidentialError> {
+        let origin = self.client().shared.rules.chain().0;
+        let rng = &mut rng()?;
+        let keys = EpochKeys::create(origin, prefix, names, rng);
+        let mut keys = keys.map_err(<ConfidentialError>::invalid)?;
+        if rules.is_forgettable {
+            keys = keys.into_erasable();
+        }
+
+        self.announce().await?;
+        let own = Who::Key(self.client().public());
+        let readers = self
+            .resolve([readers, &[own]].concat(), &BTreeSet::new())
+            .await?;
+
+        let mut list = List {
+            prefix: prefix.clone(),
+            id: Digest(keys.space().id),
+            revision: 0,
+            epoch: 1,
+            check: Digest(keys.epoch().check),
+            readers: Readers::new(),
+        };
+
+        let mut confidential = NewConfidential::new(keys.space(), keys.epoch().check);
+        confidential.grants = grants(&keys, &self.reading_keys(&list, &readers).await?, rng);
+        confidential.readers = readers.clone();
+        list.readers = readers;
+        confidential.signature = self.sign_list(&list).await?;
+        if keys.is_erasable() && confidential.signature.is_none() {
+            let reason = "a space can be both confidential and forgettable only from format 4";
+            return Err(ConfidentialError::invalid(reason));
+        }
+
+        Ok((confidential, list))
     }
 
     /// Changes the readers of the space at `prefix`, which the keyring's client must own. The cost
@@ -249,7 +264,7 @@ impl Keyring {
     }
 
     /// Returns the change that removes and adds the readers, and starts an epoch if it must.
-    async fn first_step(
+    pub(super) async fn first_step(
         &self,
         seen: &Seen,
         change: &Change,
@@ -389,7 +404,7 @@ impl Keyring {
     /// members say, or among equals the most recent one. The ledger checks them again.
     ///
     /// A name must have the key that the client remembers for it, unless it is being `replaced`.
-    async fn resolve(
+    pub(super) async fn resolve(
         &self,
         wanted: Vec<Who>,
         replaced: &BTreeSet<Who>,

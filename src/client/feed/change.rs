@@ -101,6 +101,8 @@ pub enum Cause {
     Pruned,
     /// The ledger has executed an operation that this release does not know.
     Unknown,
+    /// A rulebook was proposed or answered, which changes only the entries that store it.
+    Rulebook,
 }
 
 impl Change {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_api::Event;
-use consortium_application::records::{Operation, Records, Transaction};
+use consortium_application::records::{Operation, RULEBOOK, Records, Transaction};
 use consortium_application::{Application, kv};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{self, Act, Done, is_own};
@@ -74,6 +74,9 @@ impl Interest {
                 kind: Kind::Forget,
                 ..write(base, key, None)
             }],
+            Operation::ProposeRulebook(_) | Operation::AnswerRulebook(_) => {
+                self.reload(base, Cause::Rulebook, &RULEBOOK.into())
+            }
             Operation::ClaimSpace(prefix, _) => self.reload(base, Cause::Eviction, &prefix),
             Operation::ChangeReaders(prefix, change) if !result.starts_with(b"waiting for ") => {
                 let own = change
