@@ -27,12 +27,13 @@ mod operations;
 mod pgoutput;
 mod proofs;
 mod rows;
+mod rulebooks;
 mod rules;
 mod sheets;
 mod workbooks;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 14] = [
+pub const TARGETS: [&Target; 15] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -47,6 +48,7 @@ pub const TARGETS: [&Target; 14] = [
     &BUNDLES,
     &HEADERS,
     &WORKBOOKS,
+    &RULEBOOKS,
 ];
 
 pub use self::archives::ARCHIVES;
@@ -60,6 +62,7 @@ pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;
 pub use self::proofs::PROOFS;
 pub use self::rows::ROWS;
+pub use self::rulebooks::RULEBOOKS;
 pub use self::rules::RULES;
 pub use self::sheets::SHEETS;
 pub use self::workbooks::WORKBOOKS;

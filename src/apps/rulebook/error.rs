@@ -46,6 +46,7 @@ pub(crate) fn suggestion<'a>(wrong: &str, known: impl IntoIterator<Item = &'a st
     let scored = known.iter().map(|name| (edits(&wrong, name), name));
     match scored.min_by_key(|(edits, _)| *edits) {
         Some((edits, name)) if edits <= edits_max => format!("did you mean '{name}'?"),
+        None => "remove it".into(),
         _ if known.len() == 1 => format!("use {}", known[0]),
         _ => format!("use one of {}", known.join(", ")),
     }

@@ -3,13 +3,14 @@
 //!
 //! [`Rulebook::parse`] reads the file and compiles each space's types into ordinary rules, so that
 //! members need no second mechanism to enforce them. It accepts every space that a ledger can have,
-//! because [`export`] must be able to describe any ledger. [`Rulebook::check`] then finds what a new
-//! space must not have, such as a rule that no write could meet.
+//! because [`export`] must be able to describe any ledger. [`Rulebook::check`] then finds what a
+//! new space must not have, such as a rule that no write could meet.
 //!
 //! Invariants:
 //! - The rules that a text compiles to never change, because approvers with different releases
 //!   compile the same text and compare the results. Tested by `the_compiled_rules_are_frozen`.
-//! - Parsing an exported rulebook gives exactly the spaces that were exported. Enforced by `export`.
+//! - Parsing an exported rulebook gives exactly the spaces that were exported. Tested by
+//!   `any_spaces_are_exported_exactly`.
 
 mod book;
 mod check;

@@ -37,7 +37,7 @@ pub struct Space {
     pub written_rules: Vec<(String, String)>,
     /// What the ledger stores: the generated rules, followed by the written ones.
     pub rule_set: RuleSet,
-    /// The generated rules that need only a key and its value, even if the ledger does not get them.
+    /// The generated rules that need only a key and its value, even if the ledger lacks them.
     pub(crate) type_rules: RuleSet,
     /// The field that each of `type_rules` is about.
     pub(crate) type_rule_fields: Vec<Option<String>>,
@@ -52,7 +52,7 @@ pub struct Space {
 #[error("{message}")]
 #[non_exhaustive]
 pub struct Mismatch {
-    /// The field that is wrong or missing. It is `None` if the key or the value as a whole is wrong.
+    /// The field that is wrong or missing. It is `None` if the key or the whole value is wrong.
     pub field: Option<String>,
     /// What is expected, such as `quantity must be a whole number`.
     pub message: String,

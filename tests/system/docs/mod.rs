@@ -149,6 +149,7 @@ pages! {
     reference_records_format_3: "docs/reference/records-format-3.md",
     reference_records_format_4: "docs/reference/records-format-4.md",
     reference_records_format_5: "docs/reference/records-format-5.md",
+    reference_rulebook: "docs/reference/rulebook.md",
     reference_rules: "docs/reference/rules.md",
     reference_confidential: "docs/reference/confidential.md",
     reference_key_access: "docs/reference/key-access.md",

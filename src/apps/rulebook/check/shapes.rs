@@ -33,7 +33,7 @@ enum Shape<'a> {
     Number,
     /// This string, or any string.
     Text(Option<&'a str>),
-    /// An object with the declared fields. A stored one may also have fields of an earlier rulebook.
+    /// An object with the declared fields. A stored one may also have those of older rulebooks.
     Record {
         fields: &'a [Field],
         is_stored: bool,

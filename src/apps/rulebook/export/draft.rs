@@ -290,8 +290,18 @@ fn write_rules(space: &mut dyn TableLike, rules: &[Rule]) {
     }
 
     table.clear();
+
+    // Through `TableLike`, an inline table would lose the escapes of a message.
     for (key, item) in entries {
-        table.entry_format(&key).or_insert(item);
+        match (space.get_mut("rules"), item) {
+            (Some(Item::Value(Value::InlineTable(table))), Item::Value(value)) => {
+                table.insert_formatted(&key, value);
+            }
+            (Some(Item::Table(table)), item) => {
+                table.insert_formatted(&key, item);
+            }
+            _ => unreachable!("the rules must be a table of strings"),
+        }
     }
 }
 

@@ -40,11 +40,30 @@ impl ExistingSpace {
         readers: Option<BTreeSet<Who>>,
         hides_keys: bool,
     ) -> Self {
+        Self::from_parts(
+            space.prefix,
+            space.owner,
+            space.rules,
+            rule_set,
+            readers,
+            hides_keys,
+        )
+    }
+
+    /// Like [`ExistingSpace::new`], for a space that was not read from a ledger.
+    pub fn from_parts(
+        prefix: Bytes,
+        owner: Who,
+        settings: Rules,
+        rule_set: RuleSet,
+        readers: Option<BTreeSet<Who>>,
+        hides_keys: bool,
+    ) -> Self {
         Self {
-            readers: readers.map(|readers| &readers | &owners(&space.owner)),
-            prefix: space.prefix,
-            owner: space.owner,
-            settings: space.rules,
+            readers: readers.map(|readers| &readers | &owners(&owner)),
+            prefix,
+            owner,
+            settings,
             rule_set,
             hides_keys,
         }

@@ -1,6 +1,6 @@
 //! Builds the rule set of a space from its generated and its written rules.
 
-use consortium_rules::RuleSet;
+use consortium_rules::{LARGE_RULES_MAX, RuleSet};
 
 use super::item::{Item, Table};
 use crate::compile::{Compiler, Generated, is_in_key, no_deletion};
@@ -20,6 +20,11 @@ pub(super) fn add_rules(
     }
     if let Some(key) = table.get("key") {
         check_separators(space, compiler).map_err(|flaw| key.error(&flaw))?;
+    }
+
+    // Each field needs a rule. Generating thousands of them would take much memory.
+    if field_count(&space.fields) > LARGE_RULES_MAX {
+        return Err(item.key_error("this space has more fields than its 128 rules can check"));
     }
 
     let add = |set: &mut RuleSet, rule: &Generated| {
@@ -54,6 +59,17 @@ pub(super) fn add_rules(
         space.written_rules.push(written);
     }
     Ok(())
+}
+
+/// Counts the fields, including those of their lines.
+fn field_count(fields: &[Field]) -> usize {
+    let mut count = fields.len();
+    for field in fields {
+        if let Kind::Lines(columns) = &field.kind {
+            count += columns.len();
+        }
+    }
+    count
 }
 
 /// By default, a record with a fixed field outside its key cannot be deleted, because a writer

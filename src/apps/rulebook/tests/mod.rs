@@ -1,13 +1,21 @@
-//! Tests of the rulebook.
+//! Tests of reading, compiling and checking rulebooks.
+
+mod checks;
+mod files;
+mod large_sets;
+mod types;
 
 use crate::Rulebook;
 
-const PACKS: &str = include_str!("packs.toml");
+pub(crate) const PACKS: &str = include_str!("packs.toml");
+pub(crate) const EVERYTHING: &str = include_str!("everything.toml");
 
-#[test]
-fn the_example_parses() {
-    let book = Rulebook::parse(PACKS).unwrap();
-    println!("{}", book.spaces()[1].rule_set.to_file());
-    let value = br#"{"batch":"B1","serial":"1","holder":"maker","state":"active"}"#;
-    assert_eq!(book.spaces()[1].check_value(b"packs/B1/1", value), Ok(()));
+#[track_caller]
+pub(crate) fn parse(text: &str) -> Rulebook {
+    Rulebook::parse(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Returns a rulebook whose first space is `s`, owned by alice, with `rest` from line 3 on.
+fn with_space(rest: &str) -> String {
+    format!("[spaces.s]\nowner = 'alice'\n{rest}\n")
 }

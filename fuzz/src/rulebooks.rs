@@ -1,0 +1,94 @@
+//! Fuzzes the text of a rulebook, which one member proposes and the others' programs read.
+
+use consortium_application::records::Who;
+use consortium_rulebook::{ExistingSpace, ExportError, Rulebook, Space, export};
+use consortium_rules::RuleSet;
+
+use crate::budget::{Allowance, Budget};
+use crate::{Run, Target};
+
+/// The fuzz target that parses, checks and exports rulebooks.
+pub const RULEBOOKS: Target = Target {
+    name: "rulebooks",
+    budget: Budget::PARSER,
+    seeds,
+    body,
+};
+
+/// As in the target `rules`, each TOML table needs the memory of five input bytes.
+const BYTES_PER_TABLE: u64 = 5;
+/// A pattern can repeat a program of up to 16 KiB, and a few bytes can declare hundreds of bytes of
+/// rules. The limits of a rulebook bound both.
+const BYTES_PER_GROUP_OR_FIELD: u64 = 256;
+/// The constants of a space's rules, and each of its test cases, can use the steps of one write.
+const BYTES_PER_EVALUATION: u64 = 8 << 10;
+
+fn body(input: &[u8]) -> Run {
+    let count = |wanted: &[u8]| input.iter().filter(|byte| wanted.contains(byte)).count() as u64;
+    let mut generated_bytes =
+        BYTES_PER_TABLE * count(b".{") + BYTES_PER_GROUP_OR_FIELD * count(b"(=");
+
+    let text = String::from_utf8_lossy(input);
+    let parsed = Rulebook::parse(&text);
+    match &parsed {
+        Ok(book) => {
+            let report = book.check();
+            let evaluations = book.spaces().len() + report.passed + report.failures.len();
+            generated_bytes += BYTES_PER_EVALUATION * evaluations as u64;
+            check_stored_form(&text, book);
+            check_export(&text, book);
+        }
+        Err(error) => assert!(error.line <= text.matches('\n').count() + 1),
+    }
+
+    Run {
+        is_accepted: parsed.is_ok_and(|book| !book.spaces().is_empty()),
+        allowance: Allowance {
+            generated_bytes,
+            ..Allowance::default()
+        },
+    }
+}
+
+fn check_stored_form(text: &str, book: &Rulebook) {
+    let windows = text.replace("\r\n", "\n").replace('\n', "\r\n");
+    if windows.len() > consortium_rulebook::TEXT_BYTES_MAX {
+        return;
+    }
+
+    let same = Rulebook::parse(&windows).expect("line endings must not matter");
+    for (space, other) in book.spaces().iter().zip(same.spaces()) {
+        let set = &space.rule_set;
+        let stored = RuleSet::from_large_bytes_in(&set.to_bytes(), set.revision());
+        assert_eq!(stored.as_ref(), Some(&other.rule_set));
+    }
+}
+
+/// Exports a ledger on which the first space is gone, and the others have a new owner.
+fn check_export(text: &str, book: &Rulebook) {
+    let existing = |space: &Space, owner: &Who| {
+        ExistingSpace::from_parts(
+            space.prefix.clone(),
+            owner.clone(),
+            space.settings.clone(),
+            space.rule_set.clone(),
+            space.readers.clone(),
+            space.hides_keys,
+        )
+    };
+    let spaces = book.spaces().iter();
+    let unchanged = Vec::from_iter(spaces.clone().map(|space| existing(space, &space.owner)));
+    assert_eq!(export(Some(text), &unchanged).as_deref(), Ok(text));
+
+    let heir = Who::Member("heir".into());
+    let drifted = Vec::from_iter(spaces.skip(1).map(|space| existing(space, &heir)));
+    let exported = export(Some(text), &drifted);
+    assert!(!matches!(exported, Err(ExportError::Inexact { .. })));
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let packs = include_bytes!("../../src/apps/rulebook/tests/packs.toml");
+    let everything = include_bytes!("../../src/apps/rulebook/tests/everything.toml");
+    let inline = b"spaces = { a = { owner = 'a' }, b = { owner = 'b', fields.x = 'member' } }";
+    vec![packs.to_vec(), everything.to_vec(), inline.to_vec()]
+}
