@@ -148,6 +148,36 @@ fn nothing_is_written_unless_every_row_passes() {
 }
 
 #[test]
+fn the_rulebook_gives_keys_and_types_and_checks_values_that_members_cannot_see() {
+    let ledger = Ledger::of("alice");
+    let space = |name: &str, setting: &str| {
+        format!(
+            "[spaces.{name}]\nowner = 'alice'\n{setting}\nkey = '{{id}}'\n\
+             fields = {{ id = 'text', name = 'text', amount = 'decimal', due = 'date' }}\n"
+        )
+    };
+    let rulebook = space("open", "") + &space("erasable", "forgettable = true");
+    ledger.write("rulebook.toml", rulebook);
+    ledger.done("rulebook propose rulebook.toml");
+
+    ledger.write("claims.csv", CLAIMS);
+    ledger.write("nameless.csv", "id,name,amount,due\n9,,5,2026-03-14\n");
+    for prefix in ["open/", "erasable/"] {
+        let why = "line 2*the empty cell in the column \"name\"*nothing was written";
+        ledger.fails(&format!("import nameless.csv --prefix {prefix}"), 2, why);
+
+        let created = ledger.import(&format!("claims.csv --prefix {prefix}"));
+        assert_eq!(created, [2, 0, 0, 0]);
+        assert_eq!(ledger.done(&format!("get {prefix}007")).trim(), FIRST);
+
+        let export = ledger.done(&format!("list {prefix} -o csv --fields"));
+        ledger.write("export.csv", export);
+        let again = ledger.import(&format!("export.csv --prefix {prefix}"));
+        assert_eq!(again, [0, 0, 2, 0]);
+    }
+}
+
+#[test]
 fn a_bank_statement_passes_a_rule_about_times_and_continues_an_earlier_import() {
     let ledger = Ledger::of("alice");
     let rule = "\"booked in time\" = 'timestamp(new.at) < timestamp(\"2026-03-14T15:00:00Z\")'";

@@ -10,7 +10,7 @@ use crate::error::{Error, Problem};
 use crate::options::Options;
 use crate::row::{Origin, Row, tidy};
 use crate::survey::Survey;
-use crate::time::UtcOffset;
+use crate::time::{Time, UtcOffset};
 use crate::{json, number, words};
 
 /// The type of a column.
@@ -67,6 +67,8 @@ pub(crate) struct Column {
     pub(crate) is_stated: bool,
     /// Whether release 0.4.0 stored its cells as text, because it did not know their form.
     pub(crate) was_text: bool,
+    /// Whether its dates must have a time, or must have none. `None` leaves them as they are.
+    pub(crate) needs_time: Option<bool>,
     decimal: char,
     form: Form,
     offset: UtcOffset,
@@ -84,6 +86,7 @@ impl Column {
             kind: Kind::Text,
             is_stated: false,
             was_text: false,
+            needs_time: None,
             decimal: '.',
             form: Form {
                 locale: options.locale,
@@ -240,8 +243,17 @@ impl Column {
         let date = self.date(cell)?;
 
         // A workbook stores midnight like a day without a time.
-        if origin == Origin::Date && self.has_times && date.time.is_none() {
+        let is_among_times = origin == Origin::Date && self.has_times;
+        if self.needs_time.unwrap_or(is_among_times) && date.time.is_none() {
             return Ok(format!("{}T00:00:00{}", date.day, self.offset));
+        }
+
+        // Programs without a type for days write them as midnight.
+        let is_midnight = |time: &Time| {
+            time.offset.is_none() && time.clock.chars().all(|digit| "0:.".contains(digit))
+        };
+        if self.needs_time == Some(false) && date.time.as_ref().is_some_and(is_midnight) {
+            return Ok(date.day);
         }
         Ok(date.to_text(self.offset))
     }

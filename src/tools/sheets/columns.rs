@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::column::{Column, Kind};
+use crate::declared;
 use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, Header};
 use crate::json;
@@ -70,7 +71,9 @@ impl Columns {
             let mut pairs = columns.all.iter().zip(&surveys);
             pairs.any(|(column, survey)| column.kind == Kind::Date && test(survey))
         };
-        notes.push(format!("the types are {}", columns.describe()));
+        if options.typed_space().is_none() {
+            notes.push(format!("the types are {}", columns.describe()));
+        }
         if options.utc_offset.is_none() && has_date(|survey| survey.has_local_time) {
             notes.push("times are read as UTC. If they are local times, add --utc-offset".into());
         }
@@ -82,6 +85,7 @@ impl Columns {
         }
 
         let is_former_command = header.separator.is_some()
+            && options.typed_space().is_none()
             && columns.keys.len() == 1
             && options.utc_offset.is_none()
             && options.renamed.is_empty()
@@ -163,6 +167,15 @@ impl Columns {
 
         let is_field = |index: &usize| !omitted.contains(index) && !all[*index].name.is_empty();
         let mut fields = Vec::from_iter((0..width).filter(is_field));
+
+        let mut keys = Vec::new();
+        if options.template().is_none() {
+            for name in options.key_names(|name| !all_named(name).is_empty()) {
+                keys.push(index_of(name)?);
+            }
+        }
+        declared::apply(&mut all, &mut fields, &mut keys, header, options)?;
+
         fields.sort_by_key(|index| &all[*index].name);
         let mut names = BTreeSet::new();
         for index in &fields {
@@ -170,11 +183,6 @@ impl Columns {
             if !names.insert(name.to_lowercase()) {
                 return Err(Problem::RepeatedColumn { name }.at(header.line));
             }
-        }
-
-        let mut keys = Vec::new();
-        for name in options.key_names(|name| !all_named(name).is_empty()) {
-            keys.push(index_of(name)?);
         }
 
         Ok(Self {

@@ -148,6 +148,29 @@ pub enum Problem {
     Incomplete,
     #[error("the row has both a whole value and fields")]
     TwoValues,
+    #[error(
+        "no column has the field {name}, which the rulebook requires. The columns are: {found}"
+    )]
+    MissingField { name: String, found: String },
+    #[error(
+        "the column {} is not a field of the space. Its fields are: {fields}",
+        shown(name)
+    )]
+    UndeclaredColumn { name: String, fields: String },
+    /// `what` describes the cell or the row, and `expected` is the message of a rule.
+    #[error("{what} does not fit the rulebook: {expected}")]
+    Mismatch { what: String, expected: String },
+    #[error(
+        "the rulebook gives this row a key that does not begin with {}",
+        shown(prefix)
+    )]
+    OutsidePrefix { prefix: String },
+    /// A problem with a cell whose type the rulebook declares, so that `--types` cannot solve it.
+    #[error("{problem}")]
+    Declared {
+        problem: Box<Problem>,
+        advice: &'static str,
+    },
 }
 
 impl Problem {
@@ -251,7 +274,17 @@ impl Problem {
             Self::Incomplete => {
                 "remove the row, or export it again with --fields as a reader of its space".into()
             }
+            Self::MissingField { name, .. } => {
+                format!("add the column, or name the one that has it with --rename COLUMN={name}")
+            }
+            Self::UndeclaredColumn { name, .. } => format!(
+                "leave it out with --omit {}, or give it the name of a field with --rename",
+                shown(name)
+            ),
+            Self::OutsidePrefix { .. } => "remove the row, or shorten --prefix".into(),
+            Self::Declared { advice, .. } => (*advice).into(),
             Self::LongRow
+            | Self::Mismatch { .. }
             | Self::OpenQuote
             | Self::ShortRow { .. }
             | Self::NoKey { .. }

@@ -105,6 +105,12 @@ fn write_field(field: &str, writer: &mut Writer) {
     }
 }
 
+/// Returns whether columns with these `names` are those of an export.
+pub(crate) fn is_export(names: &[String]) -> bool {
+    let has_fields = names.iter().any(|name| name.starts_with(FIELD));
+    (has_fields && names.iter().any(|name| name == "key")) || names == HEADINGS
+}
+
 /// The columns of an export that is being imported.
 pub(crate) struct Export {
     separator: u8,
@@ -122,9 +128,7 @@ impl Export {
     pub(crate) fn recognise(header: &Header, options: &Options) -> Result<Option<Self>, Error> {
         let names = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
         let index_of = |name: &str| names.iter().position(|other| other == name);
-        let has_fields = names.iter().any(|name| name.starts_with(FIELD));
-        let is_export = (has_fields && index_of("key").is_some()) || names == HEADINGS;
-        if !is_export {
+        if !is_export(&names) {
             return Ok(None);
         }
 

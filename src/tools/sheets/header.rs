@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
+use crate::declared;
 use crate::error::{Error, Problem, shown};
-use crate::export::FIELD;
+use crate::export::{FIELD, is_export};
 use crate::options::Options;
 use crate::row::{Row, Rows, field_name};
 use crate::splitter::Splitter;
@@ -42,6 +43,14 @@ struct Candidate {
 /// Returns the first column of the key that `cells` do not name.
 fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'a str> {
     let names = Vec::from_iter(cells.iter().map(|cell| field_name(cell.as_ref())));
+    if let Some(template) = options.template() {
+        if is_export(&names) {
+            return None;
+        }
+        let mut fields = template.fields();
+        return fields.find(|field| !declared::has_column(&names, field, options));
+    }
+
     let exists = |name: &str| {
         names.contains(&field_name(name)) || names.contains(&field_name(&format!("{FIELD}{name}")))
     };
@@ -116,6 +125,9 @@ impl Candidate {
         header.cells.truncate(named.map_or(0, |last| last + 1));
 
         if let Some(name) = missing_key(&header.cells, options) {
+            if options.template().is_some() {
+                return Err(header.lacks_field(name).into());
+            }
             return Err(header.lacks(name).into());
         }
         if let Some(other_line) = self.rival_line {
@@ -185,11 +197,23 @@ impl Header {
 
     /// Returns the problem that no column is called `name`.
     pub(crate) fn lacks(&self, name: &str) -> Problem {
-        let found = self.cells.iter().take(20).map(|cell| shown(cell.trim()));
         Problem::NoColumn {
             name: name.to_owned(),
-            found: Vec::from_iter(found).join(", "),
+            found: self.listed(),
         }
+    }
+
+    /// Returns the problem that no column has the field `name`, which the rulebook requires.
+    pub(crate) fn lacks_field(&self, name: &str) -> Problem {
+        Problem::MissingField {
+            name: name.to_owned(),
+            found: self.listed(),
+        }
+    }
+
+    fn listed(&self) -> String {
+        let found = self.cells.iter().take(20).map(|cell| shown(cell.trim()));
+        Vec::from_iter(found).join(", ")
     }
 
     /// Fails if `row` lacks a column, or has text outside the named columns and those that the

@@ -22,6 +22,7 @@ mod cells;
 mod column;
 mod columns;
 mod date;
+mod declared;
 mod error;
 mod export;
 mod header;

@@ -1,5 +1,7 @@
 //! The user's options for reading a file.
 
+use consortium_rulebook::Rulebook;
+
 use crate::{Encoding, Kind, Locale, UtcOffset};
 
 /// Separates the parts of a key that is built from several columns.
@@ -12,6 +14,11 @@ pub struct Options {
     pub prefix: String,
     /// The column or field that has the rest of the key, or several that are separated by commas.
     pub key_column: String,
+    /// Whether `key_column` is only a default, which the key template of a space replaces.
+    pub is_key_column_default: bool,
+    /// The ledger's rulebook, whose fields each entry must fit. If the space of `prefix` has
+    /// fields, they also give the columns their names and types.
+    pub rulebook: Option<Rulebook>,
     /// The types of some columns. Their fields are spelled as here, and not in lower case.
     pub types: Vec<(String, Kind)>,
     /// Some columns, each with the name that its field should have.

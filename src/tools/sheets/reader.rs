@@ -3,6 +3,7 @@
 use std::io::{Read, Seek};
 
 use crate::columns::Columns;
+use crate::declared;
 use crate::error::{Error, Problem};
 use crate::export::Export;
 use crate::header::Header;
@@ -67,23 +68,31 @@ impl<R: Read + Seek> Reader<R> {
     ///
     /// Fails if the file cannot be read, lacks a column that `options` name, or is ambiguous.
     pub fn open(mut input: R, options: Options) -> Result<Self, Error> {
-        let mut notes = Vec::new();
+        let mut notes = Vec::from_iter(declared::note(&options));
         let format = if workbook::recognise(&mut input)? {
-            let mut sheet = workbook::read(input, options.sheet.as_deref(), &mut notes)?;
-            let header = Header::of_sheet(&mut sheet, &options)?;
-            sheet.rewind()?;
-            let table = Table::survey(&mut sheet, header, &options, &mut notes)?;
-            sheet.rewind()?;
-            Format::Workbook(sheet, table)
+            Self::open_workbook(input, &options, &mut notes)
         } else {
-            Self::open_text(input, &options, &mut notes)?
+            Self::open_text(input, &options, &mut notes)
         };
 
         Ok(Self {
-            format: Some(format),
+            format: Some(format.map_err(|error| declared::advised(error, &options))?),
             options,
             notes,
         })
+    }
+
+    fn open_workbook(
+        input: R,
+        options: &Options,
+        notes: &mut Vec<String>,
+    ) -> Result<Format<R>, Error> {
+        let mut sheet = workbook::read(input, options.sheet.as_deref(), notes)?;
+        let header = Header::of_sheet(&mut sheet, options)?;
+        sheet.rewind()?;
+        let table = Table::survey(&mut sheet, header, options, notes)?;
+        sheet.rewind()?;
+        Ok(Format::Workbook(sheet, table))
     }
 
     fn open_text(
@@ -137,7 +146,9 @@ impl<R: Read> Iterator for Reader<R> {
         if !matches!(next, Ok(Some(_))) {
             self.format = None;
         }
-        next.unwrap_or_else(|error| Some(Err(error)))
+        let outcome = next.unwrap_or_else(|error| Some(Err(error)))?;
+        let outcome = outcome.map_err(|error| declared::advised(error, &self.options));
+        Some(outcome.and_then(|entry| declared::checked(entry, &self.options)))
     }
 }
 
@@ -198,8 +209,14 @@ impl Table {
                     return Ok(None);
                 }
 
-                let name = Ok(export.name(row));
-                let mut entry = Entry::of(row.line, name, export.value(row), options)?;
+                let name = export.name(row);
+                let value = export.value(row);
+                let mut entry = if declared::is_whole_key(&name, options) {
+                    let value = value.map_err(|problem| problem.at(row.line))?;
+                    Entry::new(row.line, name, value)
+                } else {
+                    Entry::of(row.line, Ok(name), value, options)?
+                };
                 entry.exported_version = export.version(row, &entry.key);
                 Ok(Some(entry))
             }
@@ -237,13 +254,20 @@ pub(crate) fn joined_name(parts: Vec<(&str, String)>) -> Result<Vec<u8>, Problem
 }
 
 impl Entry {
-    /// Puts the prefix before `name`, or adds the row's place to a problem.
+    /// Puts the prefix before `name`, or adds the row's place to a problem. If a key template
+    /// applies, the key follows from `value` instead.
     pub(crate) fn of(
         line: u64,
         name: Result<Vec<u8>, Problem>,
         value: Result<Vec<u8>, Problem>,
         options: &Options,
     ) -> Outcome {
+        if options.template().is_some() {
+            let value = value.map_err(|problem| problem.at(line))?;
+            let key = declared::key(&value, options).map_err(|problem| problem.at(line))?;
+            return Ok(Self::new(line, key, value));
+        }
+
         let name = name.map_err(|problem| problem.at(line))?;
         if name.is_empty() {
             let column = options.key_column.clone();
@@ -255,12 +279,16 @@ impl Entry {
             key: Some(String::from_utf8_lossy(&key).into_owned()),
             ..problem.at(line)
         })?;
-        Ok(Self {
+        Ok(Self::new(line, key, value))
+    }
+
+    fn new(line: u64, key: Vec<u8>, value: Vec<u8>) -> Self {
+        Self {
             line,
             key,
             value,
             former_value: None,
             exported_version: None,
-        })
+        }
     }
 }

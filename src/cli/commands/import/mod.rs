@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
+use consortium_rulebook::Rulebook;
 use consortium_sheets::{Encoding, Kind, Locale, Options, Reader, UtcOffset};
 
 use self::report::{Report, temporary, unreadable};
@@ -23,7 +24,8 @@ use crate::cli::shell::target::Targets;
 
 pub(crate) const HELP: &str = "\
 The whole file is checked before anything is written. After an interruption, run the same command
-again: rows that are already on the ledger are skipped.
+again: rows that are already on the ledger are skipped. If the ledger's rulebook declares the fields
+of the space, it gives the keys and the types.
 
 Example:  consortium import claims.csv --prefix claims/ --key-column id --as alice --dry-run";
 
@@ -35,8 +37,9 @@ pub(crate) struct ImportArgs {
     /// Start every key with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// The column or field that has the rest of the key. Several, as in year,id, are joined by /.
-    #[arg(long, value_name = "NAME", default_value = "key")]
+    /// The column or field that has the rest of the key. Several, as in year,id, are joined by /
+    /// [default: the rulebook's key, or the column key].
+    #[arg(long, value_name = "NAME")]
     key_column: Vec<String>,
     /// The name or number of the workbook's sheet [default: the only one with data].
     #[arg(long, value_name = "NAME")]
@@ -112,28 +115,7 @@ fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
 }
 
 pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failure> {
-    let layout = Options {
-        prefix: args.prefix.clone(),
-        key_column: args.key_column.join(","),
-        types: args.types.clone(),
-        locale: args.locale,
-        encoding: args.encoding,
-        renamed: args.rename.clone(),
-        omitted: args.omit.clone(),
-        utc_offset: args.utc_offset,
-        sheet: args.sheet.clone(),
-        totals: match args.totals {
-            Totals::Stop => consortium_sheets::Totals::Stop,
-            Totals::Skip => consortium_sheets::Totals::Skip,
-            Totals::Keep => consortium_sheets::Totals::Keep,
-        },
-    };
-    let reader = Reader::open(open(&args.path)?, layout);
-    let reader = reader.map_err(|error| unreadable(&args.path, &error))?;
-    for note in reader.notes() {
-        say(format!("note: {note}"));
-    }
-
+    let file = open(&args.path)?;
     let targets = Targets::find(common)?;
     if !offers(targets.application(), Service::Queries) {
         let what = "'import' needs a ledger with the application 'records'";
@@ -141,6 +123,21 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     }
     let client = targets.client(args.signing.secret(common)?).await?;
     let client = args.near_miss.apply(client);
+
+    let rulebook = match import::rulebook(&client).await? {
+        Some(Err(error)) => {
+            say(format!(
+                "warning: the rulebook is ignored, because this release cannot read it: {error}"
+            ));
+            None
+        }
+        found => found.and_then(Result::ok),
+    };
+    let reader = Reader::open(file, layout(args, rulebook));
+    let reader = reader.map_err(|error| unreadable(&args.path, &error))?;
+    for note in reader.notes() {
+        say(format!("note: {note}"));
+    }
 
     let options = import::Options {
         existing: match args.existing {
@@ -159,6 +156,35 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     let import = import.map_err(|error| report.explain(error))?;
     let result = consortium_procedures::run(import, &mut |event| report.show(event)).await;
     report.finish(result)
+}
+
+/// Returns the options for reading the file.
+fn layout(args: &ImportArgs, rulebook: Option<Rulebook>) -> Options {
+    let is_key_column_default = args.key_column.is_empty();
+    let key_column = if is_key_column_default {
+        "key".into()
+    } else {
+        args.key_column.join(",")
+    };
+
+    Options {
+        prefix: args.prefix.clone(),
+        key_column,
+        is_key_column_default,
+        rulebook,
+        types: args.types.clone(),
+        locale: args.locale,
+        encoding: args.encoding,
+        renamed: args.rename.clone(),
+        omitted: args.omit.clone(),
+        utc_offset: args.utc_offset,
+        sheet: args.sheet.clone(),
+        totals: match args.totals {
+            Totals::Stop => consortium_sheets::Totals::Stop,
+            Totals::Skip => consortium_sheets::Totals::Skip,
+            Totals::Keep => consortium_sheets::Totals::Keep,
+        },
+    }
 }
 
 /// Opens the input. A pipe is copied to a temporary file, because it is read more than once.

@@ -25,9 +25,11 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
+use consortium_application::records::{Query, RULEBOOK};
 use consortium_blocks::Parameters;
 use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
+use consortium_rulebook::Rulebook;
 use consortium_sheets::{Entry, Reader};
 
 use self::rows::Rows;
@@ -199,6 +201,25 @@ fn next_step(
         Some(step) => Next::Step(step),
         None => Next::Done(state.counts),
     })
+}
+
+/// Reads and parses the ledger's rulebook, from which a [`Reader`] takes keys and types. Returns
+/// `None` if the ledger has none, or if the credentials of `client` may not read it.
+pub async fn rulebook(
+    client: &Client,
+) -> Result<Option<Result<Rulebook, consortium_rulebook::Error>>, ClientError> {
+    let page = match client
+        .query_contents(Query::Get(RULEBOOK.into(), None))
+        .await
+    {
+        Ok(page) => page,
+        Err(error) if error.is_access_denied() => return Ok(None),
+        Err(error) => return Err(error),
+    };
+
+    let mut entries = page.answer.entries.into_iter();
+    let text = entries.find_map(|entry| entry.version?.value);
+    Ok(text.map(|text| Rulebook::parse(&String::from_utf8_lossy(&text))))
 }
 
 /// The connection to the ledger, and the options that apply to every row.
