@@ -30,6 +30,7 @@ use crate::cli::commands::process::rejoin::RejoinArgs;
 use crate::cli::commands::process::start::StartArgs;
 use crate::cli::commands::records::RecordsCommand;
 use crate::cli::commands::restore::RestoreArgs;
+use crate::cli::commands::rulebook;
 use crate::cli::commands::rules::RulesCommand;
 #[cfg(feature = "lab")]
 use crate::cli::commands::simulate::SimulateArgs;
@@ -117,6 +118,9 @@ pub(crate) enum Command {
     Deliver(deliver::DeliverArgs),
     #[command(flatten)]
     Records(RecordsCommand),
+    /// Check, plan and approve the file that declares your spaces, fields and rules.
+    #[command(subcommand, after_help = rulebook::HELP)]
+    Rulebook(rulebook::RulebookCommand),
     /// Try and test a file of rules for a space, without a ledger.
     #[command(
         subcommand,

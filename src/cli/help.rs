@@ -31,7 +31,7 @@ const TASKS: [(&[&str], &str); 10] = [
         "Check a proof, prove a secret value, or erase one",
     ),
     (
-        &["space", "rules", "client"],
+        &["rulebook", "space", "client"],
         "Decide who may write and read, and by which rules",
     ),
     (
@@ -95,7 +95,15 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ("Spreadsheets and documents", &["import", "file"]),
     (
         "Controlling who may write",
-        &["space", "rules", "agreement", "client", "forget", "quota"],
+        &[
+            "rulebook",
+            "space",
+            "rules",
+            "agreement",
+            "client",
+            "forget",
+            "quota",
+        ],
     ),
     ("Keeping values confidential", &["reading-key", "disclose"]),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),

@@ -7,7 +7,8 @@ use crate::cli::shell::options::Signing;
 /// The commands that contact members, and that would otherwise lack `--key` in some of their forms.
 const READING_COMMANDS: &str = "status, faults, block, diff, apply, space, agreement, quota, \
     reading-key, verify, client list, member list, member log, member pending, checkpoint list, \
-    checkpoint verify, ballot list, event list, upgrade status, token sign";
+    checkpoint verify, ballot list, event list, upgrade status, token sign, rulebook plan, \
+    rulebook show, rulebook prove, rulebook export";
 
 /// Adds `--key` to the [`READING_COMMANDS`]. `path` is the name of `command` with a final space.
 pub(crate) fn add_option(mut command: Command, path: &str) -> Command {

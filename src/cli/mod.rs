@@ -41,8 +41,8 @@ use self::commands::member::{self, ballots, founder};
 use self::commands::process::{config, rejoin, start};
 use self::commands::{
     access, agreements, archive, block, checkpoint, client, confidential, deliver, dev, engines,
-    faults, file, get, import, init, key, overlay, ping, plugins, records, restore, rules, status,
-    submit, tables, tail, upgrade, verify,
+    faults, file, get, import, init, key, overlay, ping, plugins, records, restore, rulebook,
+    rules, status, submit, tables, tail, upgrade, verify,
 };
 #[cfg(feature = "lab")]
 use self::commands::{bench, lab, simulate};
@@ -128,6 +128,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Upgrade(command) => on_runtime(upgrade::run(common, command)),
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
+        Command::Rulebook(command) => rulebook::run(common, command),
         Command::Rules(command) => rules::run(common, command),
         Command::Agreements(command) => on_runtime(agreements::run(common, command)),
         Command::Confidential(command) => on_runtime(confidential::run(common, command)),

@@ -26,7 +26,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         // A variable for `submit` must not make a script skip its vote or its closing.
         "dry-run" => !matches!(command, "submit" | "import"),
         "spaces" | "writes-under" => command == "apply",
-        "revision" => command.starts_with("rules"),
+        "revision" => command.starts_with("rules "),
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),
         _ => false,

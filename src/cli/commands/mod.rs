@@ -28,6 +28,7 @@ pub(crate) mod plugins;
 pub(crate) mod process;
 pub(crate) mod records;
 pub(crate) mod restore;
+pub(crate) mod rulebook;
 pub(crate) mod rules;
 #[cfg(feature = "lab")]
 pub(crate) mod simulate;

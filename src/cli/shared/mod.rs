@@ -27,6 +27,7 @@ pub(crate) mod quota;
 pub(crate) mod reads;
 pub(crate) mod rejection;
 pub(crate) mod rule_text;
+pub(crate) mod rulebook;
 pub(crate) mod rules;
 pub(crate) mod signers;
 pub(crate) mod time_stamps;

@@ -28,7 +28,7 @@
 //! | Members | [`join`], [`rejoin`], [`identity`], [`takeover`] |
 //! | Keys and readers | [`replace`], [`accept`], [`repair`] |
 //! | Entries | [`import`], [`documents`], [`closing`] |
-//! | The whole ledger | [`upgrade`], [`restore`] |
+//! | The whole ledger | [`rulebook`], [`upgrade`], [`restore`] |
 //!
 //! They reach the members through a [`Ledger`], and use [`votes`] and [`rejection`] to submit
 //! operations. [`effects`] tells what a permanent step would do, before anybody agrees to it.
@@ -48,6 +48,7 @@ pub mod consent;
 pub mod documents;
 pub mod effects;
 pub mod founders;
+pub mod frozen;
 pub mod handover;
 pub mod home;
 pub mod identity;
@@ -65,6 +66,7 @@ pub mod repair;
 pub mod replace;
 pub mod restore;
 pub mod rights;
+pub mod rulebook;
 pub mod scopes;
 pub mod setup;
 pub mod survey;

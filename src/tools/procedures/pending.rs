@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_api::{Ballots, NamedMember, OpenBallot, Signers};
 use consortium_application::records::{
-    self, Agreement, Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Stamp,
+    self, Agreement, Closing, ClosingRequest, LIMIT_MAX, Phase, Query, Range, Stamp, Who,
 };
 use consortium_application::words;
 use consortium_blocks::LedgerRules;
@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use crate::effects::{self, Effect};
 use crate::ledger::{Ledger, RequestError, Scan};
 use crate::prospects::{Prospects, now_us};
+use crate::rulebook::{self, Plan, Proposed};
 use crate::survey::{self, Blocked};
 
 /// Longer values in an agreement are abbreviated. `agreement accept` shows them in full.
@@ -73,6 +74,18 @@ pub enum Matter {
     ClosingRequest(ClosingRequest),
     /// A frozen prefix that the member has not confirmed.
     Closing(Closing),
+    /// A rulebook that the member has not answered. Its plan is missing if there are too many.
+    Rulebook {
+        proposed: Box<Proposed>,
+        plan: Option<Result<Box<Plan>, rulebook::Error>>,
+    },
+    /// Readers that the rulebook has added to a confidential space, and that lack its secrets.
+    UngrantedReaders {
+        prefix: Bytes,
+        readers: Vec<Who>,
+        /// The number of the rulebook in effect.
+        version: u64,
+    },
 }
 
 /// Where items come from.
@@ -87,6 +100,7 @@ pub enum Source {
     BlockedSpaces,
     ClosingRequests,
     Closings,
+    Rulebooks,
 }
 
 impl Pending {
@@ -103,7 +117,7 @@ impl Pending {
 }
 
 impl Item {
-    fn new(matter: Matter, waiting_for: Vec<NamedMember>) -> Self {
+    pub(crate) fn new(matter: Matter, waiting_for: Vec<NamedMember>) -> Self {
         Self {
             matter,
             waiting_for,
@@ -159,11 +173,12 @@ async fn add_by_name(
         }
     }
 
-    let (agreements, spaces, requests, closings) = tokio::join!(
+    let (agreements, spaces, requests, closings, rulebooks) = tokio::join!(
         agreements(ledger, &members, names),
         blocked_spaces(ledger, &members, names),
         closing_requests(ledger, &members),
         closings(ledger, &members),
+        Box::pin(rulebook::pending(ledger, &members)),
     );
     pending.add(Source::Agreements, agreements);
     pending.add(Source::BlockedSpaces, spaces);
@@ -172,10 +187,14 @@ async fn add_by_name(
     }
     pending.add(Source::ClosingRequests, requests);
     pending.add(Source::Closings, closings);
+    pending.add(Source::Rulebooks, rulebooks);
 }
 
 /// Returns those of `members` whose names satisfy `is_awaited`.
-fn awaited(members: &[NamedMember], is_awaited: impl Fn(&str) -> bool) -> Vec<NamedMember> {
+pub(crate) fn awaited(
+    members: &[NamedMember],
+    is_awaited: impl Fn(&str) -> bool,
+) -> Vec<NamedMember> {
     let found = members.iter().filter(|member| is_awaited(&member.name));
     found.cloned().collect()
 }
@@ -339,6 +358,8 @@ async fn add_effects(ledger: &Ledger, items: &mut [Item]) {
         Matter::Upgrade { .. }
         | Matter::Agreement { .. }
         | Matter::BlockedSpace(_)
+        | Matter::Rulebook { .. }
+        | Matter::UngrantedReaders { .. }
         | Matter::OwnerRequest { .. } => false,
     };
     let chosen = items.iter_mut().filter(may_have_effect).take(EFFECTS_MAX);
@@ -358,6 +379,8 @@ async fn effect_of(ledger: &Ledger, matter: &Matter) -> Option<Effect> {
         Matter::Upgrade { .. }
         | Matter::Agreement { .. }
         | Matter::BlockedSpace(_)
+        | Matter::Rulebook { .. }
+        | Matter::UngrantedReaders { .. }
         | Matter::OwnerRequest { .. } => None,
     }
 }

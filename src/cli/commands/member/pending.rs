@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use consortium_datadir::member_dir;
 use consortium_procedures::pending::{self, Item, Matter, Source};
+use consortium_procedures::rulebook::{Error, Plan, Proposed};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::api::NamedMember;
 use crate::application::records::CLOSING_WAIT_SECONDS;
@@ -15,6 +17,7 @@ use crate::cli::commands::member::show::{deadline, names};
 use crate::cli::shared::confidential::{advice, blocked};
 use crate::cli::shared::effects;
 use crate::cli::shared::membership::{folders, lookup};
+use crate::cli::shared::rulebook::{plan_json, plan_text};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Output, or_dash, say, table};
@@ -36,8 +39,8 @@ struct Pending {
 /// Something that a member has been asked to decide.
 #[derive(Default, Serialize)]
 struct Decision {
-    /// One of `ballot`, `upgrade`, `agreement`, `space`, `owner_request`, `closing_request` and
-    /// `closing`.
+    /// One of `ballot`, `upgrade`, `agreement`, `space`, `owner_request`, `closing_request`,
+    /// `closing`, `rulebook` and `readers`.
     kind: &'static str,
     id: Option<Digest>,
     since: Option<String>,
@@ -50,6 +53,11 @@ struct Decision {
     effect: Option<String>,
     /// How to decide, with the command.
     next_step: String,
+    /// What a rulebook would change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<Value>,
+    #[serde(skip)]
+    plan_text: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -115,6 +123,7 @@ fn source_name(source: Source) -> &'static str {
         Source::BlockedSpaces => "blocked spaces",
         Source::ClosingRequests => "requests for closings",
         Source::Closings => "closings",
+        Source::Rulebooks => "rulebooks",
     }
 }
 
@@ -223,7 +232,52 @@ impl Decision {
                 next_step: agree_to_closing(&closing.prefix),
                 ..Self::default()
             },
+            Matter::Rulebook { proposed, plan } => Self::of_rulebook(*proposed, plan),
+            Matter::UngrantedReaders {
+                prefix,
+                readers,
+                version,
+            } => Self {
+                kind: "readers",
+                description: format!(
+                    "give {} the secrets of {}, as the rulebook says",
+                    Vec::from_iter(readers.iter().map(ToString::to_string)).join(","),
+                    advice::word(&prefix)
+                ),
+                next_step: format!(
+                    "run `consortium rulebook approve FILE` again with the text in effect, which \
+                     `consortium rulebook show {version}` prints"
+                ),
+                ..Self::default()
+            },
         }
+    }
+
+    fn of_rulebook(proposed: Proposed, plan: Option<Result<Box<Plan>, Error>>) -> Self {
+        let id = proposed.open.id;
+        let mut decision = Self {
+            kind: "rulebook",
+            id: Some(id),
+            since: Some(time::write(proposed.proposed_us)),
+            expires: Some(time::write(proposed.open.deadline_us)),
+            proposer: Some(proposed.open.proposer),
+            description: "adopt a new version of the rulebook".to_owned(),
+            next_step: format!(
+                "answer with `consortium rulebook approve {id}`, or with `rulebook reject`. \
+                 `rulebook show` with that id prints its text"
+            ),
+            ..Self::default()
+        };
+
+        match plan {
+            Some(Ok(plan)) => {
+                decision.plan = Some(plan_json(&plan));
+                decision.plan_text = Some(format!("Rulebook {id}\n{}", plan_text(&plan)));
+            }
+            Some(Err(error)) => decision.description += &format!(", but {error}"),
+            None => decision.description += ", whose plan `rulebook plan` shows",
+        }
+        decision
     }
 
     fn cells(&self) -> Vec<String> {
@@ -270,6 +324,9 @@ impl Pending {
             let rows = Vec::from_iter(self.pending.iter().map(Decision::cells));
             lines.push(table(&heads, &rows));
         }
+
+        let plans = self.pending.iter().flat_map(|decision| &decision.plan_text);
+        lines.extend(plans.map(|plan| format!("\n{plan}")));
 
         for Unavailable { source, error } in &self.unavailable {
             lines.push(terminal::line(&format!("cannot list {source}: {error}")));

@@ -33,6 +33,7 @@ use crate::cli::shell::lists;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
+use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::cli::shell::values::key_of;
 use crate::client::{Client, Options};
@@ -121,7 +122,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Remove an unused space without rules. With --vote, remove any space.
+    /// Remove a space that has never had an entry. With --vote, remove any space.
     #[command(after_help = "Example:  consortium space remove drafts/")]
     Remove {
         /// The prefix of the space.
@@ -456,7 +457,8 @@ async fn prepare_rules(
     let space = space.ok_or_else(no_space)?;
 
     space_rules::warn(&source, &rules, space_rules::access(space), None).await?;
-    let report = frozen::warn(&source, &rules, space, is_dry_run).await;
+    let targets = Targets::find(common)?;
+    let report = frozen::warn(&targets, &rules, space, is_dry_run).await;
 
     let current = source.first(Query::Rules(prefix.clone(), None)).await?;
     let current = current.answer.rules;

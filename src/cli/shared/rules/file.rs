@@ -1,5 +1,6 @@
 //! Reads rule files, files of cases and example values, as editors on any system save them.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use consortium_rules::{Case, Revision, RuleSet, SourceError, read_cases_at};
@@ -62,7 +63,7 @@ fn toml_text(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-fn text(path: &Path) -> Result<String, Failure> {
+pub(crate) fn text(path: &Path) -> Result<String, Failure> {
     text_file::read(path, text_file::BYTES_MAX).map_err(|error| {
         if error.cause.kind() == std::io::ErrorKind::InvalidData {
             Failure::usage(format!("{}: {}", path.display(), error.cause), "")
@@ -72,19 +73,29 @@ fn text(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// Describes `error` with the line in which it occurs, and a mark under its column.
 fn invalid(path: &Path, text: &str, error: &SourceError) -> Failure {
-    let line = text.lines().nth(error.line - 1).unwrap_or_default();
-    let skipped = error.column.saturating_sub(1 + CONTEXT_CHARACTERS);
-    let shown = line.chars().skip(skipped).take(2 * CONTEXT_CHARACTERS);
-    let shown = shown.collect::<String>().replace('\t', " ");
-    let indent = " ".repeat(error.column - 1 - skipped);
-
-    let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
     Failure::usage(
-        format!("{}, {error}{hint}\n{shown}\n{indent}^", path.display()),
+        marked(path, text, error.line, error.column, error),
         "correct the file. docs/reference/rules.md describes its form and the language",
     )
+}
+
+/// Describes `error` with the line of `text` in which it occurs, and a mark under its column.
+pub(crate) fn marked(
+    path: &Path,
+    text: &str,
+    line: usize,
+    column: usize,
+    error: &dyn Display,
+) -> String {
+    let line = text.lines().nth(line - 1).unwrap_or_default();
+    let skipped = column.saturating_sub(1 + CONTEXT_CHARACTERS);
+    let shown = line.chars().skip(skipped).take(2 * CONTEXT_CHARACTERS);
+    let shown = shown.collect::<String>().replace('\t', " ");
+    let indent = " ".repeat(column - 1 - skipped);
+
+    let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
+    format!("{}, {error}{hint}\n{shown}\n{indent}^", path.display())
 }
 
 #[cfg(test)]

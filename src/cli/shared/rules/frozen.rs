@@ -1,170 +1,37 @@
-//! Finds the entries that rules would freeze.
-//!
-//! Nobody knows how an entry will be changed later, so this tries the mildest change, which writes
-//! the same value again. An entry counts as frozen if a rule then fails with an error, or is false
-//! for a reason that neither the signers nor the rest of the transaction could alter.
+//! Warns about the entries that rules would freeze, which `consortium_procedures::frozen` finds.
 
-use std::collections::BTreeMap;
+use consortium_procedures::frozen::{self, Gap, Report};
+use consortium_procedures::ledger::Ledger;
+use consortium_rules::RuleSet;
 
-use bytes::Bytes;
-use consortium_confidential::PRIVATE;
-use consortium_rules::{Context, Reason, RuleSet, Steps, Stopped, Stored};
-
-use crate::application::records::{Entry, LIMIT_MAX, Mode, Query, Range, Space};
-use crate::cli::shared::reads::source::ReadSource;
-use crate::cli::shell::failure::Failure;
+use crate::application::records::{Mode, Space};
 use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
-use crate::client::Page;
-use crate::client::entries::StoredForm;
 
-/// The entries that are tried unless the user asks for all, so that a change is not held up.
-const ENTRIES_MAX: usize = 10_000;
-/// The same for the other keys that the rules read, each of which takes a request.
-const LOOKUPS_MAX: usize = 500;
-/// The other keys that are fetched for one entry. The rules are evaluated again after each.
-const ENTRY_LOOKUPS_MAX: usize = 64;
 /// The frozen entries that are named unless the user asks for all.
 const NAMED_MAX: usize = 10;
-
-/// A write that leaves the value of a key unchanged.
-#[derive(Default)]
-pub(crate) struct Rewrite {
-    pub(crate) key: Bytes,
-    pub(crate) value: Bytes,
-    pub(crate) now: i64,
-    pub(crate) height: i64,
-    signers: Vec<String>,
-    is_signed_by_all: bool,
-    /// The other keys that have been fetched.
-    known: BTreeMap<Bytes, Option<Bytes>>,
-    /// A key that a rule has asked for, but that has not been fetched.
-    missing: Option<Bytes>,
-}
-
-impl Rewrite {
-    /// Returns a rewrite in the block after the state of `page`.
-    pub(crate) fn after_page(page: &Page) -> Self {
-        Self {
-            now: (page.time_us / 1_000_000) as i64,
-            height: page.height.0 as i64 + 1,
-            ..Self::default()
-        }
-    }
-
-    /// Returns the result of each rule.
-    pub(crate) fn results(&mut self, rules: &RuleSet) -> Vec<Result<(), Reason>> {
-        let steps = Steps::for_operation(self.key.len() + self.value.len());
-        rules.try_in(self, steps).results
-    }
-
-    /// Describes the first rule that rejects the write whether everybody or nobody signs it.
-    fn obstacle(&mut self, rules: &RuleSet) -> Option<String> {
-        self.is_signed_by_all = false;
-        let by_nobody = self.results(rules);
-        self.is_signed_by_all = true;
-        let by_all = self.results(rules);
-
-        let mut all = rules.rules().iter().zip(by_nobody).zip(by_all);
-        all.find_map(|((rule, by_nobody), by_all)| {
-            let message = rule.message();
-            match (by_nobody.err()?, by_all.err()?) {
-                (Reason::False, _) | (_, Reason::False) if rule.depends_on_transaction() => None,
-                (Reason::False, _) | (_, Reason::False) => {
-                    Some(format!("rule \"{message}\" is not met"))
-                }
-                (_, reason) => Some(format!("rule \"{message}\" fails: {reason}")),
-            }
-        })
-    }
-}
-
-fn stored<'a>(key: &[u8], value: Option<&'a [u8]>) -> Stored<'a> {
-    let is_hidden = |value| {
-        key.starts_with(PRIVATE.as_bytes()) || StoredForm::of(key, value) == StoredForm::Digest
-    };
-    if value.is_some_and(is_hidden) {
-        Stored::Hidden
-    } else {
-        value.into()
-    }
-}
-
-impl Context for Rewrite {
-    fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    fn old_value(&self) -> Stored<'_> {
-        stored(&self.key, Some(&self.value))
-    }
-
-    fn new_value(&self) -> Stored<'_> {
-        self.old_value()
-    }
-
-    fn now(&self) -> i64 {
-        self.now
-    }
-
-    fn height(&self) -> i64 {
-        self.height
-    }
-
-    fn signed(&self, _: &str) -> bool {
-        self.is_signed_by_all
-    }
-
-    fn signers(&self) -> Vec<String> {
-        self.signers.clone()
-    }
-
-    fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
-        if key == self.key {
-            return Ok(self.old_value());
-        }
-        let Some(value) = self.known.get(key) else {
-            self.missing = Some(Bytes::copy_from_slice(key));
-            return Err(Stopped);
-        };
-        Ok(stored(key, value.as_deref()))
-    }
-
-    fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
-        self.get(key)
-    }
-}
-
-/// What trying rules on the entries of a space has found.
-#[derive(Default)]
-pub(crate) struct Report {
-    pub(crate) tried: usize,
-    pub(crate) frozen: usize,
-    /// Why some entries were not tried.
-    pub(crate) gap: Option<String>,
-    lookups: usize,
-    is_thorough: bool,
-}
 
 /// Warns about the entries of `space` that `rules` would freeze. Unless `is_thorough` is set, it
 /// tries a limited number. A failure to read them is reported too, but does not stop the command.
 pub(crate) async fn warn(
-    source: &ReadSource,
+    ledger: &Ledger,
     rules: &RuleSet,
     space: &Space,
     is_thorough: bool,
 ) -> Report {
-    let mut report = Report {
-        is_thorough,
-        ..Report::default()
-    };
-    if space.rules.mode == Mode::Once || rules.rules().iter().all(|rule| rule.is_for_forget()) {
-        return report;
+    if space.rules.mode == Mode::Once {
+        return Report::default();
     }
 
-    if let Err(failure) = report.try_all(source, rules, &space.prefix).await {
-        report.gap = Some(failure.what);
-    }
+    let mut named = 0;
+    let report = frozen::find(ledger, rules, &space.prefix, is_thorough, |key, why| {
+        named += 1;
+        if is_thorough || named <= NAMED_MAX {
+            let key = terminal::bytes(key);
+            say(format!("warning: {key} would be frozen, because {why}"));
+        }
+    });
+    let report = report.await;
 
     let Report { tried, frozen, .. } = report;
     if frozen > 0 {
@@ -173,119 +40,15 @@ pub(crate) async fn warn(
              if nothing changes. Such an entry can only be replaced by a value that meets them"
         ));
     }
-    if let Some(why) = &report.gap {
+
+    if let Some(gap) = &report.gap {
+        let why = match gap {
+            Gap::Large => "--dry-run tries all of them".to_owned(),
+            Gap::TooManyLookups | Gap::Request(_) => gap.to_string(),
+        };
         say(format!(
             "note: the rules were tried on only {tried} of the existing entries: {why}"
         ));
     }
     report
-}
-
-impl Report {
-    async fn try_all(
-        &mut self,
-        source: &ReadSource,
-        rules: &RuleSet,
-        prefix: &Bytes,
-    ) -> Result<(), Failure> {
-        let query = Query::List(Range::of(prefix.clone()), None).limited(LIMIT_MAX);
-        let mut next = Some(source.first(query).await?);
-        while let Some(page) = next {
-            let mut write = Rewrite::after_page(&page);
-            for entry in &page.answer.entries {
-                if !self.is_thorough && (self.tried >= ENTRIES_MAX || self.lookups >= LOOKUPS_MAX) {
-                    self.gap = Some("--dry-run tries all of them".to_owned());
-                    return Ok(());
-                }
-                self.try_one(source, rules, entry, &mut write).await;
-            }
-            next = source.next(&page).await?;
-        }
-        Ok(())
-    }
-
-    async fn try_one(
-        &mut self,
-        source: &ReadSource,
-        rules: &RuleSet,
-        entry: &Entry,
-        write: &mut Rewrite,
-    ) {
-        let Some((version, value)) = entry.version.as_ref().zip(value_of(entry)) else {
-            return;
-        };
-
-        write.key = entry.key.clone();
-        write.value = value;
-        write.signers = version.signers().map(str::to_owned).collect();
-        if write.known.len() > LOOKUPS_MAX {
-            write.known.clear();
-        }
-
-        let key = terminal::bytes(&entry.key);
-        for _ in 0..=ENTRY_LOOKUPS_MAX {
-            let obstacle = write.obstacle(rules);
-            let Some(missing) = write.missing.take() else {
-                self.tried += 1;
-                self.frozen += usize::from(obstacle.is_some());
-                if let Some(why) = obstacle
-                    && (self.is_thorough || self.frozen <= NAMED_MAX)
-                {
-                    say(format!("warning: {key} would be frozen, because {why}"));
-                }
-                return;
-            };
-
-            self.lookups += 1;
-            match source.first(Query::Get(missing.clone(), None)).await {
-                Ok(page) => {
-                    let value = page.answer.entries.first().and_then(value_of);
-                    write.known.insert(missing, value);
-                }
-                Err(failure) => {
-                    self.gap = Some(format!("for {key}, {}", failure.what));
-                    return;
-                }
-            }
-        }
-
-        self.gap = Some(format!("for {key}, the rules read too many other keys"));
-    }
-}
-
-fn value_of(entry: &Entry) -> Option<Bytes> {
-    entry.version.as_ref()?.value.clone()
-}
-
-#[cfg(test)]
-mod tests {
-    use consortium_rules::Revision;
-
-    use super::*;
-
-    #[test]
-    fn an_entry_is_frozen_only_if_no_signer_or_transaction_can_help() {
-        for (source, expected) in [
-            ("new.cents < 0", None),
-            ("old == null || new.cents > 0", Some("is not met")),
-            (
-                "new.due == old.due",
-                Some("fails: the field \"due\" is missing"),
-            ),
-            ("new.cents == old.cents + 1", None),
-            ("new.cents > 0 || signed('bank')", None),
-            ("!signed('bank')", None),
-            ("'bank' in signers && size(changes) == 2", None),
-            ("onForget(false)", None),
-        ] {
-            let mut rules = RuleSet::new(Revision::NEWEST);
-            rules.add("a", source).expect("a valid rule");
-            let mut write = Rewrite {
-                value: Bytes::from_static(br#"{"cents": -5}"#),
-                ..Rewrite::default()
-            };
-            let expected = expected.map(|why| format!("rule \"a\" {why}"));
-            assert_eq!(write.obstacle(&rules), expected, "{source}");
-        }
-    }
 }

@@ -8,12 +8,12 @@ use std::path::Path;
 use bytes::Bytes;
 use consortium_blocks::Feature;
 use consortium_confidential::PRIVATE;
+use consortium_procedures::frozen::Rewrite;
 use consortium_rules::{Reason, Revision, RuleSet};
 
 use crate::application::kv;
 use crate::application::records::{Operation, Query, Range, RuleVersion};
 use crate::cli::shared::rules::file;
-use crate::cli::shared::rules::frozen::Rewrite;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::warn;
 use crate::cli::shell::target::Targets;

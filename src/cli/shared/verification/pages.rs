@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
+use consortium_procedures::rulebook::Governing;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::application::records::{Answer, Closing, Query};
 use crate::blocks::{Genesis, Header};
 use crate::cli::shared::page_tables;
+use crate::cli::shared::rulebook::governing_text;
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
 use crate::cli::shared::verification::{Found, Report, statement};
@@ -69,6 +71,20 @@ fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), 
             items: proved.answer.to_json(&proved.query),
             closed: proved.closed.iter().map(Closing::to_json).collect(),
         });
+    }
+
+    // The rulebook's text would otherwise fill the report as one long value.
+    let governing = Governing::of(&answers);
+    if let Some(governing) = &governing {
+        sentences.truncate(1);
+        sentences.push(governing_text(governing));
+        tables.truncate(1);
+        tables.extend(
+            governing
+                .rulebook
+                .iter()
+                .map(|adopted| format!("The rulebook:\n{}", terminal::block(&adopted.text))),
+        );
     }
 
     report.statement = Some(sentences.join(" "));

@@ -1,0 +1,130 @@
+//! The `rulebook` commands, which check, plan, propose and approve the file that declares a
+//! consortium's spaces. See `docs/use/rulebook.md`.
+
+mod approve;
+mod check;
+mod plan;
+mod show;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use consortium_procedures::rulebook::{self, Records};
+
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::options::{Common, Signing};
+use crate::cli::shell::output::Output;
+use crate::cli::shell::runtime::on_runtime;
+use crate::cli::shell::target::Targets;
+
+pub(crate) const HELP: &str = "\
+Examples:
+  consortium rulebook check rulebook.toml
+  consortium rulebook plan rulebook.toml
+  consortium rulebook propose rulebook.toml --as maker
+  consortium rulebook approve rulebook.toml --as buyer";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RulebookCommand {
+    /// Check a rulebook and run its test cases, without a ledger.
+    #[command(after_help = "Example:  consortium rulebook check rulebook.toml")]
+    Check {
+        /// The rulebook, which docs/reference/rulebook.md describes.
+        file: PathBuf,
+    },
+    /// Show what a file or a proposal would change, and whose approval it needs.
+    #[command(after_help = "Example:  consortium rulebook plan rulebook.toml")]
+    Plan {
+        /// A rulebook, or the start of a proposal's id.
+        #[arg(value_name = "FILE|ID")]
+        which: PathBuf,
+    },
+    /// Propose a rulebook to the companies that it binds, and approve it for your own.
+    #[command(after_help = "Example:  consortium rulebook propose rulebook.toml --as maker")]
+    Propose {
+        /// The rulebook.
+        file: PathBuf,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// Approve a proposal. The last approval puts it into effect.
+    #[command(after_help = "Example:  consortium rulebook approve rulebook.toml --as buyer")]
+    Approve {
+        /// Your copy of the proposed rulebook, or the start of the proposal's id.
+        #[arg(value_name = "FILE|ID")]
+        which: PathBuf,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// Reject a proposal, take back your approval, or withdraw your own proposal.
+    #[command(after_help = "Example:  consortium rulebook reject 5f0c91d27be4 --as buyer")]
+    Reject {
+        /// Your copy of the proposed rulebook, or the start of the proposal's id.
+        #[arg(value_name = "FILE|ID")]
+        which: PathBuf,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// List the versions, the proposals and any drift, or print one text.
+    #[command(after_help = "Example:  consortium rulebook show 2 >rulebook.toml")]
+    Show {
+        /// Print the text of this version, or of the proposal whose id starts like this.
+        #[arg(value_name = "VERSION|ID")]
+        which: Option<String>,
+    },
+    /// Show which version of the rulebook governed a write, and prove it.
+    #[command(after_help = "Example:  consortium rulebook prove invoices/1 --proof rules.proof")]
+    Prove {
+        /// The key that was written.
+        #[arg(id = "entry", value_name = "KEY")]
+        key: String,
+        /// The version of the key [default: the newest].
+        #[arg(long, value_name = "N")]
+        version: Option<u64>,
+        /// Write a proof for `consortium verify` to this file.
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+    },
+    /// Print a rulebook that describes the ledger's spaces as they are now.
+    #[command(after_help = "Example:  consortium rulebook export >rulebook.toml")]
+    Export,
+}
+
+pub(crate) fn run(common: &Common, command: &RulebookCommand) -> Result<(), Failure> {
+    if let RulebookCommand::Check { file } = command {
+        return check::run(common, file);
+    }
+    on_runtime(with_ledger(common, command))
+}
+
+async fn with_ledger(common: &Common, command: &RulebookCommand) -> Result<(), Failure> {
+    // What a person approves must not rest on one member's word.
+    let targets = Targets::find(common)?;
+    targets.need_genesis()?;
+    let records = Records::open(&targets).await?;
+
+    match command {
+        RulebookCommand::Check { .. } => unreachable!("it needs no ledger"),
+        RulebookCommand::Plan { which } => plan::run(common, &records, which).await,
+        RulebookCommand::Propose { file, signing } => {
+            approve::propose(common, &targets, &records, file, signing).await
+        }
+        RulebookCommand::Approve { which, signing } => {
+            approve::approve(common, &targets, &records, which, signing).await
+        }
+        RulebookCommand::Reject { which, signing } => {
+            approve::reject(common, &targets, &records, which, signing).await
+        }
+        RulebookCommand::Show { which: None } => show::overview(common, &records).await,
+        RulebookCommand::Show { which: Some(which) } => show::text(common, &records, which).await,
+        RulebookCommand::Prove {
+            key,
+            version,
+            proof,
+        } => show::governing(common, &records, key, *version, proof.as_deref()).await,
+        RulebookCommand::Export => {
+            let text = rulebook::export(&records).await?;
+            show::print_text(Output::new(common), &text)
+        }
+    }
+}

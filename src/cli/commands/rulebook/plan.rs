@@ -1,0 +1,109 @@
+//! `rulebook plan`, and finding the proposal that an argument names.
+
+use std::path::Path;
+
+use consortium_procedures::rulebook::{Depth, Error, Plan, Proposed, Records};
+
+use crate::cli::commands::rulebook::check;
+use crate::cli::shared::rulebook::{plan_json, plan_text};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, short};
+
+/// A shorter start of an id could be matched by another proposal that was made for the purpose.
+const ID_DIGITS_MIN: usize = 12;
+
+/// What an argument `FILE|ID` names.
+pub(super) enum Named {
+    /// A file, with its text.
+    File(String),
+    /// The start of a proposal's id.
+    Id(String),
+}
+
+impl Named {
+    pub(super) fn of(argument: &Path) -> Result<Self, Failure> {
+        match argument.to_str().filter(|text| is_id(text)) {
+            Some(id) if !argument.exists() => Ok(Self::Id(id.to_ascii_lowercase())),
+            Some(_) | None => Ok(Self::File(check::read(argument)?.0)),
+        }
+    }
+
+    /// Returns the open proposal with this id or this text, if there is one.
+    pub(super) async fn find(&self, records: &Records<'_>) -> Result<Option<Proposed>, Failure> {
+        let mut found = records.proposals().await?;
+        found.retain(|proposed| match self {
+            Self::File(text) => proposed.open.proposal.text == *text,
+            Self::Id(start) => proposed.open.id.to_string().starts_with(start),
+        });
+        if found.iter().any(|proposed| !proposed.is_outdated) {
+            found.retain(|proposed| !proposed.is_outdated);
+        }
+        if found.len() <= 1 {
+            return Ok(found.pop());
+        }
+
+        let each =
+            |proposed: &Proposed| format!("{} of {}", proposed.open.id, proposed.open.proposer);
+        let all = Vec::from_iter(found.iter().map(each)).join(", ");
+        let what = format!("several proposals match: {all}");
+        Err(Failure::usage(what, "give the whole id of one of them"))
+    }
+
+    pub(super) async fn proposal(&self, records: &Records<'_>) -> Result<Proposed, Failure> {
+        self.find(records).await?.ok_or_else(|| self.not_found())
+    }
+
+    pub(super) fn not_found(&self) -> Failure {
+        let what = match self {
+            Self::File(_) => "no open proposal has exactly the text of this file".to_owned(),
+            Self::Id(start) => format!("no open proposal has the id {start}"),
+        };
+        let next = next![
+            "it may have taken effect, expired or been replaced. List the proposals and versions with ",
+            on_ledger("rulebook show")
+        ];
+        Failure::refused(what, next)
+    }
+}
+
+pub(super) fn is_id(text: &str) -> bool {
+    text.len() >= ID_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+pub(super) async fn run(
+    common: &Common,
+    records: &Records<'_>,
+    which: &Path,
+) -> Result<(), Failure> {
+    let plan = match Named::of(which)? {
+        Named::File(text) => {
+            let plan = Plan::of_text(records, &text, None, Depth::All).await?;
+            check::warn(which, &plan.book.check());
+            plan
+        }
+        id @ Named::Id(_) => of_proposal(records, &id.proposal(records).await?, Depth::All).await?,
+    };
+    Output::new(common).document(&plan_json(&plan), |_| plan_text(&plan))?;
+
+    match plan.obstacle() {
+        Some(reason) => Err(Error::Impossible {
+            reason: reason.to_owned(),
+        }
+        .into()),
+        None => Ok(()),
+    }
+}
+
+/// Plans a proposal, and prints what `check` finds in its text.
+pub(super) async fn of_proposal(
+    records: &Records<'_>,
+    proposed: &Proposed,
+    depth: Depth,
+) -> Result<Plan, Failure> {
+    let plan = Plan::of_proposal(records, proposed, depth).await?;
+    let name = format!("proposal {}", short(proposed.open.id));
+    check::warn(Path::new(&name), &plan.book.check());
+    Ok(plan)
+}

@@ -1,0 +1,175 @@
+//! `rulebook show` and `rulebook prove`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use consortium_procedures::rulebook::{
+    Adopted, Governing, Proposed, Records, Section, missing_in_words,
+};
+use serde_json::{Value, json};
+
+use crate::blocks::time;
+use crate::cli::commands::rulebook::plan::{Named, is_id};
+use crate::cli::shared::rulebook::{governing_json, governing_text, sections_text};
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::options::Common;
+use crate::cli::shell::output::{Output, say, table};
+use crate::cli::shell::packaged;
+use crate::cli::shell::values::key_of;
+
+/// Lists the versions, the open proposals and the spaces that have drifted.
+pub(super) async fn overview(common: &Common, records: &Records<'_>) -> Result<(), Failure> {
+    let (versions, proposals) = tokio::try_join!(records.versions(), records.proposals())?;
+    let drift = match versions.first() {
+        Some(current) => records.drift(current).await?,
+        None => Vec::new(),
+    };
+
+    let document = json!({
+        "versions": Vec::from_iter(versions.iter().map(version_json)),
+        "proposals": Vec::from_iter(proposals.iter().map(proposal_json)),
+        "drift": drift,
+    });
+    Output::new(common).document(&document, |_| overview_text(&versions, &proposals, &drift))?;
+
+    if !drift.is_empty() {
+        say(
+            "next: to undo the drift, propose the text in effect again. To keep it, propose the \
+             output of `consortium rulebook export`",
+        );
+    }
+    Ok(())
+}
+
+fn overview_text(versions: &[Adopted], proposals: &[Proposed], drift: &[Section]) -> String {
+    let mut parts = Vec::new();
+    if versions.is_empty() {
+        parts.push("The ledger has no rulebook.".to_owned());
+    } else {
+        let row = |version: &Adopted| {
+            vec![
+                version.number.to_string(),
+                time::write(version.time_us),
+                version.proposer.clone(),
+                joined(&version.parties.approved),
+            ]
+        };
+        let rows = Vec::from_iter(versions.iter().map(row));
+        parts.push(table(&["version", "since", "from", "approved_by"], &rows));
+    }
+
+    if !proposals.is_empty() {
+        let row = |proposed: &Proposed| {
+            vec![
+                proposed.open.id.to_string(),
+                proposed.open.proposer.clone(),
+                time::write(proposed.open.deadline_us),
+                joined(&proposed.approved),
+                joined(&proposed.rejected),
+                if proposed.is_outdated {
+                    "nobody, because it is outdated".to_owned()
+                } else {
+                    missing_in_words(&proposed.missing)
+                },
+            ]
+        };
+        let heads = [
+            "proposal",
+            "from",
+            "expires",
+            "approved_by",
+            "rejected_by",
+            "waiting_for",
+        ];
+        parts.push(table(&heads, &Vec::from_iter(proposals.iter().map(row))));
+    }
+
+    if !drift.is_empty() {
+        let text = "The ledger has drifted from the rulebook. These changes would bring it back:";
+        parts.push(format!("{text}\n\n{}", sections_text(drift)));
+    }
+    parts.join("\n\n")
+}
+
+fn joined(members: &BTreeSet<String>) -> String {
+    if members.is_empty() {
+        return "-".to_owned();
+    }
+    Vec::from_iter(members.iter().map(String::as_str)).join(",")
+}
+
+fn version_json(version: &Adopted) -> Value {
+    json!({
+        "version": version.number,
+        "height": version.height,
+        "time": time::write(version.time_us),
+        "proposer": version.proposer,
+        "approved_by": version.parties.approved,
+    })
+}
+
+fn proposal_json(proposed: &Proposed) -> Value {
+    json!({
+        "id": proposed.open.id,
+        "proposer": proposed.open.proposer,
+        "expires": time::write(proposed.open.deadline_us),
+        "approved_by": proposed.approved,
+        "rejected_by": proposed.rejected,
+        "waiting_for": proposed.missing.members,
+        "others": proposed.missing.others,
+        "outdated": proposed.is_outdated,
+    })
+}
+
+/// Prints the text of a version or of a proposal.
+pub(super) async fn text(
+    common: &Common,
+    records: &Records<'_>,
+    which: &str,
+) -> Result<(), Failure> {
+    let output = Output::new(common);
+    if is_id(which) {
+        let proposed = Named::Id(which.to_ascii_lowercase())
+            .proposal(records)
+            .await?;
+        return print_text(output, &proposed.open.proposal.text);
+    }
+
+    let versions = records.versions().await?;
+    let number = which.parse().ok();
+    match versions
+        .iter()
+        .find(|version| Some(version.number) == number)
+    {
+        Some(version) => print_text(output, &version.text),
+        None => Err(Failure::refused(
+            format!(
+                "'{which}' is neither a version of the rulebook nor 12 or more digits of an id"
+            ),
+            next!["list them with ", on_ledger("rulebook show")],
+        )),
+    }
+}
+
+/// Prints a rulebook. A file or a pipe gets exactly its bytes, so that it can be approved.
+pub(super) fn print_text(output: Output, text: &str) -> Result<(), Failure> {
+    if output.is_json() {
+        return output.document(&json!({"text": text}), |_| String::new());
+    }
+    output.value(text.as_bytes())
+}
+
+pub(super) async fn governing(
+    common: &Common,
+    records: &Records<'_>,
+    key: &str,
+    version: Option<u64>,
+    proof: Option<&Path>,
+) -> Result<(), Failure> {
+    let (governing, file) = Governing::prove(records, key_of(key, false)?, version).await?;
+    if let Some(path) = proof {
+        packaged::write_file(path, file.to_json())?;
+    }
+    Output::new(common).document(&governing_json(&governing), |_| governing_text(&governing))
+}

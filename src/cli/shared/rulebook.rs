@@ -1,0 +1,178 @@
+//! Shows the plans of rulebooks, for `rulebook`, `member pending` and `verify`, and explains errors.
+
+use consortium_procedures::rulebook::{
+    Error, Governing, Plan, Section, Sentence, Topic, consent_in_words,
+};
+use serde_json::{Value, json};
+
+use crate::application::records::Code;
+use crate::blocks::time;
+use crate::cli::shared::confidential::advice;
+use crate::cli::shared::entry_advice;
+use crate::cli::shell::failure::Failure;
+use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::terminal;
+
+pub(crate) fn plan_json(plan: &Plan) -> Value {
+    json!({
+        "title": plan.book.title(),
+        "replaces": plan.replaces.as_ref().map(|old| old.number),
+        "changes_spaces": plan.changes_spaces(),
+        "sections": plan.sections,
+        "required": plan.consent.required,
+        "affected": plan.consent.affected,
+        "needs_vote": plan.consent.needs_vote,
+    })
+}
+
+pub(crate) fn plan_text(plan: &Plan) -> String {
+    if let Some(number) = plan.already_in_effect() {
+        return format!("No change: this is version {number}, and the ledger matches it.");
+    }
+
+    let mut parts = Vec::new();
+    if let Some(title) = plan.book.title() {
+        parts.push(terminal::line(&format!("Plan for \"{title}\"")));
+    }
+    if !plan.sections.is_empty() {
+        parts.push(sections_text(&plan.sections));
+    }
+    if !plan.changes_spaces() {
+        parts.push("No change to any space. Only the text would be recorded.".to_owned());
+    }
+
+    let consent = consent_in_words(&plan.consent, plan.voter_count);
+    parts.push(terminal::line(&consent));
+    parts.join("\n\n")
+}
+
+pub(crate) fn sections_text(sections: &[Section]) -> String {
+    let each = |section: &Section| {
+        let heading = terminal::line(&section.heading);
+        let sentences = section.sentences.iter().map(sentence_text);
+        Vec::from_iter([heading].into_iter().chain(sentences)).join("\n")
+    };
+    Vec::from_iter(sections.iter().map(each)).join("\n\n")
+}
+
+fn sentence_text(sentence: &Sentence) -> String {
+    let label = match sentence.topic {
+        Topic::Change | Topic::Access => "",
+        Topic::Permanent => "Permanent: ",
+        Topic::Misfit => "Does not fit: ",
+        Topic::Drift => "Drift: ",
+        Topic::Warning => "Warning: ",
+        Topic::Obstacle => "Impossible: ",
+    };
+    let mut text = format!("  {label}{}", terminal::line(&sentence.text));
+
+    // The bar keeps a line of an expression from passing for a sentence of the plan.
+    for line in sentence.expression.iter().flat_map(|all| all.lines()) {
+        text += &format!("\n    | {}", terminal::line(line.trim_ascii()));
+    }
+    text
+}
+
+pub(crate) fn governing_json(governing: &Governing) -> Value {
+    let rulebook = governing.rulebook.as_ref().map(|adopted| {
+        json!({
+            "version": adopted.number,
+            "time": time::write(adopted.time_us),
+            "approved_by": adopted.parties.approved,
+            "text": adopted.text,
+        })
+    });
+    json!({
+        "key": terminal::bytes(&governing.key),
+        "version": governing.version.number,
+        "rulebook": rulebook,
+        "space": governing.space,
+        "rules_as_declared": governing.are_rules_declared,
+    })
+}
+
+pub(crate) fn governing_text(governing: &Governing) -> String {
+    let key = terminal::bytes(&governing.key);
+    let write = format!("Version {} of {key} was written", governing.version.number);
+    let Some(adopted) = &governing.rulebook else {
+        return format!("{write} before the ledger had a rulebook.");
+    };
+
+    let approvers = Vec::from_iter(adopted.parties.approved.iter().map(String::as_str));
+    let rules = match &governing.space {
+        Some(space) if governing.are_rules_declared => {
+            format!("It met the rules that this rulebook declares for {space}.")
+        }
+        Some(space) => format!(
+            "However, this does not show that it met the rules that the rulebook declares for \
+             {space}, because the space had other rules then, or has been removed since."
+        ),
+        None => "However, this program finds no space for the key in that rulebook.".to_owned(),
+    };
+    terminal::line(&format!(
+        "{write} under version {} of the rulebook, which {} approved and which took effect at {}. \
+         {rules}",
+        adopted.number,
+        approvers.join(", "),
+        time::write(adopted.time_us)
+    ))
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let propose_again = "ask the proposer to run `consortium rulebook propose` again";
+        match error {
+            Error::Request(error) => error.into(),
+            Error::Entries(error) => entry_advice::of_entries(error, None, None),
+            Error::Confidential(error) => advice::explain(error, None),
+            Error::Rejected(rejection) => {
+                let code = rejection.code();
+                let mut failure = Self::from(*rejection);
+                match code {
+                    Some(Code::Unmet | Code::Agreement | Code::NeedsVote) => {
+                        failure.next = propose_again.into();
+                    }
+                    Some(Code::Confidential) => {
+                        failure.next = "let the owner of that space approve again, which renews \
+                                        its secrets"
+                            .into();
+                    }
+                    Some(Code::Occupied | Code::BadRules | Code::Reserved | Code::Closed) => {
+                        failure.next = next![
+                            "correct the file or the space. See what is in the way with ",
+                            on_ledger("rulebook plan FILE")
+                        ];
+                    }
+                    Some(_) | None => {}
+                }
+                failure
+            }
+            Error::Outdated => Self::refused(error, propose_again),
+            Error::Mismatch => Self::violation(
+                error,
+                "do not approve it. Ask the proposer which program has made it, and reject it",
+            ),
+            Error::Invalid(_) | Error::Unreadable => Self::refused(
+                error,
+                "if it was made by a newer release, upgrade this program. Otherwise reject it",
+            ),
+            Error::NotAMember => Self::refused(
+                error,
+                "sign with --as MEMBER, on the machine that has the member's directory",
+            ),
+            Error::NoVersion => Self::refused(
+                error,
+                next!["list the retained versions with ", on_ledger("history KEY")],
+            ),
+            Error::HiddenName => Self::usage(
+                error,
+                "give the stored key, which `consortium list` shows if you name no reader",
+            ),
+            Error::Unexportable { .. } => Self::refused(
+                error,
+                "write the rulebook by hand. It does not have to declare every space",
+            ),
+            Error::Impossible { .. } | Error::Form(_) => Self::refused(error, "correct the file"),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Plans, proposes and approves rulebooks.
+//!
+//! `state` reads the rulebook and its proposals from the ledger. A [`Plan`] compares a text with the
+//! spaces that exist, `sentences` puts that into words, and [`Approval`] signs exactly that plan.
+//!
+//! The ledger stores a text beside the spaces that it declares, but cannot check that they match.
+//! A plan for a proposal therefore compiles the text again, and refuses it if they differ.
+
+mod agreements;
+mod approval;
+mod export;
+mod governing;
+mod pending;
+mod plan;
+mod sentences;
+mod state;
+
+#[cfg(test)]
+mod tests;
+
+use consortium_application::records::{FormError, SpaceTerms};
+use consortium_client::confidential::ConfidentialError;
+use consortium_rulebook::{Rulebook, Space};
+
+pub use self::approval::{Approval, Outcome, grant, reject};
+pub use self::export::export;
+pub use self::governing::Governing;
+pub(crate) use self::pending::pending;
+pub use self::plan::{Depth, Plan};
+pub use self::sentences::{Section, Sentence, Topic, consent_in_words, missing_in_words};
+pub use self::state::{Adopted, Proposed, Records};
+use crate::ledger::RequestError;
+use crate::rejection::Rejection;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the rulebook is invalid: {0}")]
+    Invalid(#[from] consortium_rulebook::Error),
+    #[error("the text of the proposal does not match the spaces that it would set")]
+    Mismatch,
+    #[error("the proposal is outdated, because the rulebook or a space has changed since")]
+    Outdated,
+    #[error("the rulebook cannot take effect: {reason}")]
+    Impossible { reason: String },
+    #[error("only the identity key of a voting member can propose or answer a rulebook")]
+    NotAMember,
+    #[error("the rulebook cannot be sent: {0}")]
+    Form(#[from] FormError),
+    #[error("this program does not understand what the ledger has stored about the rulebook")]
+    Unreadable,
+    #[error("the spaces cannot be written as a rulebook: {reason}")]
+    Unexportable { reason: String },
+    #[error("the key has no retained version with that number")]
+    NoVersion,
+    #[error("the key may be a hidden name, which must not be sent to the members")]
+    HiddenName,
+    #[error(transparent)]
+    Entries(#[from] consortium_client::entries::Error),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Confidential(#[from] ConfidentialError),
+    #[error(transparent)]
+    Rejected(Box<Rejection>),
+}
+
+/// Returns what the ledger is to enforce for `space`.
+fn terms_of(space: &Space) -> SpaceTerms {
+    let prefix = space.prefix.clone();
+    let mut terms = SpaceTerms::new(prefix, space.owner.clone(), space.settings.clone());
+    terms.rule_set = space.rule_set.to_bytes().into();
+    terms.readers.clone_from(&space.readers);
+    terms.hides_keys = space.hides_keys;
+    terms
+}
+
+/// Returns the space of `book` that has exactly this prefix.
+fn declared_at<'a>(book: Option<&'a Rulebook>, prefix: &[u8]) -> Option<&'a Space> {
+    let mut spaces = book?.spaces().iter();
+    spaces.find(|space| space.prefix == prefix)
+}

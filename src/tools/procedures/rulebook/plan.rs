@@ -1,0 +1,255 @@
+//! Works out what a rulebook would change, whose approvals it needs, and what would stop fitting.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_application::records::{
+    Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
+};
+use consortium_rulebook::{Rulebook, Space};
+
+use super::sentences::{self, Section, Sentence, Topic, list, shown};
+use super::state::{Adopted, Proposed, Records, Standing, basis_of};
+use super::{Error, agreements, declared_at, terms_of};
+use crate::frozen;
+
+/// The entries of one space that a plan names. It counts the others.
+const NAMED_ENTRIES_MAX: usize = 10;
+
+/// How many of the existing entries a plan tries against new rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// A limited number in each space, and the plan says so if there are more.
+    Quick,
+    All,
+}
+
+/// What a text would change on a ledger.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub book: Rulebook,
+    pub proposal: RulebookProposal,
+    /// The version that is in effect.
+    pub replaces: Option<Adopted>,
+    /// What happens to each declared space, in the order of the file.
+    pub transitions: Vec<SpaceTransition>,
+    pub consent: RulebookConsent,
+    pub voter_count: usize,
+    /// The changes in words. A space that stays as it is has no section.
+    pub sections: Vec<Section>,
+}
+
+impl Plan {
+    /// Plans `text`. `proposer` is the member that would propose it, if that is known.
+    pub async fn of_text(
+        records: &Records<'_>,
+        text: &str,
+        proposer: Option<&str>,
+        depth: Depth,
+    ) -> Result<Self, Error> {
+        let book = Rulebook::parse(text)?;
+        let declared = Vec::from_iter(book.spaces().iter().map(terms_of));
+        let (replaces, standings) =
+            tokio::try_join!(records.current(), records.standings(&declared))?;
+
+        // This release may be unable to read the text of a later one.
+        let previous = replaces.as_ref().map(|old| Rulebook::parse(&old.text));
+        let previous = previous.and_then(Result::ok);
+
+        let mut sections = Vec::new();
+        for (space, standing) in book.spaces().iter().zip(&standings) {
+            let before = declared_at(previous.as_ref(), &space.prefix);
+            let mut section = sentences::of_space(space, before, &standing.transition);
+            if let Some(previous) = &previous {
+                section.extend(sentences::of_member_fields(space, &book, previous));
+            }
+            section.extend(obstacles(records, standing).await?);
+            section.extend(misfits(records, space, &standing.transition, depth).await);
+            sections.push(section);
+        }
+        sections.extend(sentences::of_dropped_spaces(&book, previous.as_ref()));
+
+        let number = replaces.as_ref().map_or(0, |old| old.number);
+        let basis = basis_of(number, &standings);
+        let transitions = Vec::from_iter(standings.into_iter().map(|each| each.transition));
+        sections.push(agreements::misfits(records, &book, &transitions).await);
+        sections.retain(|section| !section.sentences.is_empty());
+
+        let voters = records.voters();
+        let bound = replaces.as_ref().map(|old| old.parties.bound.clone());
+        let bound = bound.unwrap_or_default();
+        let proposer = proposer.unwrap_or_default();
+        Ok(Self {
+            proposal: RulebookProposal::new(basis, text.to_owned(), declared),
+            consent: RulebookConsent::of(proposer, &transitions, &bound, &voters),
+            voter_count: voters.len(),
+            book,
+            replaces,
+            transitions,
+            sections,
+        })
+    }
+
+    /// Plans an open proposal, and checks that it would do exactly what its text says.
+    pub async fn of_proposal(
+        records: &Records<'_>,
+        proposed: &Proposed,
+        depth: Depth,
+    ) -> Result<Self, Error> {
+        if proposed.is_outdated {
+            return Err(Error::Outdated);
+        }
+
+        let open = &proposed.open;
+        let text = &open.proposal.text;
+        let mut plan = Self::of_text(records, text, Some(&open.proposer), depth).await?;
+        if plan.proposal.spaces != open.proposal.spaces {
+            return Err(Error::Mismatch);
+        }
+        if plan.proposal.basis != open.proposal.basis {
+            return Err(Error::Outdated);
+        }
+
+        // A space that was empty may have got an entry, so that the change now needs a vote.
+        if plan.consent.needs_vote && !open.consent.needs_vote {
+            return Err(Error::Outdated);
+        }
+        plan.consent.clone_from(&open.consent);
+        Ok(plan)
+    }
+
+    /// Returns whether any space would be created or changed.
+    pub fn changes_spaces(&self) -> bool {
+        self.transitions.iter().any(SpaceTransition::is_change)
+    }
+
+    /// Returns the number of the version in effect, if it has this text and no space has drifted.
+    pub fn already_in_effect(&self) -> Option<u64> {
+        let current = self.replaces.as_ref()?;
+        let is_same = current.text == self.proposal.text && !self.changes_spaces();
+        is_same.then_some(current.number)
+    }
+
+    /// Returns the first reason why the ledger would reject the plan.
+    pub fn obstacle(&self) -> Option<&str> {
+        let mut all = self.sections.iter().flat_map(|section| &section.sentences);
+        let found = all.find(|sentence| sentence.topic == Topic::Obstacle)?;
+        Some(&found.text)
+    }
+}
+
+/// Returns the reasons why the ledger would reject the change of one space. The ledger checks a
+/// proposal itself, so these are only the common ones, with advice.
+async fn obstacles(records: &Records<'_>, standing: &Standing) -> Result<Vec<Sentence>, Error> {
+    let transition = &standing.transition;
+    let declared = &transition.declared;
+    let current = transition.current.as_ref();
+    let prefix = shown(&declared.prefix);
+    if !transition.is_change() {
+        return Ok(Vec::new());
+    }
+
+    let mut reasons = Vec::new();
+    let already_named = current.map(|current| current.named_members());
+    let added = &declared.named_members() - &already_named.unwrap_or_default();
+    let strangers = &added - &records.voters();
+    if !strangers.is_empty() {
+        let names = list(&strangers, "or");
+        reasons.push(format!("No voting member of the ledger is called {names}."));
+    }
+
+    if let Some(other) = &standing.overlapping {
+        reasons.push(format!(
+            "The prefix {prefix} overlaps the space {} of {}. Choose another prefix.",
+            shown(&other.prefix),
+            other.owner
+        ));
+    } else if current.is_none() {
+        let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
+        let page = records.scan.first(query).await?;
+        if let Some(entry) = page.and_then(|mut page| page.answer.entries.pop()) {
+            reasons.push(format!(
+                "A new space needs a prefix without entries, but {} exists. Choose another \
+                 prefix, or let the owner first create the space with `consortium space create \
+                 --evict`.",
+                shown(&entry.key)
+            ));
+        }
+    }
+
+    if current.is_some_and(|current| declared.replaces(current)) && !transition.is_unused {
+        reasons.push(format!(
+            "The space {prefix} has had entries, so `forgettable` and `hide_keys` cannot change. \
+             Declare a new space instead."
+        ));
+    } else if declared.needs_secrets(current) && declared.key_holder(current).is_none() {
+        reasons.push(format!(
+            "A rulebook can set the readers of {prefix} only if a member that owns the space is \
+             itself a reader before and afterwards. Let the owner set them with `consortium \
+             space` first."
+        ));
+    }
+
+    let obstacles = reasons.into_iter();
+    let mut sentences = Vec::from_iter(obstacles.map(|text| Sentence::new(Topic::Obstacle, text)));
+    sentences.extend(unknown_clients(records, transition));
+    Ok(sentences)
+}
+
+/// Warns of a client that is named before it exists, which is allowed but often a typo.
+fn unknown_clients(records: &Records<'_>, transition: &SpaceTransition) -> Option<Sentence> {
+    let declared = &transition.declared;
+    let named = declared.settings.writers.iter().chain([&declared.owner]);
+    let named = named.chain(declared.readers.iter().flatten());
+
+    let clients = named.filter(|who| matches!(who, Who::Client(..)));
+    let names = clients.map(Who::to_string);
+    let unknown = BTreeSet::from_iter(names.filter(|name| records.names.key_of(name).is_none()));
+    if unknown.is_empty() {
+        return None;
+    }
+
+    let text = format!("No key has the name {} yet.", list(&unknown, "or"));
+    Some(Sentence::new(Topic::Warning, text))
+}
+
+/// Names the existing entries that the new rules of `space` would reject.
+async fn misfits(
+    records: &Records<'_>,
+    space: &Space,
+    transition: &SpaceTransition,
+    depth: Depth,
+) -> Vec<Sentence> {
+    let Some(current) = &transition.current else {
+        return Vec::new();
+    };
+    if transition.is_unused || current.rule_set == transition.declared.rule_set {
+        return Vec::new();
+    }
+
+    let mut sentences = Vec::new();
+    let mut add = |text| sentences.push(Sentence::new(Topic::Misfit, text));
+    let mut named = 0;
+    let on_frozen = |key: &Bytes, why| {
+        named += 1;
+        if named <= NAMED_ENTRIES_MAX {
+            add(format!("The entry {} does not fit: {why}.", shown(key)));
+        }
+    };
+
+    let is_thorough = depth == Depth::All;
+    let rules = &space.rule_set;
+    let report = frozen::find(records.ledger, rules, &space.prefix, is_thorough, on_frozen).await;
+
+    let frozen::Report { tried, frozen, .. } = report;
+    if frozen > 0 {
+        add(format!(
+            "{frozen} of {tried} entries would stop fitting. They stay, but can change only to a \
+             value that fits."
+        ));
+    }
+    if let Some(gap) = report.gap {
+        add(format!("Only {tried} entries were tried: {gap}."));
+    }
+    sentences
+}

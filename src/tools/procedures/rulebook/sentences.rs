@@ -1,0 +1,492 @@
+//! Describes the change of a space in plain sentences.
+//!
+//! Every difference between the ledger and the file appears. The rules that types compile into are
+//! described as fields, unless the space has drifted, in which case each rule is shown.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use consortium_application::records::{
+    Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
+};
+use consortium_rulebook::{Field, Kind, Rulebook, Space};
+use consortium_rules::{Rule, RuleSet};
+use serde::Serialize;
+
+use super::{declared_at, terms_of};
+
+/// What a plan says about one space, or about the open agreements.
+#[derive(Clone, Debug, Serialize)]
+pub struct Section {
+    pub heading: String,
+    pub sentences: Vec<Sentence>,
+}
+
+/// One statement. It can quote what other parties wrote, so escape it before you show it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Sentence {
+    pub topic: Topic,
+    pub text: String,
+    /// The expression of a rule. Its line breaks matter, because they end comments.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    Change,
+    /// Somebody gains or loses a right.
+    Access,
+    /// It cannot be undone, or only by a vote.
+    Permanent,
+    /// An existing entry or an open agreement would stop fitting.
+    Misfit,
+    /// The ledger differs from the rulebook in effect.
+    Drift,
+    Warning,
+    /// The ledger would reject the plan.
+    Obstacle,
+}
+
+impl Sentence {
+    pub(super) fn new(topic: Topic, text: impl Into<String>) -> Self {
+        Self {
+            topic,
+            text: text.into(),
+            expression: None,
+        }
+    }
+}
+
+impl Section {
+    pub(super) fn new(heading: impl Into<String>) -> Self {
+        Self {
+            heading: heading.into(),
+            sentences: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, topic: Topic, text: impl Into<String>) {
+        self.sentences.push(Sentence::new(topic, text));
+    }
+
+    pub(super) fn extend(&mut self, sentences: impl IntoIterator<Item = Sentence>) {
+        self.sentences.extend(sentences);
+    }
+
+    fn add_rule(&mut self, what: &str, rule: &Rule) {
+        self.sentences.push(Sentence {
+            expression: Some(rule.expression().to_owned()),
+            ..Sentence::new(Topic::Change, format!("{what} \"{}\":", rule.message()))
+        });
+    }
+}
+
+/// Describes what happens to `space`. `before` is its declaration in the rulebook in effect.
+pub(super) fn of_space(
+    space: &Space,
+    before: Option<&Space>,
+    transition: &SpaceTransition,
+) -> Section {
+    let name = format!("{} ({})", space.name, shown(&space.prefix));
+    let current = transition.current.as_ref();
+    let has_drifted = before.is_some_and(|before| current != Some(&terms_of(before)));
+
+    let mut section = match current {
+        Some(current) if !transition.declared.replaces(current) => {
+            let mut section = Section::new(format!("Change the space {name}"));
+            add_changes(&mut section, space, before, current, transition);
+            section
+        }
+        Some(_) => new_space(format!("Remove and create again the space {name}"), space),
+        None => new_space(format!("Create the space {name}"), space),
+    };
+
+    if has_drifted && transition.is_change() {
+        let text =
+            "It has drifted from the rulebook in effect, through `space` commands or a vote.";
+        section
+            .sentences
+            .insert(0, Sentence::new(Topic::Drift, text));
+    } else if has_drifted {
+        let text = "The rulebook adopts what `space` commands or a vote have already changed.";
+        section.add(Topic::Drift, text);
+    }
+    section
+}
+
+fn new_space(heading: String, space: &Space) -> Section {
+    let mut section = Section::new(heading);
+    let settings = &space.settings;
+    if let Some(description) = &space.description {
+        section.add(Topic::Change, format!("Its description is: {description}"));
+    }
+
+    let owner = owners(&space.owner);
+    let writers = list(&settings.writers, "and");
+    section.add(
+        Topic::Access,
+        format!("It belongs to {owner}, and {writers} may write."),
+    );
+    match &space.readers {
+        Some(readers) if space.hides_keys => {
+            let readers = list(readers, "and");
+            section.add(
+                Topic::Access,
+                format!("Only {readers} can read its keys and values."),
+            );
+        }
+        Some(readers) => {
+            let readers = list(readers, "and");
+            section.add(
+                Topic::Access,
+                format!("Only {readers} can read its values."),
+            );
+        }
+        None => section.add(Topic::Access, "Every member can read it."),
+    }
+
+    if settings.mode != Mode::Change {
+        section.add(Topic::Change, mode_in_words(settings.mode));
+    }
+    if settings.keep != Keep::default() {
+        section.add(Topic::Change, keep_in_words(settings.keep));
+    }
+
+    add_fields(&mut section, space, None);
+    for rule in written_rules(space) {
+        section.add_rule("It has the rule", rule);
+    }
+
+    if settings.is_forgettable {
+        section.add(Topic::Change, "Its owner can have values erased.");
+    } else {
+        section.add(Topic::Permanent, "Its values can never be erased.");
+    }
+    if !space.rule_set.rules().is_empty() || settings.mode != Mode::Change {
+        let who = if space.owner.is_joint() && settings.mode == Mode::Change {
+            "all its owners or a vote"
+        } else {
+            "a vote"
+        };
+        let text = format!("After its first entry, only {who} can relax these terms.");
+        section.add(Topic::Permanent, text);
+    }
+    section
+}
+
+fn add_changes(
+    section: &mut Section,
+    space: &Space,
+    before: Option<&Space>,
+    current: &SpaceTerms,
+    transition: &SpaceTransition,
+) {
+    let declared = &transition.declared;
+    if before.is_none() && transition.is_change() {
+        section.add(
+            Topic::Change,
+            "It exists, but was not part of the rulebook.",
+        );
+    }
+    if let Some(before) = before.filter(|before| before.name != space.name) {
+        section.add(Topic::Change, format!("It was called {}.", before.name));
+    }
+    if before.is_some_and(|before| before.description != space.description) {
+        let description = space.description.as_deref().unwrap_or("(none)");
+        section.add(
+            Topic::Change,
+            format!("Its description becomes: {description}"),
+        );
+    }
+
+    add_access(section, declared, current);
+    add_retention(section, transition, current);
+    add_fields(section, space, before);
+    add_rules(section, space, before, current);
+
+    let stricter = RuleSet::from_any_bytes(&current.rule_set).unwrap_or_default();
+    let is_stricter =
+        !stricter.includes(&space.rule_set) || declared.settings.mode > current.settings.mode;
+    if is_stricter && !transition.is_unused {
+        let text = "Taking back a stricter term needs a vote, unless joint owners have set it.";
+        section.add(Topic::Permanent, text);
+    }
+}
+
+fn add_access(section: &mut Section, declared: &SpaceTerms, current: &SpaceTerms) {
+    if declared.owner != current.owner {
+        let from = owners(&current.owner);
+        let to = owners(&declared.owner);
+        section.add(Topic::Access, format!("It passes from {from} to {to}."));
+    }
+
+    let mut add = |names: BTreeSet<Who>, topic, what: &str| {
+        if !names.is_empty() {
+            section.add(topic, format!("{} {what}.", list(&names, "and")));
+        }
+    };
+    let writers = &declared.settings.writers;
+    let old_writers = &current.settings.writers;
+    add(writers - old_writers, Topic::Access, "may now write");
+    add(old_writers - writers, Topic::Access, "may no longer write");
+
+    if let Some((readers, old_readers)) = declared.readers.as_ref().zip(current.readers.as_ref()) {
+        let gained = "can read all past and future values, and the past cannot be taken away again";
+        add(readers - old_readers, Topic::Permanent, gained);
+        let lost = "can no longer read new values, but can still read the earlier ones";
+        add(old_readers - readers, Topic::Access, lost);
+    }
+}
+
+fn add_retention(section: &mut Section, transition: &SpaceTransition, current: &SpaceTerms) {
+    let settings = &transition.declared.settings;
+    if settings.mode != current.settings.mode {
+        section.add(Topic::Change, mode_in_words(settings.mode));
+    }
+    if settings.keep == current.settings.keep {
+        return;
+    }
+    section.add(Topic::Change, keep_in_words(settings.keep));
+
+    // With the same mode, only the history can make the terms looser.
+    let mut same_mode = transition.declared.clone();
+    same_mode.settings.mode = current.settings.mode;
+    if same_mode.loosens(current) && !transition.is_unused {
+        let text = "The members drop the older versions of its entries for good.";
+        section.add(Topic::Permanent, text);
+    }
+}
+
+fn add_fields(section: &mut Section, space: &Space, before: Option<&Space>) {
+    let old_fields = before.map_or(&[][..], |before| &before.fields);
+    let count = section.sentences.len();
+
+    for field in &space.fields {
+        let name = &field.name;
+        let words = field_in_words(field);
+        match old_fields.iter().find(|old| old.name == field.name) {
+            None if before.is_some() => {
+                section.add(Topic::Change, format!("The new field {name} is {words}."));
+            }
+            None => section.add(Topic::Change, format!("The field {name} is {words}.")),
+            Some(old) if field_in_words(old) != words => {
+                let old = field_in_words(old);
+                let text = format!("The field {name} becomes {words}. It was {old}.");
+                section.add(Topic::Change, text);
+            }
+            Some(_) => {}
+        }
+    }
+    for old in old_fields {
+        if space.fields.iter().all(|field| field.name != old.name) {
+            section.add(Topic::Change, format!("The field {} is removed.", old.name));
+        }
+    }
+
+    if space.key != before.and_then(|before| before.key.clone()) {
+        let text = match &space.key {
+            Some(template) => format!("Its keys have the form {}{template}.", shown(&space.prefix)),
+            None => "Its keys no longer follow from the fields.".to_owned(),
+        };
+        section.add(Topic::Change, text);
+    }
+
+    if section.sentences.len() > count && !space.is_enforced() {
+        let text = "The members cannot read its values, so the ledger does not enforce its fields.";
+        section.add(Topic::Warning, text);
+    }
+}
+
+fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, current: &SpaceTerms) {
+    if space.rule_set.to_bytes() == current.rule_set {
+        return;
+    }
+    let old_set = RuleSet::from_any_bytes(&current.rule_set).unwrap_or_default();
+    let count = section.sentences.len();
+
+    // Without drift, the sentences about fields stand for the generated rules.
+    let before = before.filter(|before| before.rule_set.to_bytes() == current.rule_set);
+    let (new, old) = match before {
+        Some(before) if before.fields != space.fields => {
+            (written_rules(space), written_rules(before))
+        }
+        Some(_) | None => (space.rule_set.rules(), old_set.rules()),
+    };
+
+    for rule in new.iter().filter(|rule| !old.contains(rule)) {
+        let is_replaced = old.iter().any(|other| other.message() == rule.message());
+        let what = if is_replaced {
+            "It changes the rule"
+        } else {
+            "It gets the rule"
+        };
+        section.add_rule(what, rule);
+    }
+    for rule in old {
+        if new.iter().all(|other| other.message() != rule.message()) {
+            section.add_rule("It loses the rule", rule);
+        }
+    }
+
+    // Other generated rules, such as one about deletions, can change along with the fields.
+    let about_no_field = |rule: &&Rule| {
+        let mut fields = space
+            .fields
+            .iter()
+            .chain(before.iter().flat_map(|old| &old.fields));
+        !fields.any(|field| rule.message().split(' ').any(|word| word == field.name))
+    };
+    let is_listed = |rule: &Rule| new.contains(rule) || old.contains(rule);
+    let has_message = |set: &RuleSet, rule: &Rule| {
+        set.rules()
+            .iter()
+            .any(|other| other.message() == rule.message())
+    };
+    for (set, other, what) in [
+        (&space.rule_set, &old_set, "It gets the rule"),
+        (&old_set, &space.rule_set, "It loses the rule"),
+    ] {
+        for rule in set.rules().iter().filter(about_no_field) {
+            if !is_listed(rule) && !has_message(other, rule) {
+                section.add_rule(what, rule);
+            }
+        }
+    }
+
+    let is_reordered = old_set.includes(&space.rule_set) && space.rule_set.includes(&old_set);
+    if section.sentences.len() == count && is_reordered {
+        section.add(Topic::Change, "Its rules are checked in another order.");
+    }
+}
+
+/// Says how the values of the fields of the type `member` in `space` change.
+pub(super) fn of_member_fields(
+    space: &Space,
+    book: &Rulebook,
+    previous: &Rulebook,
+) -> Option<Sentence> {
+    fn has_member(fields: &[Field]) -> bool {
+        fields.iter().any(|field| {
+            field.kind == Kind::Member
+                || matches!(&field.kind, Kind::Lines(fields) if has_member(fields))
+        })
+    }
+
+    if book.members() == previous.members() || !has_member(&space.fields) {
+        return None;
+    }
+    let members = list(book.members(), "or");
+    let text = format!("A field that holds a member can now hold {members}.");
+    Some(Sentence::new(Topic::Change, text))
+}
+
+/// Describes the spaces of `previous` that `book` leaves out.
+pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
+    let mut sections = Vec::new();
+    for space in previous.map_or(&[][..], Rulebook::spaces) {
+        if declared_at(Some(book), &space.prefix).is_some() {
+            continue;
+        }
+
+        let prefix = shown(&space.prefix);
+        let mut section = Section::new(format!("Leave out the space {} ({prefix})", space.name));
+        let text = "It stays on the ledger as it is, with its entries, writers and rules. \
+                    `consortium space remove` removes a space.";
+        section.add(Topic::Change, text);
+        sections.push(section);
+    }
+    sections
+}
+
+/// Says whose approvals a plan needs on a ledger with `voter_count` voting members.
+pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String {
+    let missing = consent.missing(&BTreeSet::new(), voter_count);
+    let text = format!("It needs the approval of {}.", missing_in_words(&missing));
+    if consent.needs_vote {
+        text + " That includes a vote, because it relaxes terms or overrules an owner."
+    } else {
+        text
+    }
+}
+
+/// Names the members whose approvals are missing, as in `bank and 1 other member`.
+pub fn missing_in_words(missing: &MissingApprovals) -> String {
+    let mut names = Vec::from_iter(missing.members.iter().cloned());
+    let which = if names.is_empty() { "more" } else { "other" };
+    match missing.others {
+        0 => {}
+        1 => names.push(format!("1 {which} member")),
+        count => names.push(format!("{count} {which} members")),
+    }
+    list(&names, "and")
+}
+
+fn written_rules(space: &Space) -> &[Rule] {
+    let all = space.rule_set.rules();
+    &all[all.len() - space.written_rules.len()..]
+}
+
+fn field_in_words(field: &Field) -> String {
+    let mut words = field.kind.to_string();
+    if let Kind::Lines(fields) = &field.kind {
+        let each = |field: &Field| format!("{} ({})", field.name, field_in_words(field));
+        words = format!("a list of lines with {}", list(fields.iter().map(each), "and"));
+    }
+
+    match (field.is_optional, field.is_fixed) {
+        (true, true) => words += ", which is optional and never changes once it is set",
+        (true, false) => words += ", which is optional",
+        (false, true) => words += ", which never changes",
+        (false, false) => {}
+    }
+    words
+}
+
+fn mode_in_words(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Change => "Its entries can be changed and deleted.",
+        Mode::Grow => "Its entries can only grow, and cannot be deleted.",
+        Mode::Once => "Its entries are written once, and can never be changed or deleted.",
+    }
+}
+
+fn keep_in_words(keep: Keep) -> String {
+    const DAY_SECONDS: u32 = 86_400;
+
+    let time = if keep.seconds.is_multiple_of(DAY_SECONDS) {
+        format!("{} days", keep.seconds / DAY_SECONDS)
+    } else {
+        format!("{} seconds", keep.seconds)
+    };
+    match (keep.versions, keep.seconds) {
+        (0, 0) => "It keeps all versions of its entries.".to_owned(),
+        (0, _) => format!("It keeps a replaced version for {time}."),
+        (count, 0) => format!("It keeps the newest {count} versions of each entry."),
+        (count, _) => format!("It keeps the newest {count} versions, each for at most {time}."),
+    }
+}
+
+fn owners(owner: &Who) -> String {
+    if owner.is_joint() {
+        format!("{} jointly", list(&Vec::from_iter(owner.accounts()), "and"))
+    } else {
+        owner.to_string()
+    }
+}
+
+/// Joins `items` as in `a, b and c`, where `and` is the `conjunction`.
+pub(super) fn list(items: impl IntoIterator<Item: Display>, conjunction: &str) -> String {
+    let mut items = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    match items.pop() {
+        Some(last) if items.is_empty() => last,
+        Some(last) => format!("{} {conjunction} {last}", items.join(", ")),
+        None => "nobody".to_owned(),
+    }
+}
+
+/// Returns a key or a prefix as text, with escapes if it is not UTF-8.
+pub(super) fn shown(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string(), str::to_owned)
+}
