@@ -253,6 +253,7 @@ pub(crate) enum Command {
 const SUBMIT_HELP: &str = "\
 Operations:
   put KEY VALUE          Set a key
+  set KEY NAME=TEXT...   Set fields of a JSON record; write NAME:=JSON for other values than text
   del KEY                Delete a key
   cas KEY OLD NEW        Set a key only if its current value is OLD (compare-and-set)
   cas --absent KEY NEW   Set a key only if it does not exist
@@ -263,6 +264,7 @@ Operations:
 Examples:
   consortium submit put greeting hello
   consortium submit put order/17 --value-file order.json
+  consortium submit set --under packs/B1/ --if state=active state=recalled
   consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
   printf 'put a 1\\nput b 2\\n' | consortium submit -";
 

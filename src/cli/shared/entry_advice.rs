@@ -40,6 +40,7 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             what,
             next!["check the spelling with ", on_ledger("list PREFIX")],
         ),
+        Error::Fields { .. } => Failure::refused(what, "nothing was sent; read the record again"),
         Error::NeedsGenesis => {
             Failure::usage("this command needs the genesis file", "add --genesis FILE")
         }

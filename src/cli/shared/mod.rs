@@ -11,6 +11,7 @@ pub(crate) mod entry_advice;
 pub(crate) mod entry_reader;
 pub(crate) mod error_probability;
 pub(crate) mod evidence;
+pub(crate) mod field_sets;
 pub(crate) mod formats;
 pub(crate) mod founders;
 pub(crate) mod founding;

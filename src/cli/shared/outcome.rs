@@ -63,6 +63,8 @@ const REWORDED: [(&str, &str); 13] = [
 pub(crate) enum Kind {
     Put,
     Transact,
+    /// An update or its acceptance, whose result ends with the records' new values.
+    Update,
     /// An operation of the ledger itself, such as a vote.
     Ledger,
     Other,
@@ -79,6 +81,10 @@ impl Kind {
             records::Operation::from_bytes(operation)
         {
             Self::Transact
+        } else if let Ok(records::Operation::Update(_) | records::Operation::AcceptUpdate(..)) =
+            records::Operation::from_bytes(operation)
+        {
+            Self::Update
         } else {
             Self::Other
         }
@@ -86,6 +92,18 @@ impl Kind {
 
     /// Classifies an operation in the JSON form that members serve.
     pub(crate) fn of_json(operation: &Value) -> Self {
+        let bytes = operation
+            .as_str()
+            .and_then(|digits| hex::decode(digits).ok());
+        let has_update = operation
+            .get("accept")
+            .unwrap_or(operation)
+            .get("update")
+            .is_some();
+        if has_update || bytes.is_some_and(|bytes| Self::of(&bytes) == Self::Update) {
+            return Self::Update;
+        }
+
         let kinds = [
             ("ledger", Self::Ledger),
             ("put", Self::Put),
@@ -168,6 +186,7 @@ fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
         (Kind::Put | Kind::Transact, [1]) => Some("updated".into()),
         (Kind::Put | Kind::Other, _) => None,
         (Kind::Transact, _) => count_effects(str::from_utf8(bytes).ok()?),
+        (Kind::Update, _) => Some(reason(records::Update::without_values(bytes))),
         (Kind::Ledger, _) => Some(match Done::from_bytes(bytes)? {
             Done::Effective => String::new(),
             Done::Fell => "the ballot was rejected".into(),

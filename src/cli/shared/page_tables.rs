@@ -41,7 +41,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
             let number = version.map(|number| format!(", version {number}"));
             return format!("provenance {}{}", text(key), number.unwrap_or_default());
         }
-        Query::Agreement(id) => return format!("agreement {id}"),
+        Query::Agreement(id) | Query::AgreementTerms(id) => return format!("agreement {id}"),
         Query::Agreements { member, from, .. } => {
             let from = (!from.is_empty()).then(|| format!(", from {}", text(from)));
             let member = text(member.as_bytes());

@@ -26,6 +26,9 @@ use crate::write::first_attempt::{FirstAttempt, id_in_use};
 
 /// The most rounds of one write. Each lost round means that another write to the record succeeded.
 const ROUNDS_MAX: u32 = 32;
+/// The most secret records of one update. Each takes two of an agreement's 256 conditions and
+/// changes, and a request in every round.
+const SECRET_RECORDS_MAX: usize = 100;
 
 /// An update whose secret records have been taken out of its sets.
 struct Split {
@@ -37,11 +40,28 @@ struct Split {
 
 impl Entries {
     /// Returns `update` with a conditional put in place of each secret record, for a proposal or a
-    /// dry run. If no set is left, use its transaction.
+    /// dry run. If no set is left, use its transaction. A retry with the same `id` gets the same.
     #[doc(hidden)]
-    pub async fn without_secret_sets(&self, update: Update) -> Result<Update, Error> {
+    pub async fn without_secret_sets(
+        &self,
+        update: Update,
+        id: Option<&str>,
+    ) -> Result<Update, Error> {
         let split = self.split_secret(update).await?;
-        self.merge_current(&split).await
+        if split.secret.is_empty() {
+            return Ok(split.public);
+        }
+
+        match self.earlier_round(id).await? {
+            Some(earlier) => self.merge_like(&split, &earlier).await,
+            None => self.merge_current(&split).await,
+        }
+    }
+
+    /// Returns whether a write with this `id` is known to have been signed.
+    #[doc(hidden)]
+    pub async fn is_retry(&self, id: &str) -> Result<bool, Error> {
+        Ok(self.earlier_round(Some(id)).await?.is_some())
     }
 
     pub(super) async fn execute_update(
@@ -76,13 +96,19 @@ impl Entries {
 
     async fn split_secret(&self, update: Update) -> Result<Split, Error> {
         self.require_records()?;
+        if update.sets.is_empty() || update.sets.iter().any(|set| set.keys.is_empty()) {
+            return Err(Error::invalid(
+                "an update needs a set, and each set needs a key",
+            ));
+        }
+
         let mut split = Split {
             public: update,
             secret: Vec::new(),
         };
 
         // The members must not even be asked about a confidential key, which may be a hidden name.
-        split.take(is_private);
+        split.take(is_private)?;
         if split.public.sets.is_empty() {
             return Ok(split);
         }
@@ -93,7 +119,7 @@ impl Entries {
         let checked = self.check(operation.into()).await?;
 
         let spaces = checked.forgettable_spaces();
-        split.take(|key| spaces.iter().any(|space| key.starts_with(&space.prefix)));
+        split.take(|key| spaces.iter().any(|space| key.starts_with(&space.prefix)))?;
         Ok(split)
     }
 
@@ -179,15 +205,23 @@ impl Entries {
 
 impl Split {
     /// Moves the records whose keys are `is_secret` out of the sets.
-    fn take(&mut self, is_secret: impl Fn(&[u8]) -> bool) {
+    fn take(&mut self, is_secret: impl Fn(&[u8]) -> bool) -> Result<(), Error> {
         for set in &mut self.public.sets {
             for key in set.keys.iter().filter(|key| is_secret(key)) {
+                if self.secret.len() == SECRET_RECORDS_MAX {
+                    return Err(Error::invalid(format!(
+                        "an update can set fields of at most {SECRET_RECORDS_MAX} confidential or \
+                         forgettable records, so nothing was sent"
+                    )));
+                }
+
                 let own = FieldSet::new([key.clone()], &set.fields).only_if(&set.expected);
                 self.secret.push((key.clone(), own));
             }
             set.keys.retain(|key| !is_secret(key));
         }
         self.public.sets.retain(|set| !set.keys.is_empty());
+        Ok(())
     }
 
     /// Returns whether a rejection says that a secret record has changed since it was read. The

@@ -90,7 +90,7 @@ impl Entries {
     ///
     /// The members do this for the records that they can read, which requires format 5. The client
     /// reads each confidential or forgettable record, writes it on the condition that it has not
-    /// changed, and starts again if it has. An update can have 128 such records.
+    /// changed, and starts again if it has. An update can have 100 such records.
     pub fn update(&self, update: impl Into<Update>) -> PendingWrite {
         self.pending(Ok(Action::Update(update.into())))
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_api::Signers;
-use consortium_application::records::{AgreementState, LIMIT_MAX, Query, Stamp};
+use consortium_application::records::{Agreement, AgreementState, LIMIT_MAX, Query, Stamp};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 
@@ -16,6 +16,17 @@ pub fn query(member: &str) -> Query {
         from: Bytes::new(),
         limit: LIMIT_MAX,
     }
+}
+
+/// Returns an agreement from a list together with its update, which lists leave out.
+pub async fn with_update(scan: &Scan<'_>, listed: &Agreement) -> Result<Agreement, RequestError> {
+    if listed.lacks_update()
+        && let Some(mut page) = scan.first(Query::AgreementTerms(listed.id)).await?
+        && let Some(whole) = page.answer.agreements.pop()
+    {
+        return Ok(whole);
+    }
+    Ok(listed.clone())
 }
 
 /// Returns whether the key that signed `stamp` has lost its name since. `read_at` is the height of

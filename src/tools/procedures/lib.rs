@@ -71,6 +71,7 @@ pub mod scopes;
 pub mod setup;
 pub mod survey;
 pub mod takeover;
+pub mod terms;
 #[cfg(test)]
 mod testing;
 pub mod upgrade;

@@ -61,7 +61,7 @@ pub enum Matter {
         id: Digest,
         proposer: Stamp,
         deadline_us: u64,
-        /// The beginning of its transaction in words.
+        /// Its quoted title, and the beginning of its transaction in words.
         summary: String,
     },
     BlockedSpace(Blocked),
@@ -265,10 +265,21 @@ async fn agreements(
 
 /// Keeps only a summary of the transaction, because each can have 64 KiB.
 fn summarised(agreement: &Agreement) -> Matter {
-    let operation = records::Operation::Transact(agreement.transaction.clone()).to_json();
-    let mut summary = words::describe(records::PLUGIN.name, &operation, VALUE_CHARS_MAX);
+    let mut summary = if agreement.lacks_update() {
+        format!(
+            "set fields of records ({} changes)",
+            agreement.changes_count()
+        )
+    } else {
+        let transaction = agreement.transaction.clone().without_title();
+        let operation = records::Operation::Transact(transaction).to_json();
+        words::describe(records::PLUGIN.name, &operation, VALUE_CHARS_MAX)
+    };
     if let Some((end, _)) = summary.char_indices().nth(AGREEMENT_CHARS_MAX) {
         summary.replace_range(end.., "…");
+    }
+    if let Some(title) = agreement.title() {
+        summary = format!("{}: {summary}", serde_json::Value::from(title));
     }
 
     Matter::Agreement {

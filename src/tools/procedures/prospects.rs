@@ -82,7 +82,7 @@ impl Prospects {
             return Ok(Some(format!("{name} may not write all of its keys")));
         }
 
-        for (key, value) in &agreement.transaction.changes {
+        for (key, value) in &agreement.ordinary_terms().changes {
             let value = value.as_deref().unwrap_or_default();
             if StoredForm::of(key, value) == StoredForm::Plain {
                 continue;
@@ -133,7 +133,12 @@ impl Prospects {
     }
 
     fn exceeds_limit(&self, agreement: &Agreement, name: &str) -> bool {
-        let keys = agreement.transaction.changes.iter().map(|(key, _)| key);
+        if agreement.lacks_update() {
+            return false;
+        }
+
+        let outline = agreement.outline();
+        let keys = outline.changes.iter().map(|(key, _)| key);
         self.limits
             .get(name)
             .is_some_and(|limit| !limit.permits(keys))

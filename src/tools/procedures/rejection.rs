@@ -93,7 +93,7 @@ async fn denial(client: &Client, operation: &[u8], outcome: &Outcome) -> Denial 
 
 fn written_keys(operation: &[u8]) -> Vec<Bytes> {
     let decoded = Operation::from_bytes(operation).ok();
-    if let Some(decoded) = decoded.filter(|decoded| decoded.transaction().is_some()) {
+    if let Some(decoded) = decoded.filter(|decoded| decoded.outline().is_some()) {
         return decoded.keys();
     }
 

@@ -81,6 +81,7 @@ pub use self::encoding::rulebook_consent::{MissingApprovals, RulebookConsent, Sp
 pub use self::encoding::size_class::with_size_class;
 pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
 pub use self::encoding::space_terms::SpaceTerms;
+pub use self::encoding::summary::{EqualChanges, FieldChange, FieldValue};
 pub use self::encoding::title::TITLE_BYTES_MAX;
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 pub use self::encoding::update::{FieldSet, UPDATE_RECORDS_MAX, Update};

@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use consortium_procedures::terms;
+
 use crate::application::records::{Agreement, AgreementState, Query};
 use crate::cli::shared::agreements::show;
 use crate::cli::shared::entry_advice;
@@ -22,7 +24,8 @@ pub(super) async fn run(
     signing: &Signing,
 ) -> Result<(), Failure> {
     let mut source = Archive::at_end(common, url)?.into_source();
-    let query = Query::Agreement(id);
+    // An archive is read by this program, so every query is known.
+    let query = Query::AgreementTerms(id);
     let mut page = source.first(query.clone()).await?;
     let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
         (agreement, page.time_us)
@@ -35,6 +38,11 @@ pub(super) async fn run(
     };
 
     if let Some(path) = proof {
+        // Earlier releases can verify the proof of an ordinary agreement.
+        let query = match agreement.update {
+            Some(_) => query,
+            None => Query::Agreement(id),
+        };
         let page = source.first(query).await?;
         if page.answer.agreements.is_empty() {
             return Err(Failure::refused(
@@ -47,14 +55,13 @@ pub(super) async fn run(
 
     if let Some(name) = signing.name() {
         let entries = source.entries().read_as(signing.secret(common)?);
-        let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
-        let opened = opened.await;
-        agreement.transaction =
-            opened.map_err(|error| entry_advice::of_entries(error, None, Some(name)))?;
+        let opened = entries.open_agreement(&agreement).await;
+        agreement = opened.map_err(|error| entry_advice::of_entries(error, None, Some(name)))?;
     }
 
     let document = show::document(&agreement, time_us);
-    Output::new(common).document(&document, |_| show::details(&agreement, time_us))
+    let groups = terms::groups(&agreement);
+    Output::new(common).document(&document, |_| show::details(&agreement, &groups, time_us))
 }
 
 /// Returns the last state of an agreement and the time at which it had that state. Leaves `archive`
@@ -74,7 +81,7 @@ fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure
             say("warning: the missing blocks may have accepted or rejected this agreement");
         }
 
-        if let Some(mut answer) = archive.peek(&Query::Agreement(id))? {
+        if let Some(mut answer) = archive.peek(&Query::AgreementTerms(id))? {
             let newest = answer
                 .agreements
                 .pop()

@@ -7,13 +7,14 @@
 mod acceptance;
 mod archived;
 mod propose;
+mod trial;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use consortium_procedures::ledger::Scan;
 use consortium_procedures::prospects::Prospects;
-use consortium_procedures::{agreements, survey};
+use consortium_procedures::{agreements, survey, terms};
 use serde_json::json;
 
 use self::acceptance::DocumentCheck;
@@ -23,6 +24,7 @@ use crate::application::records::{Agreement, AgreementState, Operation, Query, W
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show, take};
 use crate::cli::shared::error_probability;
+use crate::cli::shared::field_sets::SetOptions;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ArchiveOption;
 use crate::cli::shared::signers::{note_unknown_signers, signers};
@@ -37,10 +39,15 @@ use crate::cli::shell::values::{lifetime, party};
 use crate::crypto::Digest;
 
 const PROPOSE_HELP: &str = "\
-OPERATION is put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or a 'transact' in JSON.
-The command prints the agreement's id.
+OPERATION is put KEY VALUE, set KEY NAME=TEXT..., del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or
+a 'transact' or 'update' in JSON. The command prints the agreement's id.
 
-Example:  consortium agreement propose --with bob --for 7days put orders/17 chairs --as alice";
+It first tries the terms as if all parties had accepted. If they would fail, a proposal with a title
+or with fields to set is not sent, and any other one gets a warning.
+
+Examples:
+  consortium agreement propose --with bob --for 7days put orders/17 chairs --as alice
+  consortium agreement propose --with bob set --under packs/B1/ --if holder=alice holder=bob";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgreementCommand {
@@ -67,6 +74,12 @@ pub(crate) struct ProposeArgs {
     #[arg(long = "for", id = "for", value_name = "AGE", default_value = "7days")]
     #[arg(value_parser = lifetime)]
     seconds: u32,
+    /// A title of up to 200 bytes, which the parties sign. It is never encrypted.
+    #[arg(long, value_name = "TEXT")]
+    title: Option<String>,
+    /// Propose without first trying whether the terms would pass now.
+    #[arg(long)]
+    no_trial: bool,
     /// Idempotency id: the same key, id and proposal make at most one agreement.
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
@@ -76,6 +89,8 @@ pub(crate) struct ProposeArgs {
     /// With cas: set the key only if it does not exist.
     #[arg(long)]
     absent: bool,
+    #[command(flatten)]
+    set: SetOptions,
     #[command(flatten)]
     signing: Signing,
     #[command(flatten)]
@@ -167,7 +182,10 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
 
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = if let Some(path) = proof {
-                let page = reader.first(Query::Agreement(*agreement)).await?;
+                let mut page = reader.first(Query::Agreement(*agreement)).await?;
+                if page.answer.agreements.iter().any(Agreement::lacks_update) {
+                    page = reader.first(Query::AgreementTerms(*agreement)).await?;
+                }
                 let found = take(page.clone().into(), *agreement)?;
                 error_probability::write_proof(path, &page.proof, &reader.targets).await?;
                 found
@@ -175,7 +193,8 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
                 fetch(&reader, *agreement).await?
             };
 
-            if agreement.state_at(page.time_us) == AgreementState::Open {
+            let is_open = agreement.state_at(page.time_us) == AgreementState::Open;
+            if is_open {
                 note_obstacle(&reader, &agreement).await;
             }
             if signing.key.is_some() || signing.member.is_some() {
@@ -184,8 +203,17 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
                 agreement = opened(&writer, &page, &agreement).await?;
             }
 
+            let output = Output::new(common);
+            let groups = if is_open && !output.is_json() {
+                terms::current_groups(&reader.targets, &agreement).await
+            } else {
+                terms::groups(&agreement)
+            };
+
             let document = show::document(&agreement, page.time_us);
-            Output::new(common).document(&document, |_| show::details(&agreement, page.time_us))
+            output.document(&document, |_| {
+                show::details(&agreement, &groups, page.time_us)
+            })
         }
     }
 }
@@ -217,19 +245,20 @@ async fn accept(
     let plain = opened(&writer, &page, &agreement).await?;
     let prepared = writer
         .entries
-        .prepare_acceptance(&agreement, &plain.transaction);
+        .prepare_acceptance(&agreement, plain.ordinary_terms());
     prepared.await.map_err(|error| writer.failure(error))?;
 
     let output = Output::new(common);
     if !output.is_json() {
-        output.lines(&show::terms(&plain))?;
+        let groups = terms::current_groups(&reader.targets, &plain).await;
+        output.lines(&show::terms(&plain, &groups))?;
     }
-    documents.run(common, &plain.transaction)?;
+    documents.run(common, plain.ordinary_terms())?;
 
-    let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
+    let operation = encode(&Operation::acceptance_of(&agreement))?;
     let submitted = client.submit(operation, Wait::Durable).await?;
     // A rejection names its key as the terms have shown it.
-    let shown = Operation::Accept(agreement.id, plain.transaction).to_bytes();
+    let shown = Operation::acceptance_of(&plain).to_bytes();
     let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
 
     let missing = result.strip_prefix("waiting for ");

@@ -2,61 +2,133 @@
 
 use bytes::Bytes;
 
+use super::trial::{self, Trial};
 use crate::api::Wait;
 use crate::application::kv;
-use crate::application::records::{Condition, Operation, Proposal, Transaction, Who};
+use crate::application::records::{Condition, Operation, Proposal, Transaction, Update};
 use crate::cli::commands::agreements::ProposeArgs;
-use crate::cli::shared::agreements::{Proposer, announce, encode};
+use crate::cli::shared::agreements::{Proposer, announce, encode, refuse_forgettable};
 use crate::cli::shared::operations::{operation_in, operation_of_json};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
-use crate::client::Keystore;
+use crate::cli::shell::output::warn;
+use crate::client::{Client, Keystore};
 
 pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
-    let operation = proposal(&args.with, args.seconds, transaction_of(args)?)?;
+    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
+        return Err(invalid("--absent applies only to 'cas'"));
+    }
+
+    // Whatever is wrong with the arguments is reported before any request.
+    let requested_set = args.set.read(&args.words, args.hex)?;
+    let mut terms = Update::default();
+    if requested_set.is_none() {
+        terms = terms_of(args)?;
+        proposal(args, terms.clone())?;
+    }
+
     let proposer = Proposer {
         with: &args.with,
         signing: &args.signing,
         near_miss: &args.near_miss,
     };
-    let (targets, client) = proposer.connect(common, &operation).await?;
+    let (targets, client) = proposer.connect_unchecked(common).await?;
+    let writer = Writer::new(&targets, &client, &args.signing);
+    if let Some(requested) = requested_set {
+        terms = requested.with_keys(&writer).await?.into();
+    }
+
+    // Scripts for earlier releases may propose something that becomes valid later.
+    let must_pass = args.title.is_some() || !terms.sets.is_empty();
+    if !terms.sets.is_empty() {
+        let public = writer
+            .entries
+            .without_secret_sets(terms, args.id.as_deref());
+        terms = public.await.map_err(|error| writer.failure(error))?;
+    }
+    let operation = proposal(args, terms)?;
+    refuse_forgettable(&client, &operation).await?;
+    let warning = try_first(args, &client, &writer, &operation, must_pass).await?;
 
     let keystore = match args.id {
         Some(_) => Some(Keystore::from_environment()?),
         None => None,
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let writer = Writer::new(&targets, &client, &args.signing);
     let checked = writer.check(operation.clone()).await?;
     let submitted = writer.submit(&checked, named, Wait::Durable);
-    announce(common, &client, &args.with, &operation, &submitted.await?).await
+    announce(common, &client, &args.with, &operation, &submitted.await?).await?;
+
+    if let Some(warning) = warning {
+        warn(&warning);
+    }
+    Ok(())
 }
 
-/// Encodes the proposal of `transaction` to the parties `with`, who have `seconds` to accept it.
-fn proposal(with: &[Who], seconds: u32, transaction: Transaction) -> Result<Bytes, Failure> {
-    let parties = with.iter().cloned().collect();
-    encode(&Operation::Propose(Proposal::new(
-        parties,
-        seconds,
-        transaction,
-    )))
-}
-
-/// Converts the operation on the command line to a transaction.
-fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
-    let wrong = |what: &str| {
-        let next = "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or JSON";
-        Failure::usage(what, next)
-    };
-
-    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
-        return Err(wrong("--absent applies only to 'cas'"));
+/// Tries the proposal `operation`. If it would be rejected, this fails if it `must_pass`, and
+/// otherwise returns a warning.
+async fn try_first(
+    args: &ProposeArgs,
+    client: &Client,
+    writer: &Writer,
+    operation: &Bytes,
+    must_pass: bool,
+) -> Result<Option<String>, Failure> {
+    if args.no_trial {
+        return Ok(None);
     }
 
+    let mut failure = match trial::run(client, writer, operation).await {
+        Trial::Unavailable(failure) if must_pass => {
+            return Ok(Some(format!("the terms were not tried: {}", failure.what)));
+        }
+        Trial::Passes | Trial::Unavailable(_) => return Ok(None),
+        Trial::Fails(failure) => failure,
+    };
+
+    // The terms of a repeated proposal may fail because they have already executed.
+    if let Some(id) = &args.id {
+        let is_retry = writer.entries.is_retry(id).await;
+        if is_retry.map_err(|error| writer.failure(error))? {
+            return Ok(None);
+        }
+    }
+
+    if must_pass {
+        failure.what.insert_str(0, "nothing was proposed, because ");
+        return Err(failure);
+    }
+    Ok(Some(format!("the agreement is open, but {}", failure.what)))
+}
+
+/// Encodes the proposal of `terms`, which are an ordinary transaction if they have no sets.
+fn proposal(args: &ProposeArgs, terms: Update) -> Result<Bytes, Failure> {
+    let parties = args.with.iter().cloned().collect();
+    let mut proposal = if terms.sets.is_empty() {
+        Proposal::new(parties, args.seconds, terms.transaction)
+    } else {
+        Proposal::of_update(parties, args.seconds, terms)
+    };
+
+    if let Some(title) = &args.title {
+        let titled = proposal.with_title(title);
+        proposal = titled.map_err(|why| Failure::usage(why, "choose another --title"))?;
+    }
+    encode(&Operation::Propose(proposal))
+}
+
+fn invalid(what: &str) -> Failure {
+    let next = "use put KEY VALUE, set KEY NAME=TEXT, del KEY, cas KEY OLD NEW, cas --absent KEY \
+                NEW, or JSON";
+    Failure::usage(what, next)
+}
+
+/// Converts the operation on the command line to an update, which may have no sets.
+fn terms_of(args: &ProposeArgs) -> Result<Update, Failure> {
     let operation = match &args.words[..] {
         [json] if json.starts_with('{') && args.hex => {
-            return Err(wrong("--hex cannot be used with JSON"));
+            return Err(invalid("--hex cannot be used with JSON"));
         }
         [json] if json.starts_with('{') => operation_of_json(json, "records")?,
         words => operation_in(words, args.absent, args.hex)?,
@@ -64,19 +136,21 @@ fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
 
     let empty = Transaction::default();
     let copy = Bytes::copy_from_slice;
-    match kv::Operation::from_bytes(&operation) {
-        Ok(kv::Operation::Put { key, value }) => Ok(empty.put(copy(key), copy(value))),
-        Ok(kv::Operation::Delete { key }) => Ok(empty.delete(copy(key))),
+    let transaction = match kv::Operation::from_bytes(&operation) {
+        Ok(kv::Operation::Put { key, value }) => empty.put(copy(key), copy(value)),
+        Ok(kv::Operation::Delete { key }) => empty.delete(copy(key)),
         Ok(kv::Operation::CompareAndSet { key, old, new }) => {
             let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
             let guarded = empty.only_if(copy(key), condition);
-            Ok(guarded.put(copy(key), copy(new)))
+            guarded.put(copy(key), copy(new))
         }
         Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
             match Operation::from_bytes(&operation) {
-                Ok(Operation::Transact(transaction)) => Ok(transaction),
-                Ok(_) | Err(_) => Err(wrong("an agreement can only put and delete keys")),
+                Ok(Operation::Transact(transaction)) => transaction,
+                Ok(Operation::Update(update)) => return Ok(update),
+                Ok(_) | Err(_) => return Err(invalid("an agreement can only put and delete keys")),
             }
         }
-    }
+    };
+    Ok(Update::new(transaction, Vec::new()))
 }

@@ -67,7 +67,7 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
     if let Some(id) = args.agreement {
         let agreement = agreements::read(common, id, &args.reader.signing()).await?;
         let key = args.key.as_deref().map(str::as_bytes);
-        let document = acceptance::proposed(&agreement.transaction, key)?;
+        let document = acceptance::proposed(agreement.ordinary_terms(), key)?;
 
         let get = Get::of_document(document, Height(agreement.proposer.height), transfer);
         let found = consortium_procedures::run(get, &mut printer(common)).await?;

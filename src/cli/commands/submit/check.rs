@@ -103,6 +103,12 @@ pub(crate) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
             read.chain(all.changes.into_iter().map(|(key, _)| key))
                 .collect()
         }
+        Ok(Operation::Update(update)) => {
+            let all = update.outline();
+            let read = all.conditions.into_iter().map(|(key, _)| key);
+            read.chain(all.changes.into_iter().map(|(key, _)| key))
+                .collect()
+        }
         Ok(other) => other.keys(),
         Err(_) => {
             let key = kv::Operation::from_bytes(operation)
@@ -115,7 +121,7 @@ pub(crate) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
 
 fn expects_value(operation: &[u8]) -> bool {
     let decoded = Operation::from_bytes(operation).ok();
-    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::outline) {
         let mut conditions = transaction.conditions.iter();
         return conditions.any(|(_, condition)| matches!(condition, Condition::Value(_)));
     }

@@ -8,6 +8,7 @@ mod dry_run;
 pub(crate) mod line;
 mod lines;
 mod retry;
+mod set;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -22,6 +23,7 @@ use crate::api::{Submitted, Wait};
 use crate::application::kv::VALUE_BYTES_MAX;
 use crate::application::records;
 use crate::blocks::Chance;
+use crate::cli::shared::field_sets::SetOptions;
 use crate::cli::shared::operations::{operation_of_json, operation_with};
 use crate::cli::shared::outcome::{Kind, describe, persistence, table_with};
 use crate::cli::shared::rejection::judge;
@@ -79,8 +81,9 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     }
 
     let value = value_in_file(args)?;
+    let requested_set = args.set.read(&args.words, args.hex)?;
     let mut operation = None;
-    if is_plain {
+    if is_plain && requested_set.is_none() {
         operation = Some(operation_with(&args.words, value, args.absent, args.hex)?);
     }
     let targets = Targets::find(common)?;
@@ -103,6 +106,18 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         None => None,
     };
 
+    let writer = Writer::new(&targets, &client, &args.signing);
+    let mut update = None;
+    if let Some(requested) = requested_set {
+        let mut whole = records::Update::from(requested.with_keys(&writer).await?);
+        if args.dry_run {
+            let public = writer.entries.without_secret_sets(whole, None).await;
+            whole = public.map_err(|error| writer.failure(error))?;
+        }
+        operation = Some(set::encode(whole.clone())?);
+        update = Some(whole);
+    }
+
     let Some(operation) = operation else {
         let sender = Sender {
             // Each line is checked when it is read.
@@ -116,7 +131,6 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         return lines::submit(common, &sender).await;
     };
 
-    let writer = Writer::new(&targets, &client, &args.signing);
     if args.dry_run {
         let sealed = writer.seal_for_dry_run(operation.clone()).await?;
         dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
@@ -134,15 +148,25 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
 
     let named = keystore.as_ref().zip(args.id.as_deref());
     let write = async {
+        if let Some(update) = update {
+            return set::submit(&writer, update, args.id.as_deref()).await;
+        }
+
         let checked = writer.check(operation.clone()).await?;
         revision::warn_of_fractions(&targets, &operation).await;
-        writer.submit(&checked, named, wait).await
+        writer.submit(&checked, named, wait).await.map(Some)
     };
     let submitted = match client.preparing(named.is_some(), Box::pin(write)).await {
-        Err(failure) if args.proof.is_none() && retry::has_succeeded(&failure) => {
-            return retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
-        }
+        Err(failure) if args.proof.is_none() && retry::has_succeeded(&failure) => None,
         result => result?,
+    };
+    let Some(submitted) = submitted else {
+        retry::print(Output::new(common))?;
+        if args.proof.is_some() {
+            let next = "prove the records with `consortium get KEY --proof FILE`";
+            return Err(Failure::refused("the write can no longer be proved", next));
+        }
+        return Ok(ExitCode::SUCCESS);
     };
 
     if let Some(path) = &args.proof {
@@ -246,6 +270,8 @@ pub(crate) struct SubmitArgs {
     /// With put or cas: read the new value from FILE, or from standard input if FILE is -.
     #[arg(long, value_name = "FILE")]
     pub(crate) value_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) set: SetOptions,
     /// Only tell whether the write would pass now, without signing or submitting it.
     #[arg(long, conflicts_with = "proof")]
     pub(crate) dry_run: bool,

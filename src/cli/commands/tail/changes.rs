@@ -9,7 +9,7 @@ use crate::cli::shell::failure::Failure;
 use crate::cli::shell::output::{Output, or_dash, say, short};
 use crate::cli::shell::spreadsheet::{Separator, Sheet};
 use crate::cli::shell::target::Targets;
-use crate::cli::shell::terminal::bytes as text;
+use crate::cli::shell::terminal::{self, bytes as text};
 use crate::client::AskError;
 use crate::client::entries::Follower;
 use crate::client::feed::Change;
@@ -105,6 +105,9 @@ fn details(change: &Change, json: &Value) -> String {
             .into_iter()
             .filter_map(field),
     );
+    if let Some(title) = &change.title {
+        parts.push(format!("title: {}", terminal::quoted(title)));
+    }
     if !change.waiting_for.is_empty() {
         parts.push(format!("waiting for {}", change.waiting_for.join(",")));
     }

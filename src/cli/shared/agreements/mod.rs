@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::api::Submitted;
 use crate::application::records::{Agreement, Code, Operation, Query, Who};
+use crate::cli::shared::field_sets::UPDATE_LIMITS;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::rejection::{at_key, rejection};
 use crate::cli::shared::signers::note_unknown_signers;
@@ -45,7 +46,11 @@ pub(crate) const PROPOSAL_LIMITS: &str =
 
 pub(crate) fn encode(operation: &Operation) -> Result<Bytes, Failure> {
     let bytes = operation.to_bytes().map(Bytes::from);
-    bytes.map_err(|why| Failure::usage(why, PROPOSAL_LIMITS))
+    let limits = match operation.update() {
+        Some(_) => UPDATE_LIMITS,
+        None => PROPOSAL_LIMITS,
+    };
+    bytes.map_err(|why| Failure::usage(why, limits))
 }
 
 pub(crate) async fn client_of(
@@ -65,7 +70,11 @@ pub(crate) async fn fetch(
     reader: &Reader,
     id: Digest,
 ) -> Result<(PageContents, Agreement), Failure> {
-    take(reader.contents(Query::Agreement(id)).await?, id)
+    let (page, agreement) = take(reader.contents(Query::Agreement(id)).await?, id)?;
+    if agreement.lacks_update() {
+        return take(reader.contents(Query::AgreementTerms(id)).await?, id);
+    }
+    Ok((page, agreement))
 }
 
 /// Separates the agreement `id` from the `page` that was read for it.
@@ -97,10 +106,8 @@ pub(crate) async fn opened(
     let entries = &writer.entries;
     entries.include(page.height);
 
-    let mut plain = agreement.clone();
-    let opened = entries.open_transaction(&agreement.transaction, &agreement.proposer.client);
-    plain.transaction = opened.await.map_err(|error| writer.failure(error))?;
-    Ok(plain)
+    let opened = entries.open_agreement(agreement).await;
+    opened.map_err(|error| writer.failure(error))
 }
 
 /// Returns the result of a successful operation, or else explains its rejection.
@@ -122,7 +129,13 @@ pub(crate) async fn result_of(
 
     let show = |id| on_ledger(format!("agreement show {id}"));
     let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
-    let next = match Operation::from_bytes(operation) {
+    // The advice is the same for both kinds of acceptance.
+    let mut decoded = Operation::from_bytes(operation);
+    if let Ok(Operation::AcceptUpdate(id, update)) = decoded {
+        decoded = Ok(Operation::Accept(id, update.transaction));
+    }
+
+    let next = match decoded {
         Ok(Operation::Propose(_)) if is_about_signer => {
             "sign with --as MEMBER, or with --key NAME for a named client".into()
         }
@@ -163,6 +176,16 @@ impl Proposer<'_> {
         common: &Common,
         operation: &Bytes,
     ) -> Result<(Targets, Client), Failure> {
+        let (targets, client) = self.connect_unchecked(common).await?;
+        refuse_forgettable(&client, operation).await?;
+        Ok((targets, client))
+    }
+
+    /// Like [`Proposer::connect`], for a caller that needs the client to build its operation.
+    pub(crate) async fn connect_unchecked(
+        &self,
+        common: &Common,
+    ) -> Result<(Targets, Client), Failure> {
         let reader = Reader::find(common, false).await?;
         // The query gives a clear error if the ledger does not run the `records` application.
         if let Err(failure) = reader.first(Query::Agreement(Digest::ZERO)).await
@@ -175,16 +198,19 @@ impl Proposer<'_> {
         note_unknown_signers(&reader.targets, &names).await;
 
         let client = client_of(common, &reader, self.signing).await?;
-        let client = self.near_miss.apply(client);
-        if !client.inspect(operation).await?.is_empty() {
-            return Err(Failure::refused(
-                "an agreement cannot write to a forgettable space, so nothing was sent",
-                "write the value with 'submit', and agree on a key that refers to it",
-            ));
-        }
-
-        Ok((reader.targets, client))
+        Ok((reader.targets, self.near_miss.apply(client)))
     }
+}
+
+/// Fails if the proposal `operation` has a value for a space that is only forgettable.
+pub(crate) async fn refuse_forgettable(client: &Client, operation: &Bytes) -> Result<(), Failure> {
+    if !client.inspect(operation).await?.is_empty() {
+        return Err(Failure::refused(
+            "an agreement cannot write to a forgettable space, so nothing was sent",
+            "write the value with 'submit', and agree on a key that refers to it",
+        ));
+    }
+    Ok(())
 }
 
 /// Prints the id of a submitted proposal, or explains its rejection.

@@ -1,15 +1,22 @@
 //! Formats agreements and their events.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consortium_procedures::terms::Group;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::Event;
 use crate::application::records::{Agreement, Condition, Operation, Stamp, Who};
 use crate::blocks::time;
-use crate::cli::shell::output::{pairs, table};
+use crate::cli::shell::output::{or_dash, pairs, table};
 use crate::cli::shell::terminal;
 use crate::client::{AgreementEvent, AgreementStep};
 use crate::crypto::Digest;
+
+/// `accept` names each record that shares its prefix with fewer others than this.
+const LISTED_KEYS_MAX: usize = 10;
 
 /// One line in the list of open agreements.
 #[derive(Serialize)]
@@ -21,12 +28,14 @@ pub(crate) struct Summary {
     #[serde(skip)]
     pub(crate) proposed_us: u64,
     proposer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    title: Option<String>,
     waiting_for: Vec<String>,
     /// The reason why the agreement cannot execute, in which case no party needs to act.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<String>,
     deadline: String,
-    /// The first key that the transaction changes, as a table shows it.
+    /// The first key that the transaction changes, as a table shows it. It is empty for an update.
     key: String,
     changes: usize,
 }
@@ -37,27 +46,35 @@ impl Summary {
             Some(_) => Vec::new(),
             None => missing.iter().map(ToString::to_string).collect(),
         };
-        let changes = &agreement.transaction.changes;
-        let key = changes.first().map(|(key, _)| terminal::bytes(key));
+        let key = match agreement.transaction.changes.first() {
+            Some((key, _)) if !agreement.lacks_update() => terminal::bytes(key),
+            Some(_) | None => String::new(),
+        };
 
         Self {
             id: agreement.id,
             height: agreement.proposer.height,
             proposed_us: agreement.proposer.time_us,
             proposer: agreement.proposer.signer.clone(),
+            title: agreement.title().map(str::to_owned),
             waiting_for,
             obstacle,
             deadline: time::write(agreement.deadline_us),
-            key: key.unwrap_or_default(),
-            changes: changes.len(),
+            key,
+            changes: agreement.changes_count(),
         }
     }
 }
 
 pub(crate) fn summaries(summaries: &[Summary]) -> String {
+    let has_titles = summaries.iter().any(|summary| summary.title.is_some());
     let row = |summary: &Summary| {
-        let more = (summary.changes > 1).then(|| format!(" and {} more", summary.changes - 1));
-        vec![
+        let keys = match summary.changes {
+            count if summary.key.is_empty() => format!("(an update of {count})"),
+            0 | 1 => summary.key.clone(),
+            count => format!("{} and {} more", summary.key, count - 1),
+        };
+        let mut cells = vec![
             summary.id.to_string(),
             name(summary.proposer.as_deref().unwrap_or_default()),
             match &summary.obstacle {
@@ -65,11 +82,18 @@ pub(crate) fn summaries(summaries: &[Summary]) -> String {
                 None => name(&summary.waiting_for.join(",")),
             },
             summary.deadline.clone(),
-            summary.key.clone() + &more.unwrap_or_default(),
-        ]
+            keys,
+        ];
+        if has_titles {
+            cells.push(or_dash(summary.title.as_deref().map(terminal::quoted)));
+        }
+        cells
     };
 
-    let headings = ["id", "proposer", "waiting for", "deadline", "keys"];
+    let mut headings = vec!["id", "proposer", "waiting for", "deadline", "keys"];
+    if has_titles {
+        headings.push("title");
+    }
     table(&headings, &Vec::from_iter(summaries.iter().map(row)))
 }
 
@@ -80,20 +104,59 @@ pub(crate) fn document(agreement: &Agreement, time_us: u64) -> Value {
     document
 }
 
-/// Formats what a party agrees to. Nothing is abbreviated.
-pub(crate) fn terms(agreement: &Agreement) -> String {
-    pairs(&term_lines(agreement))
+/// Formats what a party agrees to. Only the keys of many records with one prefix are abbreviated.
+pub(crate) fn terms(agreement: &Agreement, groups: &[Group]) -> String {
+    let mut lines = term_lines(agreement);
+    lines.extend(group_lines(groups, LISTED_KEYS_MAX));
+    pairs(&lines)
 }
 
-/// Formats the terms and the state that the agreement has at the block time `time_us`.
-pub(crate) fn details(agreement: &Agreement, time_us: u64) -> String {
+/// Formats all terms, and the state that the agreement has at the block time `time_us`.
+pub(crate) fn details(agreement: &Agreement, groups: &[Group], time_us: u64) -> String {
     let state = agreement.state_at(time_us).name().to_owned();
     let mut lines = vec![("id", agreement.id.to_string()), ("state", state)];
     if let Some(closed_by) = &agreement.closed_by {
         lines.push(("closed by", stamp(closed_by)));
     }
     lines.extend(term_lines(agreement));
+    lines.extend(group_lines(groups, usize::MAX));
     pairs(&lines)
+}
+
+/// Returns the keys and the summary of each group. The summary comes last, so that it stays on the
+/// screen. More than `listed_max` keys with the same text up to their last `/` take only one line.
+fn group_lines(groups: &[Group], listed_max: usize) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    for Group { changes, line } in groups {
+        // Each put has been shown in full already.
+        if changes.is_put {
+            lines.push(("in short", line.clone()));
+            continue;
+        }
+
+        let mut by_prefix: BTreeMap<&[u8], Vec<&Bytes>> = BTreeMap::new();
+        for key in &changes.keys {
+            let end = key.iter().rposition(|byte| *byte == b'/');
+            let prefix = &key[..end.map_or(0, |slash| slash + 1)];
+            by_prefix.entry(prefix).or_default().push(key);
+        }
+
+        for keys in by_prefix.values() {
+            match keys[..] {
+                [first, .., last] if keys.len() > listed_max => {
+                    let range = format!("from {} to {}", quoted(first), quoted(last));
+                    let count = keys.len();
+                    lines.push((
+                        "records",
+                        format!("{count} {range}, which `agreement show` lists"),
+                    ));
+                }
+                _ => lines.extend(keys.iter().map(|key| ("record", quoted(key)))),
+            }
+        }
+        lines.push(("set", line.clone()));
+    }
+    lines
 }
 
 fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
@@ -101,6 +164,10 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         ("proposer", stamp(&agreement.proposer)),
         ("deadline", time::write(agreement.deadline_us)),
     ];
+
+    if let Some(title) = agreement.title() {
+        lines.insert(0, ("title", terminal::quoted(title)));
+    }
 
     for party in &agreement.parties {
         let answer = match &party.acceptance {
@@ -111,7 +178,8 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         lines.push(("party", format!("{who}: {answer}")));
     }
 
-    for (key, condition) in &agreement.transaction.conditions {
+    let ordinary = agreement.ordinary_terms().clone().without_title();
+    for (key, condition) in &ordinary.conditions {
         let condition = match condition {
             Condition::Absent => "does not exist".to_owned(),
             Condition::Value(value) => format!("is {}", quoted(value)),
@@ -121,7 +189,7 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
         lines.push(("only if", format!("{} {condition}", quoted(key))));
     }
 
-    for (key, value) in &agreement.transaction.changes {
+    for (key, value) in &ordinary.changes {
         lines.push(match value {
             Some(value) => ("put", format!("{} {}", quoted(key), quoted(value))),
             None => ("delete", quoted(key)),
@@ -133,16 +201,24 @@ fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
 
 /// Returns what `event` did to an agreement, for the JSON output of `tail`.
 pub(crate) fn step(event: &Event) -> Option<Value> {
-    let AgreementEvent { id, step, .. } = AgreementEvent::of(event)?;
+    let AgreementEvent {
+        id, step, title, ..
+    } = AgreementEvent::of(event)?;
     let transact = |transaction| Operation::Transact(transaction).to_json()["transact"].take();
 
-    Some(match step {
-        AgreementStep::Proposed(proposal) => json!({
-            "id": id,
-            "step": "proposed",
-            "waiting_for": proposal.parties,
-            "transact": transact(proposal.transaction),
-        }),
+    let mut line = match step {
+        AgreementStep::Proposed(proposal) => {
+            let mut line = json!({
+                "id": id,
+                "step": "proposed",
+                "waiting_for": proposal.parties,
+                "transact": transact(proposal.transaction),
+            });
+            if let Some(update) = proposal.update {
+                line["update"] = Operation::Update(update).to_json()["update"].take();
+            }
+            line
+        }
         AgreementStep::Accepted { waiting_for, .. } => {
             json!({"id": id, "step": "accepted", "waiting_for": waiting_for})
         }
@@ -158,7 +234,12 @@ pub(crate) fn step(event: &Event) -> Option<Value> {
         }),
         AgreementStep::Rejected => json!({"id": id, "step": "rejected"}),
         _ => return None,
-    })
+    };
+
+    if let Some(title) = title {
+        line["title"] = title.into();
+    }
+    Some(line)
 }
 
 fn stamp(stamp: &Stamp) -> String {

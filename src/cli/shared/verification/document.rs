@@ -52,7 +52,7 @@ impl ProvedValue {
         let agreements = answer.agreements.iter();
         let executed =
             agreements.filter(|agreement| agreement.state_at(time_us) == AgreementState::Executed);
-        for (key, value) in executed.flat_map(|agreement| &agreement.transaction.changes) {
+        for (key, value) in executed.flat_map(|agreement| &agreement.ordinary_terms().changes) {
             values.extend(value.as_ref().map(|value| Self::new(key, value, None)));
         }
         values

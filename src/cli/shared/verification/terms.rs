@@ -3,8 +3,10 @@
 //! Each function returns a sentence that continues "After block N (time), ", and the lines that
 //! follow the report.
 
+use std::collections::BTreeMap;
+
 use crate::application::records::{
-    self, Agreement, AgreementState, Answer, Operation, Query, RuleVersion, Stamp,
+    self, Agreement, AgreementState, Answer, Operation, Query, RuleVersion, Stamp, Transaction,
 };
 use crate::application::words;
 use crate::blocks::time;
@@ -33,7 +35,7 @@ pub(crate) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(Stri
             (sentence, rule_lines(answer.rules.as_ref()))
         }
         Query::Provenance { key, version } => provenance(key, *version, answer),
-        Query::Agreement(id) => match answer.agreements.first() {
+        Query::Agreement(id) | Query::AgreementTerms(id) => match answer.agreements.first() {
             Some(found) => (agreement(found, time_us), agreement_lines(found, time_us)),
             None => (
                 format!("the ledger retained no agreement with the id {id}."),
@@ -179,8 +181,26 @@ fn provenance(key: &[u8], number: Option<u64>, answer: &Answer) -> (String, Line
 }
 
 fn transaction(agreement: &Agreement, chars_max: usize) -> String {
-    let json = Operation::Transact(agreement.transaction.clone()).to_json();
-    words::describe(records::PLUGIN.name, &json, chars_max)
+    if agreement.lacks_update() {
+        let count = agreement.changes_count();
+        return format!("make {count} changes that this proof does not show");
+    }
+
+    let ordinary = agreement.ordinary_terms().clone().without_title();
+    let mut parts = Vec::new();
+    for group in agreement.equal_changes(&BTreeMap::new()) {
+        if !group.is_put {
+            parts.push(format!(
+                "set {}",
+                terminal::line(&group.describe("records"))
+            ));
+        }
+    }
+    if parts.is_empty() || ordinary != Transaction::default() {
+        let json = Operation::Transact(ordinary).to_json();
+        parts.push(words::describe(records::PLUGIN.name, &json, chars_max));
+    }
+    parts.join(", and ")
 }
 
 fn agreement(agreement: &Agreement, time_us: u64) -> String {
@@ -222,7 +242,22 @@ fn agreement_lines(agreement: &Agreement, time_us: u64) -> Lines {
         let who = name(&party.who.to_string());
         lines.push(("party", format!("{who}: {accepted}")));
     }
+    if let Some(title) = agreement.title() {
+        lines.push(("title", terminal::quoted(title)));
+    }
     lines.push(("transaction", transaction(agreement, usize::MAX)));
+    for (index, set) in agreement
+        .update
+        .iter()
+        .flat_map(|update| &update.sets)
+        .enumerate()
+    {
+        let keys = Vec::from_iter(set.keys.iter().map(|key| quoted(key)));
+        lines.push((
+            "records",
+            format!("of set {}: {}", index + 1, keys.join(" ")),
+        ));
+    }
     lines
 }
 

@@ -79,6 +79,7 @@ pub(super) async fn agreements(
         let mut next = scan.first(crate::agreements::query(&member)).await?;
         while let Some(page) = next {
             for agreement in &page.answer.agreements {
+                let agreement = &crate::agreements::with_update(scan, agreement).await?;
                 if agreement.state_at(page.time_us) == AgreementState::Open
                     && let Some(affected) = affected(agreement, changed, subject)
                 {
@@ -97,7 +98,7 @@ fn affected(
     changed: &Prefixes,
     subject: &Subject,
 ) -> Option<AffectedAgreement> {
-    let transaction = &agreement.transaction;
+    let transaction = agreement.outline().into_owned().without_title();
     let is_changed = |key: &Bytes| changed.around(key).is_some();
     let writes = transaction.changes.iter().any(|(key, _)| is_changed(key));
     let reads = transaction

@@ -262,7 +262,7 @@ impl<'a> Succession<'a> {
 
 /// Returns a loss if `agreement` proposes one of the `missing` values.
 fn of_proposed_values(agreement: &Agreement, missing: &BTreeSet<Digest>) -> Option<Loss> {
-    let changes = agreement.transaction.changes.iter();
+    let changes = agreement.ordinary_terms().changes.iter();
     let mut digests = changes.filter_map(|(_, value)| digest_in(without_epoch(value.as_deref()?)));
     if !digests.any(|digest| missing.contains(&digest)) {
         return None;

@@ -30,6 +30,7 @@ pub(super) mod rulebook_consent;
 pub(super) mod size_class;
 pub(super) mod space;
 pub(super) mod space_terms;
+pub(super) mod summary;
 pub(super) mod title;
 pub(super) mod transaction;
 pub(super) mod update;

@@ -1,0 +1,42 @@
+//! `submit set`, which sets fields of records.
+
+use bytes::Bytes;
+
+use crate::api::Submitted;
+use crate::application::records::{Operation, Update};
+use crate::cli::shared::field_sets::UPDATE_LIMITS;
+use crate::cli::shared::writer::Writer;
+use crate::cli::shell::failure::Failure;
+use crate::client::entries::Error;
+
+/// Encodes `update`, as an ordinary transaction if it has no sets.
+pub(super) fn encode(update: Update) -> Result<Bytes, Failure> {
+    let operation = if update.sets.is_empty() {
+        Operation::Transact(update.transaction)
+    } else {
+        Operation::Update(update)
+    };
+
+    let bytes = operation.to_bytes().map(Bytes::from);
+    bytes.map_err(|why| Failure::usage(why, UPDATE_LIMITS))
+}
+
+/// Submits `update`, and returns its transaction even if that is rejected. Returns `None` if it has
+/// succeeded with the same `id` so long ago that its result has been pruned.
+pub(super) async fn submit(
+    writer: &Writer,
+    update: Update,
+    id: Option<&str>,
+) -> Result<Option<Submitted>, Failure> {
+    let mut write = writer.entries.update(update);
+    if let Some(id) = id {
+        write = write.with_id(id);
+    }
+
+    match write.await {
+        Ok(written) => Ok(written.submitted),
+        Err(Error::Rejected { submitted, .. }) => Ok(Some(*submitted)),
+        Err(Error::Invalid { reason, .. }) => Err(Failure::usage(reason, UPDATE_LIMITS)),
+        Err(error) => Err(writer.failure(error)),
+    }
+}

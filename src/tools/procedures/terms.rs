@@ -1,0 +1,125 @@
+//! Summarises the terms of an agreement with the help of the ledger's current state.
+//!
+//! The state only adds the old values and a name for the records. A summary is complete without
+//! it, so a lookup that fails is skipped, for example if a token gets no proofs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use consortium_application::records::{Agreement, EqualChanges, LIMIT_MAX, Query, Range};
+use consortium_client::confidential::PRIVATE;
+
+use crate::ledger::{Ledger, RequestError, Scan};
+
+/// The most pages that are read for old values. Thousands of adjacent records need only a few.
+const PAGES_MAX: usize = 32;
+
+/// Equal changes, with their description in words.
+pub struct Group {
+    pub changes: EqualChanges,
+    /// A line such as `holder: maker → haulier, 600 packs`, which still has to be escaped.
+    pub line: String,
+}
+
+/// Returns the groups of `agreement` without asking the members. Use it once that is closed,
+/// because the current values are then no longer the old ones.
+pub fn groups(agreement: &Agreement) -> Vec<Group> {
+    describe(agreement, &Context::default())
+}
+
+/// Returns the groups of an open `agreement`.
+pub async fn current_groups(ledger: &Ledger, agreement: &Agreement) -> Vec<Group> {
+    let mut context = Context::default();
+    // What has been read before a failure is still useful.
+    context.read(ledger, agreement).await.ok();
+    describe(agreement, &context)
+}
+
+fn describe(agreement: &Agreement, context: &Context) -> Vec<Group> {
+    let group = |changes: EqualChanges| Group {
+        line: changes.describe(context.noun(&changes.keys).unwrap_or("records")),
+        changes,
+    };
+    let all = agreement.equal_changes(&context.values);
+    all.into_iter().map(group).collect()
+}
+
+/// What the ledger's state says about the records of an agreement.
+#[derive(Default)]
+struct Context {
+    values: BTreeMap<Bytes, Bytes>,
+    /// The prefixes of the spaces that contain the first and the last record.
+    spaces: Vec<Bytes>,
+}
+
+impl Context {
+    async fn read(&mut self, ledger: &Ledger, agreement: &Agreement) -> Result<(), RequestError> {
+        // A decrypted key may be a hidden name, which must not be sent to a member.
+        let outline = agreement.outline();
+        let mut wanted = BTreeSet::new();
+        for (key, value) in &outline.changes {
+            let is_record = value
+                .as_ref()
+                .is_some_and(|value| value.trim_ascii_start().starts_with(b"{"));
+            if is_record && !key.starts_with(PRIVATE.as_bytes()) {
+                wanted.insert(key.clone());
+            }
+        }
+
+        let (Some(first), Some(last)) = (wanted.first().cloned(), wanted.last().cloned()) else {
+            return Ok(());
+        };
+        if first == last && agreement.update.is_none() {
+            return Ok(());
+        }
+
+        let scan = Scan::start(ledger).await?;
+        for key in [&first, &last] {
+            let page = scan.first(Query::Spaces(Range::of(key.clone()))).await?;
+            let spaces = page.into_iter().flat_map(|page| page.answer.spaces);
+            self.spaces.extend(spaces.map(|space| space.prefix));
+        }
+
+        let shared = first
+            .iter()
+            .zip(&last)
+            .take_while(|(one, other)| one == other);
+        let prefix = first.slice(..shared.count());
+        for _ in 0..PAGES_MAX {
+            let Some(from) = wanted.pop_first() else {
+                break;
+            };
+            let range = Range {
+                prefix: prefix.clone(),
+                from: from.clone(),
+                limit: LIMIT_MAX,
+            };
+            let Some(page) = scan.first(Query::List(range, None)).await? else {
+                break;
+            };
+
+            for entry in page.answer.entries {
+                if (wanted.remove(&entry.key) || entry.key == from)
+                    && let Some(value) = entry.version.and_then(|version| version.value)
+                {
+                    self.values
+                        .insert(entry.key, Bytes::copy_from_slice(&value));
+                }
+            }
+            if page.answer.next.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the last word of the space that contains all `keys`, as `packs` is of `eu/packs/`.
+    fn noun(&self, keys: &[Bytes]) -> Option<&str> {
+        let contains_all = |prefix: &&Bytes| keys.iter().all(|key| key.starts_with(prefix));
+        let prefix = str::from_utf8(self.spaces.iter().find(contains_all)?).ok()?;
+
+        let word = prefix.trim_end_matches('/').rsplit('/').next()?;
+        let is_plural = word.ends_with('s') && word.chars().all(char::is_alphabetic);
+        is_plural.then_some(word)
+    }
+}
