@@ -56,6 +56,7 @@ mod rules;
 mod signers;
 mod standing;
 mod succession;
+mod updates;
 mod upgrade;
 mod upkeep;
 mod verbs;

@@ -2,8 +2,8 @@
 //! together they cover most kinds of operation.
 
 use consortium::application::records::{
-    Agreement, Condition, Keep, Mode, NewSpace, Operation, Proposal, Query, Records, Rules,
-    SpaceChange, Transaction, Who, stand_in, with_size_class,
+    Agreement, Condition, FieldSet, Keep, Mode, NewSpace, Operation, Proposal, Query, Records,
+    Rules, SpaceChange, Transaction, Update, Who, stand_in, with_size_class,
 };
 use consortium::application::{Application, kv};
 use consortium::blocks::ViewRules;
@@ -22,7 +22,7 @@ use crate::{input, proofs};
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([agreements(), readers(false), readers(true), closing()]);
-    seeds.push(closing_request());
+    seeds.extend([closing_request(), updates()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -135,6 +135,33 @@ fn spaces() -> Vec<u8> {
         .queries(b"s/2")
         .by(0, &removal.to_bytes())
         .approve(removal.ballot().expect("a motion has a ballot"))
+        .0
+}
+
+/// Returns an input that sets fields of two records, in an agreement and directly.
+fn updates() -> Vec<u8> {
+    let set = FieldSet::new(["p/1", "p/2"], r#"{"holder":"b","n":[1.50]}"#);
+    let note = Transaction::default().put("note", "1");
+    let update = Update::new(note, vec![set.clone().only_if(r#"{"holder":"a"}"#)]);
+
+    let proposal = Proposal::of_update([Who::Member("b".into())].into(), 60, update);
+    let proposal = proposal.with_title("title").expect("a valid title");
+    let agreed = proposal.update.clone().expect("it has an update");
+    let propose = Operation::Propose(proposal).to_bytes();
+    let propose = propose.expect("a valid operation");
+    let id = Agreement::id_of(&KEYS[0].identity.public(), 3, &propose);
+    let query = Query::AgreementTerms(id).to_bytes().expect("a valid query");
+
+    Seed::new(0)
+        .by(
+            0,
+            &put(b"p/1", br#" {"holder": "\u0061", "x": {"y": []}} "#),
+        )
+        .by(0, &put(b"p/2", br#"{"holder":"a"}"#))
+        .by(0, &propose)
+        .records(1, Operation::AcceptUpdate(id, agreed))
+        .item(SIGNER, &query)
+        .records(1, Operation::Update(set.into()))
         .0
 }
 

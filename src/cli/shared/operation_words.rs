@@ -1,6 +1,6 @@
 //! Explains an operation of the ledger or of its application, for `verify` and for CSV output.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::application::{Application, Registry, records, words};
 use crate::blocks::Genesis;
@@ -109,6 +109,13 @@ impl Explainer {
         }
 
         let name = Self::name(json);
+        if let Some(update) = json.get("update") {
+            return self.keys_of_update(update, "");
+        }
+        if let Some(update) = json[name].get("update") {
+            return self.keys_of_update(update, &format!("{name} "));
+        }
+
         // `propose` and `accept` contain a transaction, which may or may not execute.
         let (fields, stage) = match json[name].get("transact") {
             Some(inner) => (inner, format!("{name} ")),
@@ -133,6 +140,29 @@ impl Explainer {
             Some(changes) => changes.iter().filter_map(key_use).collect(),
             None => key_use(json).into_iter().collect(),
         }
+    }
+
+    /// Returns the keys of an update. The value of a record is the object of the fields to set.
+    fn keys_of_update(&self, update: &Value, stage: &str) -> Vec<KeyUse> {
+        let mut uses = self.keys(&json!({ "transact": update["transact"] }));
+        for set in update["set"].as_array().into_iter().flatten() {
+            let keys = set["keys"].as_array().into_iter().flatten();
+            for key in keys.filter_map(Value::as_str) {
+                uses.push(KeyUse {
+                    action: "set".into(),
+                    key: match set["encoding"].as_str() {
+                        Some("hex") => hex::decode(key).unwrap_or_default(),
+                        Some(_) | None => key.into(),
+                    },
+                    value: set["fields"].as_str().map(Vec::from),
+                });
+            }
+        }
+
+        for key_use in &mut uses {
+            key_use.action.insert_str(0, stage);
+        }
+        uses
     }
 }
 

@@ -22,7 +22,7 @@ fn example(path: &str, method: &str) -> String {
         ("/v1/list" | "/v1/histories" | "/v1/rules", _) => "?prefix=a/".into(),
         ("/v1/provenance" | "/v1/confidential", _) => "?key=a/1".into(),
         ("/v1/reading-keys" | "/v1/signatures", _) => format!("?keys={}", "00".repeat(32)),
-        ("/v1/agreement", _) => format!("?id={}", "00".repeat(32)),
+        ("/v1/agreement" | "/v1/agreement-terms", _) => format!("?id={}", "00".repeat(32)),
         ("/v1/agreements", _) => "?member=alice".into(),
         ("/v1/diff", _) => "?prefix=a/&since=0".into(),
         ("/v1/receipts", _) => "?sequences=999".into(),

@@ -411,6 +411,7 @@ fn pages_of_format_3() -> [(&'static str, String); 10] {
         ("/v1/reading-keys", format!("?keys={zeros}")),
         ("/v1/signatures", format!("?keys={zeros}")),
         ("/v1/agreement", format!("?id={zeros}")),
+        ("/v1/agreement-terms", format!("?id={zeros}")),
         ("/v1/agreements", "?member=member-0".into()),
         ("/v1/closings", "?prefix=s/".into()),
         ("/v1/closing-requests", "?prefix=s/".into()),

@@ -157,6 +157,7 @@ impl Scenario {
         let mut output = Vec::new();
         for ((_, operation), outcome) in operations.iter().zip(outcomes) {
             let text = match str::from_utf8(&outcome.bytes) {
+                Ok(text) if Operation::has_update_tag(operation) => text.replace('\x1e', "|"),
                 Ok(text) if !text.contains(char::is_control) => text.to_owned(),
                 Ok(_) | Err(_) => format!("0x{}", hex::encode(&outcome.bytes)),
             };

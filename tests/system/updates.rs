@@ -1,0 +1,291 @@
+//! Updates and titled hand-overs through the commands and the Rust client, against running members.
+
+use std::fs;
+use std::sync::Arc;
+
+use consortium::api::Wait;
+use consortium::application::records::{FieldSet, Operation, Proposal, Transaction, Update};
+use consortium::blocks::Genesis;
+use consortium::client::entries::{Content, Error};
+use consortium::client::{Api, Client, Doors, Keystore, Options, Rules};
+use consortium_testing::tiered;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, code, err};
+
+const RULES: &str = r#""both sign" = '''old == null || new.holder == old.holder
+    || (signed(old.holder) && signed(new.holder))'''"#;
+/// A value that must never appear in a member's blocks.
+const SECRET: &str = "secret-4711";
+
+fn words(line: &str) -> Vec<&str> {
+    let words = ["--dir", "ledger"].into_iter().chain(line.split(' '));
+    words.collect()
+}
+
+fn done(place: &Place, line: &str) -> String {
+    place.done(&words(line))
+}
+
+#[track_caller]
+fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
+    let output = place.run(&words(line));
+    let said = err(&output);
+    assert!(
+        code(&output) == exit && said.contains(want),
+        "{line}: {said}"
+    );
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part}: {text:.2000}");
+    }
+}
+
+fn client_of(place: &Place, name: &str) -> Client {
+    let genesis = fs::read(place.path("ledger/genesis.json")).expect("a genesis file");
+    let genesis: Genesis = serde_json::from_slice(&genesis).expect("JSON");
+    let api = |member| Api::new(&format!("http://{}", place.api_address(member))).expect("a URL");
+    let doors = Arc::new(Doors(["ledger/maker", "ledger/haulier"].map(api).into()));
+
+    let rules = Rules::of(&genesis).expect("a valid genesis file");
+    let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
+    Client::new(
+        doors,
+        rules,
+        &genesis.parameters,
+        secret.expect("a key"),
+        Options::default(),
+    )
+}
+
+#[test]
+fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "maker,haulier"]);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+
+    fs::write(place.path("rules.toml"), RULES).expect("written");
+    for space in [
+        "packs/ --rules rules.toml",
+        "people/ --forgettable",
+        "_private/maker/deals/ --readers maker,haulier",
+    ] {
+        done(
+            &place,
+            &format!("space create {space} --writers maker,haulier --as maker"),
+        );
+    }
+
+    let count = tiered(30, 5_000);
+    runtime.block_on(make_packs(&place, count));
+    set_from_the_command_line(&place);
+    hand_over(&place, count);
+    runtime.block_on(secret_records(&place));
+    runtime.block_on(accept_in_rust(&place));
+    agree_on_a_confidential_record(&place);
+
+    let events = done(&place, "tail --from 0");
+    assert!(!events.contains(SECRET) && !events.contains(&hex::encode(SECRET)));
+}
+
+async fn make_packs(place: &Place, count: usize) {
+    let entries = client_of(place, "maker").entries();
+    let pack = r#"{"holder": "maker", "price": 1.10}"#;
+    for first in (0..count).step_by(1_000) {
+        let keys = (first..count.min(first + 1_000)).map(|number| format!("packs/B1/{number:04}"));
+        let puts = keys.fold(Transaction::default(), |all, key| all.put(key, pack));
+        entries.transact(puts).await.expect("written");
+    }
+    entries.write("packs/B2/1", pack).await.expect("written");
+}
+
+fn set_from_the_command_line(place: &Place) {
+    let set = "submit --as maker --id shelf set packs/B2/1 shelf=7 weight:=0.50";
+    for _ in 0..2 {
+        done(place, set);
+    }
+    let pack = r#"{"holder": "maker", "price": 1.10,"shelf":"7","weight":0.50}"#;
+    assert_eq!(done(place, "get packs/B2/1").trim(), pack);
+    let history = place.json(&words("history packs/B2/1"));
+    assert_eq!(history["entries"][0]["version"], 2);
+
+    for (line, exit, want) in [
+        (
+            "set packs/B2/1 holder=haulier",
+            1,
+            "\"both sign\" is not met (key packs/B2/1)",
+        ),
+        (
+            "--dry-run set packs/B2/2 n=1",
+            1,
+            "the record does not exist",
+        ),
+        ("set --under packs/B3/ n=1", 1, "no record under"),
+        ("set packs/B2/1 n:=1,\"m\":2", 2, "no valid JSON"),
+        ("set packs/B2/1", 2, "at least one field"),
+        ("--if a=b put k v", 2, "only to 'set'"),
+    ] {
+        assert_fails(place, &format!("submit --as maker {line}"), exit, want);
+    }
+}
+
+fn hand_over(place: &Place, count: usize) {
+    let propose = "agreement propose --as maker --with haulier";
+    let terms = "set --under packs/B1/ --if holder=maker";
+    let wrong = format!("{propose} {terms} holder=hospital");
+    assert_fails(place, &wrong, 1, "nothing was proposed");
+    let open = place.json(&words("agreement list haulier"));
+    assert_eq!(open["agreements"], json!([]));
+
+    // A proposal in the form of earlier releases is made anyway.
+    let output = place.run(&words(&format!(
+        "{propose} put packs/B2/1 {{\"holder\":\"x\"}}"
+    )));
+    assert_eq!(code(&output), 0);
+    assert_has(&err(&output), &["the agreement is open, but", "both sign"]);
+
+    let line = format!("{propose} --id pallet --title Pallet\u{200d}17 {terms} holder=haulier");
+    let id = done(place, &line).trim().to_owned();
+    let title = r#""Pallet\u200d17""#;
+    let summary = format!("holder: maker → haulier, {count} packs");
+    assert_has(&done(place, "agreement list haulier"), &[title]);
+    assert_has(&done(place, "member pending"), &["Pallet"]);
+    assert_has(
+        &done(place, &format!("agreement show {id}")),
+        &[title, &summary, "packs/B1/0017"],
+    );
+
+    let accepted = done(place, &format!("agreement accept {id} --as haulier"));
+    assert_has(&accepted, &[title, &summary, "executed in block"]);
+    assert!(accepted.lines().count() < 12, "{accepted}");
+    assert_eq!(done(place, &line).trim(), id, "a retry is not tried again");
+
+    done(place, &format!("agreement show {id} --proof p"));
+    let proved = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+    assert_has(&proved, &["(executed)", title, "holder: maker → haulier"]);
+
+    let changes = done(
+        place,
+        "tail --from 0 --changes --prefix packs/B1/0017 -o json",
+    );
+    let changes = changes.lines().map(serde_json::from_str::<Value>);
+    let changes: Vec<Value> = changes.collect::<Result<_, _>>().expect("JSON");
+    let kinds = changes.iter().map(|change| &change["kind"]);
+    assert!(
+        kinds.eq(["put", "proposed", "put", "executed"]),
+        "{changes:?}"
+    );
+    assert_eq!(
+        changes[2]["value"],
+        r#"{"holder": "haulier", "price": 1.10}"#
+    );
+    assert_eq!(changes[3]["title"], "Pallet\u{200d}17");
+}
+
+async fn secret_records(place: &Place) {
+    let client = client_of(place, "maker");
+    let entries = client
+        .entries()
+        .with_keystore(Keystore::at(place.path("keys")));
+    let read = async |key| match entries.read(key).await.expect("read").content {
+        Content::Value(value) => serde_json::from_slice::<Value>(&value).expect("JSON"),
+        other => panic!("{key} is {other}"),
+    };
+
+    for key in ["notes/1", "people/1", "_private/maker/deals/1"] {
+        entries.write(key, "{}").await.expect("written");
+        let sets = ["a", "b", "c"].map(|name| entries.set(key, &json!({ name: 1 })).into_future());
+        for outcome in join_all(sets).await {
+            outcome.expect("a lost race is repeated");
+        }
+        assert_eq!(read(key).await, json!({"a": 1, "b": 1, "c": 1}));
+    }
+
+    for key in ["people/1", "_private/maker/deals/1"] {
+        let set = |value| {
+            let secret = FieldSet::new([key], json!({ "a": value }).to_string());
+            let sets = vec![
+                secret.only_if(r#"{"a":1}"#),
+                FieldSet::new(["notes/1"], r#"{"b":2}"#),
+            ];
+            Update::new(Transaction::default(), sets)
+        };
+
+        // The other ways to send an update refuse it.
+        let raw = Operation::Update(set(SECRET)).to_bytes().expect("valid");
+        assert!(client.dry_run(&raw).await.is_err());
+        assert!(client.submit(raw.into(), Wait::Durable).await.is_err());
+
+        let first = entries
+            .update(set(SECRET))
+            .with_id(key)
+            .await
+            .expect("written");
+        let again = entries
+            .update(set(SECRET))
+            .with_id(key)
+            .await
+            .expect("a retry");
+        assert_eq!(again.height, first.height);
+        assert_eq!(read(key).await["a"], SECRET);
+
+        let other = entries.update(set("other")).with_id(key).await;
+        assert!(matches!(other, Err(Error::Client(_))), "{other:?}");
+        let stale = entries.update(set("other")).await;
+        assert!(matches!(stale, Err(Error::Fields { .. })), "{stale:?}");
+    }
+}
+
+async fn accept_in_rust(place: &Place) {
+    let [maker, haulier] = ["maker", "haulier"].map(|name| client_of(place, name));
+    let set = FieldSet::new(["packs/B2/1"], r#"{"holder":"haulier"}"#);
+    let parties = ["haulier".parse().expect("a name")].into();
+    let proposed = maker
+        .propose(Proposal::of_update(parties, 60, set.into()))
+        .await;
+    let id = proposed
+        .expect("it executes")
+        .result
+        .expect("a result")
+        .value;
+
+    let mut page = haulier
+        .agreement(id.parse().expect("an id"))
+        .await
+        .expect("proved");
+    let agreement = page.answer.agreements.pop().expect("it exists");
+    let unseen = haulier
+        .accept(&agreement)
+        .await
+        .expect_err("it has an update");
+    assert_has(&unseen.to_string(), &["accept_update"]);
+    let accepted = haulier
+        .accept_update(&agreement)
+        .await
+        .expect("it executes");
+    assert_has(&accepted.result.expect("a result").value, &["executed "]);
+}
+
+fn agree_on_a_confidential_record(place: &Place) {
+    let set = format!("set _private/maker/deals/1 price={SECRET}");
+    done(place, &format!("submit --as maker --dry-run {set}"));
+    let id = done(
+        place,
+        &format!("agreement propose --as maker --with haulier --title t {set}"),
+    );
+    assert_has(
+        &done(
+            place,
+            &format!("agreement accept {} --as haulier", id.trim()),
+        ),
+        &[SECRET],
+    );
+    assert_has(
+        &done(place, "get _private/maker/deals/1 --as maker"),
+        &["\"price\""],
+    );
+}
