@@ -1,6 +1,5 @@
 //! Reads the operation `set` of `submit` and `agreement propose`.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -150,7 +149,7 @@ fn keys_in(path: &Path) -> Result<Vec<String>, Failure> {
     let text = if path == Path::new("-") {
         text_file::read_from(io::stdin(), KEYS_FILE_BYTES_MAX)
     } else {
-        File::open(path).and_then(|file| text_file::read_from(file, KEYS_FILE_BYTES_MAX))
+        text_file::read(path, KEYS_FILE_BYTES_MAX).map_err(|error| error.cause)
     };
 
     let text = text.map_err(|error| Failure::file(path, &error))?;
