@@ -402,7 +402,7 @@ const PAGES: [(&str, &str, &str); 6] = [
 ];
 
 /// The reads of rules, readers, agreements and closings, each with a valid query.
-fn pages_of_format_3() -> [(&'static str, String); 10] {
+fn pages_of_format_3() -> [(&'static str, String); 11] {
     let zeros = "00".repeat(32);
     [
         ("/v1/rules", "?prefix=s/".into()),
