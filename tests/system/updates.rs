@@ -267,7 +267,9 @@ async fn accept_in_rust(place: &Place) {
         .accept_update(&agreement)
         .await
         .expect("it executes");
-    assert_has(&accepted.result.expect("a result").value, &["executed "]);
+    let result = accepted.result.expect("a result");
+    let result = result.encoding.read(&result.value).expect("valid");
+    assert!(result.starts_with(b"executed "));
 }
 
 fn agree_on_a_confidential_record(place: &Place) {
