@@ -13,7 +13,7 @@
 //!   `split_secret`.
 
 use bytes::Bytes;
-use consortium_api::Outcome;
+use consortium_api::Submitted;
 use consortium_application::records::{
     Code, Condition, FieldError, FieldSet, Operation, Query, Update,
 };
@@ -87,8 +87,8 @@ impl Entries {
             };
 
             match self.execute(Action::of_update(merged), id.as_deref()).await {
-                Err(Error::Rejected { code, reason, .. })
-                    if !is_last && split.is_race(code, &reason) => {}
+                Err(Error::Rejected { submitted, .. }) if !is_last && split.is_race(&submitted) => {
+                }
                 outcome => return outcome,
             }
         }
@@ -226,19 +226,22 @@ impl Split {
 
     /// Returns whether a rejection says that a secret record has changed since it was read. The
     /// conditions on those records follow the caller's own.
-    fn is_race(&self, code: u16, reason: &str) -> bool {
+    fn is_race(&self, submitted: &Submitted) -> bool {
+        let Some(result) = &submitted.result else {
+            return false;
+        };
+
+        let reason = result.encoding.read(&result.value).unwrap_or_default();
+        let reason = String::from_utf8_lossy(&reason);
         let rest = reason.strip_prefix("condition ").unwrap_or_default();
         let index = rest.split(' ').next().and_then(|word| word.parse().ok());
-        code == Code::Unmet as u16 && index >= Some(self.public.transaction.conditions.len())
+        result.code == Code::Unmet as u16 && index >= Some(self.public.transaction.conditions.len())
     }
 
     /// Returns whether the `earlier` round has changed nothing, and another one followed it.
     fn has_lost(&self, earlier: &FirstAttempt) -> bool {
         match &earlier.outcome {
-            Some(Ok(submitted)) => {
-                let is_race = |result: &Outcome| self.is_race(result.code, &result.value);
-                submitted.result.as_ref().is_some_and(is_race)
-            }
+            Some(Ok(submitted)) => self.is_race(submitted),
             // The reason has been pruned, but a later round may have succeeded.
             Some(Err(_)) => earlier.has_failed(),
             None => false,
