@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    FieldSet, KEYS_MAX, Operation, Proposal, Records, Transaction, UPDATE_RECORDS_MAX, Update, Who,
+    FieldSet, Operation, Proposal, Records, Transaction, UPDATE_RECORDS_MAX, Update, Who,
 };
 use consortium_application::{Application, Block, LedgerRules, Outcome, Signer, Signers, kv};
 use consortium_crypto::{Digest, Domain, PublicKey};
@@ -26,6 +26,8 @@ const FILLERS: usize = 200_000;
 const ROUNDS: usize = 3;
 /// The records that such a block writes. It can name 65,536 keys, and the slow puts need a few.
 const BLOCK_RECORDS: usize = 56 << 10;
+/// The records of one such transaction, which stay within the work of an operation.
+const TRANSACTION_RECORDS: usize = 1024;
 
 /// The rules of a pack, which stand for its types and for the signatures of a hand-over.
 const PACK_RULES: [&str; 7] = [
@@ -172,7 +174,7 @@ fn costliest_block(has_updates: bool, has_slow_rules: bool) -> Vec<Signed> {
     let count = if has_updates {
         UPDATE_RECORDS_MAX
     } else {
-        KEYS_MAX
+        TRANSACTION_RECORDS
     };
     for index in 0..BLOCK_RECORDS / count {
         let keys = (index * count..)
