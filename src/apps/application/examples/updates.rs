@@ -172,11 +172,13 @@ fn costliest_block(has_updates: bool, has_slow_rules: bool) -> Vec<Signed> {
     }
 
     let count = if has_updates {
-        UPDATE_RECORDS_MAX
+        UPDATE_RECORDS_MAX / 2
     } else {
         TRANSACTION_RECORDS
     };
-    for index in 0..BLOCK_RECORDS / count {
+    // A record of an update counts as two keys.
+    let keys_of_each = if has_updates { 2 * count } else { count };
+    for index in 0..BLOCK_RECORDS / keys_of_each {
         let keys = (index * count..)
             .take(count)
             .map(|number| filler(3 * number));
@@ -198,9 +200,13 @@ fn main() {
     let mut ledger = Ledger(Records::new());
     ledger.create_space("packs/", &PACK_RULES);
     ledger.create_space("slow/", &[SLOW_RULE]);
-    for prefix in ["plain/", "f/"] {
-        ledger.create_space(prefix, &[]);
-    }
+    ledger.create_space("plain/", &[]);
+
+    // Without a history, every round finds the same state.
+    let fillers = json!({"prefix": "f/", "writers": MEMBERS, "keep_versions": 1});
+    let creation = json!({ "create_space": fillers });
+    let creation = ledger.0.operation_from_json(&creation);
+    ledger.succeed(&[(0, creation.expect("the space is valid"))]);
 
     let mut shortest = measure_batch(&mut ledger, "B0");
     for round in 1..ROUNDS {

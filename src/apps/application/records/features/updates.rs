@@ -28,6 +28,8 @@ use crate::records::state::lookahead::Lookahead;
 const RECORDS_BYTES_MAX: usize = 2 << 20;
 /// The bytes of JSON that count as one step of a rule.
 const JSON_BYTES_PER_STEP: usize = 3;
+/// A record counts as two keys, because it is looked up for its old value and again for the put.
+const KEYS_PER_RECORD: usize = 2;
 
 impl Step<'_, '_> {
     /// Executes `update`, and returns the new values of its records.
@@ -49,7 +51,9 @@ impl Step<'_, '_> {
         }
 
         let ordinary_count = update.transaction.conditions.len() + changes.len();
-        self.meter.keys(ordinary_count + update.records().count())?;
+        let records_count = update.records().count();
+        self.meter
+            .keys(ordinary_count + KEYS_PER_RECORD * records_count)?;
         let records = self.looking_ahead(&update, |step| step.read_records(&update))?;
         let result = self.new_values(&update.sets, &records)?;
 
