@@ -1,6 +1,6 @@
 // One purchase, in which each company uses only its own PostgreSQL database through JDBC.
 //
-// Set up the spaces, the four databases and `apply` as in docs/use/sql.md, and then run:
+// Set up the rulebook, the four databases and `apply` as in docs/use/sql.md, and then run:
 //
 //     java -cp /usr/share/java/postgresql.jar Purchase.java 'jdbc:postgresql://localhost/%s?user=postgres'
 
@@ -15,7 +15,7 @@ public class Purchase {
     static final String PRICE = "{\"cents_each\": 300}";
     static final String ORDER = "{\"buyer\": \"buyer\", \"seller\": \"maker\", \"item\": \"gears\"}";
     static final String PAY = """
-        select ledger.cas('pay-17', key, raw, value || '{"status": "paid"}')
+        select ledger.set('pay-17', key, '{"status": "paid"}')
         from ledger.invoices where key = 'invoices/1'""";
 
     public static void main(String[] arguments) throws SQLException {
@@ -26,7 +26,7 @@ public class Purchase {
 
         maker.propose("price-1", buyer, "_private/maker/prices/gears", PRICE);
         buyer.accept("price-1", maker, "_private/maker/prices/gears", PRICE);
-        int centsEach = Integer.parseInt(maker.await("select value->>'cents_each' from ledger.prices"));
+        int centsEach = Integer.parseInt(maker.await("select cents_each from ledger.prices"));
 
         // The buyer's own row and its request to the ledger commit together.
         buyer.query("create table purchase (id int primary key, item text)");
@@ -40,9 +40,9 @@ public class Purchase {
         carrier.await("select key from ledger.orders where key = 'orders/17'");
         carrier.put("ship-17", "shipments/1", "{\"order\": \"17\", \"status\": \"shipped\"}");
         buyer.await("""
-            select ledger.cas('receive-17', key, raw, value || '{"status": "received"}')
+            select ledger.set('receive-17', key, '{"status": "received"}')
             from ledger.shipments where key = 'shipments/1'""");
-        maker.await("select key from ledger.shipments where value->>'status' = 'received'");
+        maker.await("select key from ledger.shipments where status = 'received'");
         String invoice = "{\"order\": \"17\", \"status\": \"due\", \"cents\": %d}";
         maker.put("bill-17", "invoices/1", invoice.formatted(400 * centsEach));
 
@@ -52,8 +52,8 @@ public class Purchase {
         bank.await(PAY);
         System.out.println("bank: " + bank.outcome("pay-17"));
         System.out.println("buyer: " + buyer.await("""
-            select format('%s cents were paid, signed by %s', value->'cents', signers[1])
-            from ledger.invoices where value->>'status' = 'paid'"""));
+            select format('%s cents were paid, signed by %s', cents, signers[1])
+            from ledger.invoices where status = 'paid'"""));
     }
 
     static class Company {

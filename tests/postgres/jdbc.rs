@@ -12,26 +12,6 @@ use super::{Rig, destination};
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
 pub(crate) const DRIVER: &str = "/usr/share/java/postgresql.jar";
 const COMPANIES: [&str; 4] = ["buyer", "maker", "carrier", "bank"];
-const SPACES: &str = "orders/,shipments/,invoices/,_private/maker/prices/";
-
-fn create_spaces(rig: &Rig) {
-    for (rules, words) in [
-        ("orders", "orders/ --writers buyer,maker --dir buyer"),
-        (
-            "shipments",
-            "shipments/ --writers carrier,buyer --dir carrier",
-        ),
-        ("invoices", "invoices/ --writers maker,bank --dir maker"),
-        (
-            "prices",
-            "_private/maker/prices/ --writers maker --readers buyer --dir maker",
-        ),
-    ] {
-        let rules = format!("{EXAMPLE}/{rules}.toml");
-        let create = ["space", "create", "--rules", &rules].into_iter();
-        rig.done(&Vec::from_iter(create.chain(words.split(' '))));
-    }
-}
 
 /// Restarts bob's server on a free port, because the driver cannot use a Unix socket.
 pub(crate) fn listen_on_tcp(rig: &mut Rig) -> u16 {
@@ -56,16 +36,16 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
         return;
     };
     rig.new_ledger(&COMPANIES, &[]);
-    rig.done(&["reading-key", "announce", "--dir", "buyer", "--as", "buyer"]);
-    create_spaces(&rig);
+    let rulebook = format!("{EXAMPLE}/rulebook.toml");
+    for company in COMPANIES {
+        rig.done(&["rulebook", "propose", &rulebook, "--dir", company]);
+    }
     let port = listen_on_tcp(&mut rig);
     for company in COMPANIES {
         rig.bob
             .sql("postgres", &format!("CREATE DATABASE {company}"));
         let url = rig.bob.url(company);
-        let apply = [
-            "apply", &url, "--outbox", "--spaces", SPACES, "--dir", company,
-        ];
+        let apply = ["apply", &url, "--outbox", "--dir", company];
         rig.start(&format!("apply-{company}"), &apply);
         let is_ready = "NOT EXISTS (SELECT FROM ledger.outbox, ledger.prices)";
         rig.until("the tables", |rig| rig.bob.comes_true(company, is_ready, 1));

@@ -71,6 +71,7 @@ fn space_parts(owner: &str) -> [&str; 4] {
 /// Splits a key under `_tables/` into its member and the rest.
 pub(super) fn owner_and_name(key: &[u8]) -> Option<(&str, &str)> {
     let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
+    // The keys of the rulebook have no further slash.
     key.split_once('/')
 }
 

@@ -8,6 +8,8 @@ mod history;
 mod own_objects;
 mod reading;
 mod rights;
+mod rulebook;
+mod setting;
 mod waiting;
 mod withholder;
 mod writing;

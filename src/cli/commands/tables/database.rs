@@ -12,7 +12,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use consortium_datadir::member_dir;
 
 use crate::application::records;
@@ -99,6 +99,7 @@ pub(crate) struct ShareArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("sql").args(["rulebook", "spaces", "outbox"]).multiple(true))]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     at: DatabaseArgs,
@@ -117,17 +118,21 @@ pub(crate) struct ApplyArgs {
     /// shared. By default, both are kept.
     #[arg(long)]
     drop_removed: bool,
+    /// Also keep the rulebook's spaces as tables with typed columns in the schema `ledger`.
+    #[arg(long)]
+    rulebook: bool,
     /// Also keep these spaces as tables in the schema `ledger`. Each is PREFIX or NAME=PREFIX.
     #[arg(long, value_name = "PREFIXES", value_delimiter = ',', value_parser = space_choice)]
     spaces: Vec<(String, String)>,
     /// Also copy the forgettable values of those spaces, and erase them when they are forgotten.
-    #[arg(long, requires = "spaces", env = "CONSORTIUM_APPLY_FORGETTABLE")]
+    #[arg(long, requires = "sql", env = "CONSORTIUM_APPLY_FORGETTABLE")]
     forgettable: bool,
     /// Send the writes that applications request with ledger.put and the other SQL functions.
+    /// Without --spaces and --writes-under, this also keeps the rulebook's spaces.
     #[arg(long)]
     outbox: bool,
-    /// Let the outbox also write under these prefixes, besides those in --spaces. '*' allows every
-    /// key.
+    /// Let the outbox also write under these prefixes, besides those of the tables. '*' allows
+    /// every key.
     #[arg(
         long,
         value_name = "PREFIXES",
@@ -330,7 +335,7 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
         sql.keystore = path::absolute(packaged::keystore()?.folder())?;
         sql.ledger_arguments = ledger_arguments(common, args, dir.as_deref())?;
     }
-    if sql.has_outbox || !sql.spaces.is_empty() {
+    if sql.needs_schema() {
         targets.need_genesis()?;
     }
 
@@ -373,6 +378,7 @@ fn sql_options(args: &ApplyArgs, member: Option<String>) -> Result<SqlOptions, F
 
     Ok(SqlOptions {
         spaces,
+        has_rulebook: args.rulebook,
         has_forgettable: args.forgettable,
         has_outbox: args.outbox,
         writes_under: args.writes_under.clone(),

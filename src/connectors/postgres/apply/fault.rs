@@ -124,6 +124,9 @@ impl Trouble {
         match self {
             Self::Fault(fault) => Self::Fault(Fault {
                 what: plain(&format!("{context}: {}", fault.what)),
+                summary: fault
+                    .summary
+                    .map(|summary| plain(&format!("{context}: {summary}"))),
                 ..fault
             }),
             halt @ Self::Halt(_) => halt,

@@ -8,12 +8,15 @@ use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::fault::Trouble;
+use super::sql::COLUMNS_TRIGGER;
 
-/// Returns a query for the names of the triggers that run before each row of `table`, or null.
+/// Returns a query for the names of the application's triggers that run before each row of `table`,
+/// or null.
 pub(super) fn triggers_of(table: &str) -> String {
     format!(
         "SELECT string_agg(quote_ident(tgname), ' or ' ORDER BY tgname) FROM pg_trigger
-        WHERE tgrelid = {}::regclass AND tgtype & 3 = 3 AND tgenabled <> 'D'",
+        WHERE tgrelid = {}::regclass AND tgtype & 3 = 3 AND tgenabled <> 'D'
+            AND tgname <> '{COLUMNS_TRIGGER}'",
         escape_literal(table)
     )
 }

@@ -4,20 +4,22 @@
 //! Events supply every step, and a reload lists the open agreements. That list can be ahead of the
 //! events, so a step never changes an agreement that is already closed.
 
+use std::mem;
+
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
-use consortium_application::records::{Agreement, Condition, LIMIT_MAX, Query, Transaction, Who};
+use consortium_application::records::{Agreement, LIMIT_MAX, Query, Transaction, Update, Who};
 use consortium_client::entries::Entries;
 use consortium_client::feed::Change;
-use consortium_client::{AgreementEvent, AgreementStep};
+use consortium_client::{AgreementEvent, AgreementStep, Page};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_tables::Unopened;
-use serde_json::Value;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::row::{NO_READER, as_text, hex, key_text};
+use super::row::{NO_READER, as_text};
 use super::state::Saved;
+use super::terms::{self, TERMS, execute_with_terms, to_json};
 use super::{json, problem_of_read};
 use crate::apply::state::has_table;
 use crate::compare::State;
@@ -26,11 +28,7 @@ use crate::{Halt, LedgerReader};
 
 const FORGETTABLE: &str =
     "the agreement has a forgettable value, which only `consortium agreement show` displays";
-/// The rows of `consortium.agreement_changes` that [`execute_with_terms`] passes.
-const TERMS: &str =
-    "SELECT $1, number, operation, key, value::jsonb, raw, version::numeric, problem
-    FROM unnest($2, $3, $4, $5, $6, $7) WITH ORDINALITY
-        u(operation, key, value, raw, version, problem, number)";
+const TOO_LARGE: &str = "the agreement sets more fields than the ledger can execute";
 
 /// A change of `ledger.agreements` that has not been written yet.
 pub(super) enum Step {
@@ -49,8 +47,9 @@ pub(super) struct Proposed {
     parties: Vec<String>,
     waiting_for: Vec<String>,
     deadline_us: u64,
-    /// The decrypted transaction, or why it cannot be shown.
-    terms: Result<Transaction, String>,
+    title: Option<String>,
+    /// The decrypted terms, or why they cannot be shown. An ordinary transaction has no sets.
+    terms: Result<Update, String>,
     height: u64,
     time_us: u64,
 }
@@ -83,13 +82,17 @@ impl Step {
                 }
 
                 let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
+                let title = title_of(&proposal.transaction);
+                let signer = &event.event.client;
+                let terms = open(entries, proposal.transaction, proposal.update, signer).await?;
                 return Ok(Some(Self::Proposed(Box::new(Proposed {
                     id,
                     proposer,
                     parties: waiting_for.clone(),
                     waiting_for,
                     deadline_us: change.time_us.saturating_add(lifetime_us),
-                    terms: open(entries, proposal.transaction, &event.event.client).await?,
+                    title,
+                    terms,
                     height: change.height.0,
                     time_us: change.time_us,
                 }))));
@@ -109,7 +112,9 @@ impl Step {
     /// Returns roughly how much memory the step takes at most.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Proposed(_) => 64 << 10,
+            Self::Proposed(proposed) => {
+                (64 << 10) + proposed.terms.as_ref().map_or(0, terms::expanded_bytes)
+            }
             Self::Answered { .. } => 1 << 10,
         }
     }
@@ -138,17 +143,22 @@ impl Step {
 }
 
 impl Proposed {
+    /// Describes an `agreement` that has its update, as [`look_up`] returns it.
     pub(super) async fn of(entries: &Entries, agreement: Agreement) -> Result<Self, Halt> {
         let waiting_for = agreement.missing().map(Who::to_string).collect();
         let proposer = agreement.proposer;
         let parties = agreement.parties.iter();
+        let title = title_of(&agreement.transaction);
+        let signer = &proposer.client;
+        let terms = open(entries, agreement.transaction, agreement.update, signer).await?;
         Ok(Self {
             id: agreement.id,
             proposer: proposer.signer.unwrap_or_default(),
             parties: parties.map(|party| party.who.to_string()).collect(),
             waiting_for,
             deadline_us: agreement.deadline_us,
-            terms: open(entries, agreement.transaction, &proposer.client).await?,
+            title,
+            terms,
             height: proposer.height,
             time_us: proposer.time_us,
         })
@@ -157,7 +167,7 @@ impl Proposed {
     async fn write(&self, client: &Client) -> Result<bool, Halt> {
         let insert = "INSERT INTO consortium.agreements AS a VALUES ($1, 'open', $2, $3, $4,
                 timestamptz 'epoch' + interval '1 microsecond' * $5, $6::jsonb, $7, $8::jsonb, $9,
-                $10, $11, timestamptz 'epoch' + interval '1 microsecond' * $12)
+                $10, $11, timestamptz 'epoch' + interval '1 microsecond' * $12, $13)
             ON CONFLICT (id) DO UPDATE SET (waiting_for, transaction, key, value, raw, problem)
                 = ($4, $6::jsonb, $7, $8::jsonb, $9, $10) WHERE a.state = 'open'";
         if !self.execute(client, insert).await? {
@@ -178,7 +188,7 @@ impl Proposed {
     /// we can read them and the tables claim to show them.
     pub(super) async fn is_altered(&self, client: &Client) -> Result<bool, Halt> {
         let altered = "SELECT FROM consortium.agreements WHERE id = $1 AND (proposer <> $2
-            OR NOT (parties @> $3 AND parties <@ $3)
+            OR title IS DISTINCT FROM $13 OR NOT (parties @> $3 AND parties <@ $3)
             OR deadline <> timestamptz 'epoch' + interval '1 microsecond' * $5
             OR $10 IS NULL AND (problem IS NULL OR num_nonnulls(transaction, key, value, raw) > 0)
                 AND (transaction, key, value, raw)
@@ -206,12 +216,16 @@ impl Proposed {
     /// returns whether it has found or changed a row.
     async fn execute(&self, client: &Client, statement: &str) -> Result<bool, Halt> {
         let terms = self.terms.as_ref();
-        let single = terms.ok().and_then(|terms| match &terms.changes[..] {
-            [(key, Some(value))] if terms.conditions.is_empty() => {
-                Some((as_text(key)?, &value[..]))
-            }
-            _ => None,
-        });
+        let single = terms
+            .ok()
+            .and_then(|terms| match &terms.transaction.changes[..] {
+                [(key, Some(value))]
+                    if terms.transaction.conditions.is_empty() && terms.sets.is_empty() =>
+                {
+                    Some((as_text(key)?, &value[..]))
+                }
+                _ => None,
+            });
         let id = self.id.to_string();
         let (key, raw) = single.unzip();
         let transaction = terms.ok().map(to_json);
@@ -234,104 +248,66 @@ impl Proposed {
             (&problem as _, Type::TEXT),
             (&height as _, Type::INT8),
             (&time_us as _, Type::INT8),
+            (&self.title as _, Type::TEXT),
         ];
         Ok(client.execute_typed(statement, &values).await? > 0)
     }
 }
 
+/// Returns whether the tables of agreements have the form of this release.
+pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
+    let ask = "SELECT FROM pg_attribute
+        WHERE attrelid = 'consortium.agreements'::regclass AND attname = 'title'";
+    let has_titles = client.execute_typed(ask, &[]).await? > 0;
+    Ok(has_titles && has_table(client, "agreement_changes").await?)
+}
+
 /// Adds the objects that release 0.4 does not have. A reload then fills in the open agreements.
 pub(super) async fn set_up(client: &Client, saved: &mut Saved) -> Result<(), Halt> {
-    if has_table(client, "agreement_changes").await? {
+    if is_set_up(client).await? {
         return Ok(());
     }
 
-    client.batch_execute(include_str!("agreements.sql")).await?;
+    if !has_table(client, "agreement_changes").await? {
+        client.batch_execute(include_str!("agreements.sql")).await?;
+    }
+    client.batch_execute(include_str!("titles.sql")).await?;
     saved.are_agreements_stale = true;
     saved.save(client).await
 }
 
-/// Runs a statement that reads [`TERMS`], and returns whether it has found or changed a row.
-async fn execute_with_terms(
-    client: &Client,
-    statement: &str,
-    id: &str,
-    terms: &Transaction,
-) -> Result<bool, Halt> {
-    let mut operations = Vec::new();
-    let mut keys = Vec::new();
-    let mut raws = Vec::new();
-    let mut versions = Vec::new();
-    for term in terms_of(terms) {
-        operations.push(match term.kind {
-            "put" => "put".into(),
-            "del" => "delete".into(),
-            condition => format!("if_{condition}"),
-        });
-        keys.push(key_text(term.key));
-        raws.push(term.value);
-        versions.push(term.version.map(|version| version.to_string()));
+/// Returns a page with the agreement `id` and its whole terms, from the height `floor` on.
+pub(super) async fn look_up(ledger: &LedgerReader, id: Digest, floor: u64) -> Result<Page, Halt> {
+    // Members of earlier releases know only the first query.
+    let state = State::Since(floor);
+    let page = ledger.page(&Query::Agreement(id), state).await?;
+    if !page.answer.agreements.iter().any(Agreement::lacks_update) {
+        return Ok(page);
     }
-    let checked = Vec::from_iter(raws.iter().map(|raw| raw.map(json::check)));
-    let texts = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::ok)));
-    let problems = Vec::from_iter(checked.iter().map(|checked| checked.and_then(Result::err)));
-
-    let values = [
-        (&id as _, Type::TEXT),
-        (&operations as _, Type::TEXT_ARRAY),
-        (&keys as _, Type::TEXT_ARRAY),
-        (&texts as _, Type::TEXT_ARRAY),
-        (&raws as _, Type::BYTEA_ARRAY),
-        (&versions as _, Type::TEXT_ARRAY),
-        (&problems as _, Type::TEXT_ARRAY),
-    ];
-    Ok(client.execute_typed(statement, &values).await? > 0)
+    ledger.page(&Query::AgreementTerms(id), state).await
 }
 
-/// A condition or a change of a transaction.
-struct Term<'a> {
-    /// Its name in the JSON form of a transaction.
-    kind: &'static str,
-    key: &'a [u8],
-    value: Option<&'a [u8]>,
-    version: Option<u64>,
+/// Returns the title of `terms` as PostgreSQL can store it.
+fn title_of(terms: &Transaction) -> Option<String> {
+    terms.title().map(|title| title.replace('\0', "\u{fffd}"))
 }
 
-/// Returns the conditions of `all`, and then its changes.
-fn terms_of(all: &Transaction) -> Vec<Term<'_>> {
-    let mut terms = Vec::new();
-    for (key, condition) in &all.conditions {
-        let (kind, value, version) = match condition {
-            Condition::Value(value) => ("value", Some(&value[..]), None),
-            Condition::Version(number) => ("version", None, Some(*number)),
-            Condition::Absent | _ => ("absent", None, None),
-        };
-        terms.push(Term {
-            kind,
-            key,
-            value,
-            version,
-        });
-    }
-
-    for (key, value) in &all.changes {
-        terms.push(Term {
-            kind: if value.is_some() { "put" } else { "del" },
-            key,
-            value: value.as_deref(),
-            version: None,
-        });
-    }
-    terms
-}
-
-/// Decrypts what `proposer` has sealed, or says why that is impossible.
+/// Decrypts what `proposer` has sealed, or says why that is impossible. If there is an `update`,
+/// `transaction` is only its placeholder.
 async fn open(
     entries: &Entries,
-    sealed: Transaction,
+    transaction: Transaction,
+    update: Option<Update>,
     proposer: &PublicKey,
-) -> Result<Result<Transaction, String>, Halt> {
+) -> Result<Result<Update, String>, Halt> {
+    let mut terms = update.unwrap_or_else(|| Update::new(transaction, Vec::new()));
+    if terms::expanded_bytes(&terms) > terms::EXPANDED_BYTES_MAX {
+        return Ok(Err(TOO_LARGE.into()));
+    }
+
+    let sealed = mem::take(&mut terms.transaction).without_title();
     let error = match entries.open_transaction(&sealed, proposer).await {
-        Ok(opened) => return Ok(Ok(opened)),
+        Ok(opened) => return Ok(Ok(Update::new(opened, terms.sets))),
         Err(error) => error,
     };
 
@@ -341,50 +317,6 @@ async fn open(
         Ok(why) => plain(&why.to_string()),
         Err(error) => problem_of_read(error)?,
     }))
-}
-
-/// Returns `all` in the form that `ledger.transact` takes. A value that is an acceptable JSON
-/// object or array appears as such, and any other as a string.
-fn to_json(all: &Transaction) -> String {
-    let terms = terms_of(all);
-    let mut parts = terms
-        .iter()
-        .flat_map(|term| term.value.into_iter().chain([term.key]));
-    let is_text = parts.all(|part| as_text(part).is_some());
-    let string = |bytes: &[u8]| match as_text(bytes) {
-        Some(text) if is_text => Value::from(text).to_string(),
-        _ => format!("\"{}\"", hex(bytes)),
-    };
-
-    let steps = Vec::from_iter(terms.iter().map(|term| {
-        let Term {
-            kind,
-            key,
-            value,
-            version,
-        } = *term;
-        let mut fields = format!("\"key\":{}", string(key));
-        if let Some(value) = value {
-            let nested = json::check(value).ok();
-            let nested = nested.filter(|text| is_text && text.starts_with(['{', '[']));
-            fields += ",\"value\":";
-            fields += &nested.map_or_else(|| string(value), str::to_owned);
-        }
-        if let Some(version) = version {
-            fields += &format!(",\"version\":{version}");
-        }
-        format!("{{\"{kind}\":{{{fields}}}}}")
-    }));
-
-    let (conditions, changes) = steps.split_at(all.conditions.len());
-    let mut json = format!("{{\"do\":[{}]", changes.join(","));
-    if !conditions.is_empty() {
-        json += &format!(",\"if\":[{}]", conditions.join(","));
-    }
-    if !is_text {
-        json += ",\"encoding\":\"hex\"";
-    }
-    json + "}"
 }
 
 /// Closes the agreements whose deadline the events have passed, so that a reload need not look each
@@ -416,7 +348,15 @@ pub(super) async fn reload(
     while let Some(query) = next {
         let answer = ledger.page(&query, State::Since(floor)).await?.answer;
         next = query.after(&answer);
-        for agreement in answer.agreements {
+        for mut agreement in answer.agreements {
+            if agreement.lacks_update() {
+                let mut page = look_up(ledger, agreement.id, floor).await?;
+                let Some(whole) = page.answer.agreements.pop() else {
+                    continue;
+                };
+                agreement.update = whole.update;
+            }
+
             // The row may have been edited, or closed by a step that a restore has undone.
             let id = agreement.id.to_string();
             let delete = "DELETE FROM consortium.agreements WHERE id = $1";
@@ -454,27 +394,4 @@ pub(super) async fn reload(
         step.write(client).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn terms_show_json_values_as_json_and_fall_back_to_text_and_then_hex() {
-        let parsed = |all| serde_json::from_str::<Value>(&to_json(&all)).unwrap();
-        let all = Transaction::default().only_if("a", Condition::Version(2));
-        let all = all.put("a", r#"{"x": 1}"#).put("b", r#"{"x":1,"x":2}"#);
-        let puts = [
-            json!({"put": {"key": "a", "value": {"x": 1}}}),
-            json!({"put": {"key": "b", "value": r#"{"x":1,"x":2}"#}}),
-        ];
-        let conditions = [json!({"version": {"key": "a", "version": 2}})];
-        assert_eq!(parsed(all), json!({"if": conditions, "do": puts}));
-        let binary = Transaction::default().put("a", "\0").delete("b");
-        let changes = json!([{"put": {"key": "61", "value": "00"}}, {"del": {"key": "62"}}]);
-        assert_eq!(parsed(binary), json!({"do": changes, "encoding": "hex"}));
-    }
 }

@@ -12,11 +12,10 @@ use futures_util::future::try_join_all;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
-use super::agreements::Proposed;
+use super::agreements::{self, Proposed};
 use super::state::Saved;
 use crate::apply::Checked;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER};
-use crate::apply::state::has_table;
 use crate::compare::State;
 use crate::{Halt, LedgerReader};
 
@@ -33,10 +32,7 @@ pub(super) async fn check(
     let Some(member) = &saved.member else {
         return Ok(None);
     };
-    if saved.are_agreements_stale
-        || saved.is_removing
-        || !has_table(client, "agreement_changes").await?
-    {
+    if saved.are_agreements_stale || saved.is_removing || !agreements::is_set_up(client).await? {
         return Ok(None);
     }
 
@@ -115,8 +111,7 @@ async fn difference(
     let Ok(id) = row.get::<_, &str>("id").parse() else {
         return Ok(Some(NOT_ON_LEDGER));
     };
-    let query = Query::Agreement(id);
-    let mut page = ledger.page(&query, State::Since(saved.height)).await?;
+    let mut page = agreements::look_up(ledger, id, saved.height).await?;
     let is_behind = page.sequence > saved.next;
     let state: &str = row.get("state");
 

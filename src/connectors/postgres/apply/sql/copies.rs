@@ -15,7 +15,7 @@ use std::mem;
 use std::time::Duration;
 
 use consortium_api::DetailedEvent;
-use consortium_application::records::Operation;
+use consortium_application::records::{Operation, RULEBOOK};
 use consortium_client::Page;
 use consortium_client::feed::{Cause, Change, Kind};
 use consortium_tables::{Part, Stamp};
@@ -25,6 +25,7 @@ use super::action::{Action, write_actions};
 use super::agreements::Step;
 use super::history;
 use super::row::{LEFT_OUT, RowMaker, Stored};
+use super::rulebook::Declarations;
 use super::schedule::Schedule;
 use super::state::{self, Condition, Saved, Space};
 use super::table::{Erased, Table};
@@ -45,6 +46,9 @@ pub(super) struct Copies<'a> {
     /// The time of the last event before the queued changes.
     written_until_us: u64,
     schedule: Schedule<'a>,
+    declarations: Declarations<'a>,
+    /// Whether a version of the rulebook has taken effect since the last commit.
+    has_new_rulebook: bool,
 }
 
 impl<'a> Copies<'a> {
@@ -65,6 +69,8 @@ impl<'a> Copies<'a> {
             queued_bytes: 0,
             written_until_us: 0,
             schedule: Schedule::new(plan),
+            declarations: Declarations::open(plan, now.height.0).await?,
+            has_new_rulebook: false,
         };
         if is_new {
             state::set_up(client).await?;
@@ -92,6 +98,8 @@ impl<'a> Copies<'a> {
         copies.review_options(member);
         let reviewed = copies.review_tables(client).await;
         reviewed.map_err(Trouble::into_halt)?;
+        let saved = &mut copies.saved;
+        copies.declarations.add_tables(client, saved).await?;
         copies.written_until_us = copies.saved.time_us;
         copies.saved.has_forgettable = plan.sql.has_forgettable;
         copies.saved.save(client).await?;
@@ -124,7 +132,6 @@ impl<'a> Copies<'a> {
         let names = BTreeSet::from_iter(earlier.keys().chain(options.spaces.keys()).cloned());
         for name in &names {
             let known = earlier.remove(name);
-            let prefix = options.spaces.get(name);
             let mut space = known.clone().unwrap_or_default();
             let table = Table {
                 client,
@@ -132,6 +139,11 @@ impl<'a> Copies<'a> {
                 space: &space,
             };
             let exists = known.is_some() && table.exists().await?;
+            let prefix = match options.spaces.get(name) {
+                None if exists && self.declarations.keeps(name, &space) => Some(&space.prefix),
+                named => named,
+            };
+            let prefix = prefix.cloned();
 
             // Values that we stop following would be out of the reach of `forget`.
             let drops_values = space.condition != Condition::Excluded && prefix.is_none()
@@ -144,24 +156,19 @@ impl<'a> Copies<'a> {
                 table.erase(Erased::All, LEFT_OUT).await?;
             }
 
-            match prefix {
+            match &prefix {
                 None if !exists => continue,
                 None => {
                     space.condition = Condition::Excluded;
                     space.is_stale = false;
                     space.fault = None;
                     space.left_out = None;
-                    self.plan.report.warning(&plain(&format!(
-                        "ledger.{name} is no longer updated, because --spaces does not name it. \
-                         Add {name}={} to that option, or drop the table if you do not need it",
-                        space.prefix
-                    )));
+                    space.columns_fault = None;
+                    self.plan.report.warning(&why_excluded(name, &space));
                 }
                 Some(prefix) if !exists => {
                     table.create().await?;
-                    space = Space::default();
-                    space.prefix = prefix.clone();
-                    space.is_stale = true;
+                    space = Space::loading(prefix);
                 }
                 Some(prefix) if *prefix != space.prefix => {
                     let what = format!("the table ledger.{name} has the space {}", space.prefix);
@@ -187,6 +194,7 @@ impl<'a> Copies<'a> {
 
     /// Continues with the first event after the state of `now`.
     pub(super) fn skip_to(&mut self, now: &Page) {
+        self.declarations.mark_stale();
         let saved = &mut self.saved;
         saved.miss_from(saved.time_us);
         saved.skipped_after_us.get_or_insert(saved.time_us);
@@ -213,6 +221,7 @@ impl<'a> Copies<'a> {
         for change in &changes {
             has_changed |= match change.kind {
                 Kind::Put | Kind::Delete | Kind::Forget => self.on_write(change).await?,
+                Kind::Reload if change.cause == Some(Cause::Rulebook) => self.on_rulebook(event),
                 Kind::Reload => self.on_reload(change),
                 Kind::Proposed | Kind::Accepted | Kind::Executed | Kind::Rejected => {
                     let member = self.saved.member.as_deref();
@@ -248,7 +257,10 @@ impl<'a> Copies<'a> {
 
             let is_new = change.sequence >= space.from;
             let in_table = is_new && !space.is_stale;
-            let in_history = plan.has_history && space.is_followed();
+            // No event shows which rulebook has created the space, so one from before the first
+            // load may be a stranger's write to the free prefix. The backfill adds the versions.
+            let is_early = space.declared_as.is_some() && space.first > Some(change.sequence);
+            let in_history = plan.has_history && space.is_followed() && !is_early;
             let action = if change.kind == Kind::Forget {
                 self.queued_bytes += size_of::<Action>() + change.stored_key.len();
                 Action::Forget {
@@ -283,6 +295,10 @@ impl<'a> Copies<'a> {
     }
 
     fn on_reload(&mut self, change: &Change) -> bool {
+        if RULEBOOK.as_bytes().starts_with(&change.key) {
+            self.declarations.mark_stale();
+        }
+
         self.saved.are_agreements_stale = true;
         for space in self.saved.tables.values_mut() {
             let prefix = space.prefix.as_bytes();
@@ -302,6 +318,47 @@ impl<'a> Copies<'a> {
             }
         }
         true
+    }
+
+    /// Takes a step of a rulebook's approval, and returns whether a new version has taken effect.
+    fn on_rulebook(&mut self, event: &DetailedEvent) -> bool {
+        if !event.event.result.value.starts_with("in effect") {
+            return false;
+        }
+
+        // It may have made us a reader, which also opens the earlier versions.
+        for space in self.saved.tables.values_mut() {
+            if space.is_confidential && event.event.sequence >= space.from {
+                space.miss_from(0);
+            } else if space.is_confidential {
+                space.miss_versions_from(0);
+            }
+        }
+
+        self.declarations.mark_stale();
+        self.has_new_rulebook = true;
+        true
+    }
+
+    /// Reloads the empty tables at once, because a rulebook may have created their spaces or
+    /// changed how they store values.
+    async fn reload_empty_tables(&mut self, client: &Client) -> Result<(), Halt> {
+        for (name, space) in &mut self.saved.tables {
+            if matches!(space.condition, Condition::Excluded | Condition::Removed) {
+                continue;
+            }
+
+            let table = Table {
+                client,
+                name,
+                space,
+            };
+            if table.isolate(table.is_empty()).await? != Ok(false) {
+                space.mark_stale();
+                self.schedule.is_urgent = true;
+            }
+        }
+        Ok(())
     }
 
     /// Notices that one of the spaces is created or removed without a vote.
@@ -342,12 +399,14 @@ impl<'a> Copies<'a> {
     }
 
     pub(super) fn is_urgent(&self) -> bool {
-        self.schedule.is_urgent || self.queued_bytes > BATCH_BYTES_MAX
+        self.schedule.is_urgent || self.has_new_rulebook || self.queued_bytes > BATCH_BYTES_MAX
     }
 
     /// Returns the time until [`Copies::write`] has work to do even without an event.
     pub(super) fn until_due(&self) -> Option<Duration> {
-        self.schedule.until_due(&self.saved)
+        let tables = self.schedule.until_due(&self.saved);
+        let columns = self.declarations.until_due(&self.saved);
+        tables.into_iter().chain(columns).min()
     }
 
     /// Writes the changes, the reloads that are due and the position. Returns the changed tables.
@@ -374,10 +433,28 @@ impl<'a> Copies<'a> {
         self.queued_bytes = 0;
         self.written_until_us = self.saved.time_us;
 
-        self.schedule
-            .run(client, &mut self.saved, &mut changed)
-            .await?;
-        self.saved.save(client).await?;
+        if mem::take(&mut self.has_new_rulebook) {
+            self.reload_empty_tables(client).await?;
+        }
+
+        let saved = &mut self.saved;
+        let declared = self.declarations.run(client, saved, &mut changed);
+        self.schedule.is_urgent |= Box::pin(declared).await?;
+        self.schedule.run(client, saved, &mut changed).await?;
+        saved.save(client).await?;
         Ok(changed)
     }
+}
+
+/// Returns the warning for a table that the options no longer ask for.
+fn why_excluded(name: &str, space: &Space) -> String {
+    let prefix = &space.prefix;
+    let why = if space.declared_as.is_some() {
+        "apply does not follow the rulebook. Add --rulebook".into()
+    } else {
+        format!("--spaces does not name it. Add {name}={prefix} to that option")
+    };
+    plain(&format!(
+        "ledger.{name} is no longer updated, because {why}, or drop the table if you do not need it"
+    ))
 }

@@ -11,19 +11,23 @@ mod agreements;
 mod backfill;
 mod check;
 mod check_agreements;
+mod columns;
 mod copies;
 mod displaced;
 mod fetch;
 mod history;
 mod json;
 mod listing;
+mod names;
 mod outbox;
 mod reload;
 mod rights;
 mod row;
+mod rulebook;
 mod schedule;
 mod state;
 mod table;
+mod terms;
 mod upkeep;
 
 use std::cell::RefCell;
@@ -41,6 +45,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 pub(super) use self::check::check;
+pub(super) use self::columns::COLUMNS_TRIGGER;
 use self::copies::Copies;
 use self::outbox::Outbox;
 pub use self::state::table_for;
@@ -53,6 +58,9 @@ use crate::halt::plain;
 pub struct SqlOptions {
     /// The prefixes of the spaces to copy, by the names of their tables (`--spaces`).
     pub spaces: BTreeMap<String, String>,
+    /// Whether to copy the rulebook's spaces, and to add typed columns even to the tables that
+    /// `spaces` has created (`--rulebook`).
+    pub has_rulebook: bool,
     /// Whether to copy forgettable values (`--forgettable`).
     pub has_forgettable: bool,
     /// Whether to send the requests in the outbox (`--outbox`).
@@ -67,6 +75,23 @@ pub struct SqlOptions {
     pub requests_kept_for: Duration,
     /// The member in `--dir`, whose agreements are copied unless the key belongs to another one.
     pub member: Option<String>,
+}
+
+impl SqlOptions {
+    /// Returns whether the options ask for the schema `ledger`.
+    pub fn needs_schema(&self) -> bool {
+        self.has_outbox || self.has_rulebook || !self.spaces.is_empty()
+    }
+
+    /// Returns whether the rulebook's spaces are copied. An outbox for which the operator has named
+    /// prefixes does not imply that, because the partners could then widen what it may write.
+    fn follows_rulebook(&self) -> bool {
+        self.has_rulebook || self.has_outbox && !self.names_prefixes()
+    }
+
+    fn names_prefixes(&self) -> bool {
+        !self.spaces.is_empty() || !self.writes_under.is_empty()
+    }
 }
 
 /// The signals between the writer and its background tasks.
@@ -99,7 +124,7 @@ impl<'a> Sql<'a> {
         client: &Client,
     ) -> Result<Option<Self>, Halt> {
         let saved = state::load(client).await?;
-        if saved.is_none() && plan.sql.spaces.is_empty() && !plan.sql.has_outbox {
+        if saved.is_none() && !plan.sql.needs_schema() {
             return Ok(None);
         }
 
@@ -111,7 +136,7 @@ impl<'a> Sql<'a> {
         rights::require_ownership(client).await?;
         let mut copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
         agreements::set_up(client, &mut copies.saved).await?;
-        let outbox = Outbox::open(plan, client, &now, member).await?;
+        let outbox = Outbox::open(plan, client, &now, member, &copies.saved).await?;
         // `upkeep` reports the problems that remain.
         rights::review(client, plan.report, outbox.is_some()).await?;
         if outbox.is_some() && !plan.sql.has_outbox {
@@ -174,7 +199,12 @@ impl<'a> Sql<'a> {
 
     /// Writes all changes and both positions in the open transaction.
     pub(super) async fn write(&mut self, client: &Client) -> Result<(), Halt> {
+        let followed = self.copies.saved.followed().count();
         self.changed = self.copies.write(client).await?;
+        if self.plan.sql.has_outbox && self.copies.saved.followed().count() > followed {
+            outbox::set_prefixes(self.plan, client, &self.copies.saved, false).await?;
+        }
+
         if let Some(outbox) = &mut self.outbox
             && outbox.write(client).await?
         {

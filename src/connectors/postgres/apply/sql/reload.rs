@@ -54,13 +54,15 @@ struct Merge<'a> {
 impl Reload<'_> {
     pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Trouble> {
         let before = space.clone();
-        let recent = self.describe(space).await?;
-
         let table = Table {
             client: self.client,
             name,
-            space,
+            space: &before,
         };
+        let was_empty = table.is_empty().await?;
+        let recent = self.describe(space, was_empty).await?;
+
+        let table = Table { space, ..table };
         if before.is_forgettable && !(space.is_forgettable && space.is_followed()) {
             // Removing a forgettable space erases all of its values.
             let space = &before;
@@ -69,7 +71,6 @@ impl Reload<'_> {
             table.erase_history(Erased::All, FORGOTTEN).await?;
         }
 
-        let was_empty = table.is_empty().await?;
         if was_empty && !space.is_followed() {
             space.from = recent.sequence;
             space.height = recent.height.0;
@@ -102,7 +103,7 @@ impl Reload<'_> {
     }
 
     /// Reads what kind of space has the prefix, if any. Returns the page that shows it.
-    async fn describe(self, space: &mut Space) -> Result<Page, Halt> {
+    async fn describe(self, space: &mut Space, is_empty: bool) -> Result<Page, Halt> {
         let ledger = &self.plan.ledger;
         let prefix = Bytes::from(space.prefix.clone());
         let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
@@ -140,10 +141,11 @@ impl Reload<'_> {
 
         let is_hidden = names == Some(Names::Hidden);
         let kind = (found.rules.is_forgettable, names.is_some(), is_hidden);
-        if space.first.is_none() {
+        // A rulebook can correct the kind of a space that has never had an entry.
+        if space.first.is_none() || is_empty {
             (space.is_forgettable, space.is_confidential, space.is_hidden) = kind;
         } else if kind != (space.is_forgettable, space.is_confidential, space.is_hidden) {
-            // A space never changes its kind, so another one has taken the prefix.
+            // A space with entries never changes its kind, so another one has taken the prefix.
             space.condition = Condition::Removed;
         }
         Ok(page)

@@ -32,12 +32,12 @@ use crate::apply::fault::Trouble;
 /// The interval at which the members are asked whether a removal has ended.
 const REMOVAL_POLL: Duration = Duration::from_secs(2);
 /// The shortest delay before a paused table or a failed backfill is tried again.
-const FAULT_DELAY: Duration = Duration::from_secs(2);
+pub(super) const FAULT_DELAY: Duration = Duration::from_secs(2);
 /// The same for a table that lacks a row. It is longer because that table is still updated.
 const LEFT_OUT_DELAY: Duration = Duration::from_secs(10);
 /// The delay is at least this many times the duration of the failed attempt, so that a large table
 /// that nobody repairs takes little time from the others.
-const DELAY_FACTOR: u32 = 10;
+pub(super) const DELAY_FACTOR: u32 = 10;
 
 /// The earliest times for the work that no event asks for.
 pub(super) struct Schedule<'a> {

@@ -8,13 +8,14 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use super::columns::Column;
 use crate::Halt;
 use crate::apply::restored;
 use crate::apply::state::has_table;
 use crate::halt::plain;
 
 /// The names that the schema `ledger` uses for itself.
-const RESERVED: [&str; 6] = [
+pub(super) const RESERVED: [&str; 6] = [
     "agreement_changes",
     "agreements",
     "history",
@@ -44,6 +45,8 @@ pub(super) struct Saved {
     pub(super) skipped_after_us: Option<u64>,
     /// Whether a removal was in progress at the last reload, so that another must follow it.
     pub(super) is_removing: bool,
+    /// Why the tables lack some of what the rulebook declares.
+    pub(super) rulebook_problem: Option<String>,
     pub(super) tables: BTreeMap<String, Space>,
 }
 
@@ -79,6 +82,16 @@ pub(super) struct Space {
     /// The time after which the history may lack versions, for which no backfill has begun yet.
     pub(super) missed_after_us: Option<u64>,
     pub(super) backfill: Option<Backfill>,
+    /// The name under which a rulebook has declared the space, if one has.
+    pub(super) declared_as: Option<String>,
+    /// Whether the table gets a column for each field that the rulebook declares.
+    pub(super) is_typed: bool,
+    pub(super) columns: Vec<Column>,
+    /// Why `columns` do not fit the rulebook.
+    pub(super) columns_fault: Option<String>,
+    /// When `columns` are next compared with the rulebook.
+    #[serde(skip)]
+    pub(super) columns_due_at: Option<Instant>,
 }
 
 /// The position of a backfill, which adds the versions after the time `after_us` to the history.
@@ -104,7 +117,7 @@ pub(super) enum Condition {
     #[default]
     Loading,
     Current,
-    /// The table follows its space, but lacks a row.
+    /// The table follows its space, but lacks a row or a change of its columns.
     Incomplete,
     /// An object of the application or a lock keeps the table from being written.
     Paused,
@@ -112,11 +125,20 @@ pub(super) enum Condition {
     Missing,
     /// The space has been removed, so the table only loses rows.
     Removed,
-    /// The space is no longer named in `--spaces`.
+    /// The space is no longer named in `--spaces`, or the rulebook is no longer followed.
     Excluded,
 }
 
 impl Space {
+    /// Returns the state of a new table.
+    pub(super) fn loading(prefix: &str) -> Self {
+        Self {
+            prefix: prefix.into(),
+            is_stale: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns whether the table takes new values.
     pub(super) fn is_followed(&self) -> bool {
         !matches!(
@@ -166,8 +188,7 @@ pub fn table_for(item: &str) -> Result<(String, String), String> {
     let last_part = || item.trim_end_matches('/').rsplit('/').next();
     let (name, prefix) = named.unwrap_or((last_part().unwrap_or_default(), item));
 
-    // A key that is not text is written as `\x` and hex digits, which no real key may equal.
-    if prefix.is_empty() || prefix.starts_with('\\') {
+    if !is_prefix(prefix) {
         return Err("expected the prefix of a space, such as orders/".into());
     }
     if name.is_empty() || name.len() > NAME_BYTES_MAX || RESERVED.contains(&name) {
@@ -177,6 +198,12 @@ pub fn table_for(item: &str) -> Result<(String, String), String> {
     }
 
     Ok((name.into(), prefix.into()))
+}
+
+/// Returns whether the space with `prefix` can have a table.
+pub(super) fn is_prefix(prefix: &str) -> bool {
+    // A key that is not text is written as `\x` and hex digits, which no real key may equal.
+    !prefix.is_empty() && !prefix.starts_with('\\')
 }
 
 /// Loads the state, or returns `None` if the schema has not been created.
@@ -208,7 +235,8 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM pg_namespace WHERE nspname = 'ledger'";
     if client.execute_typed(ask, &[]).await? > 0 {
         return Err(Halt::stop(
-            "this database already has a schema 'ledger', which --spaces and --outbox need",
+            "this database already has a schema 'ledger', which the tables of spaces and the \
+             outbox need",
             "rename that schema. If it has the tables of a member named ledger, add --schema \
              ledger=NAME",
         ));
@@ -227,10 +255,22 @@ pub(super) async fn upgrade(client: &Client) -> Result<(), Halt> {
         let statements = include_str!("setup-numbers.sql");
         client.batch_execute(statements).await?;
     }
+
+    let ask = "SELECT WHERE to_regproc('consortium.fill_columns') IS NULL";
+    if client.execute_typed(ask, &[]).await? > 0 {
+        client.batch_execute(include_str!("columns.sql")).await?;
+    }
     Ok(())
 }
 
 impl Saved {
+    /// Returns the prefixes of the tables that are not excluded.
+    pub(super) fn followed(&self) -> impl Iterator<Item = &String> {
+        let spaces = self.tables.values();
+        let followed = spaces.filter(|space| space.condition != Condition::Excluded);
+        followed.map(|space| &space.prefix)
+    }
+
     /// Notes that all tables may lack changes from the time `time_us` on.
     pub(super) fn miss_from(&mut self, time_us: u64) {
         self.are_agreements_stale = true;
@@ -243,7 +283,7 @@ impl Saved {
         for space in self.tables.values_mut().filter(|space| space.is_followed()) {
             space.condition = if space.fault.is_some() {
                 Condition::Paused
-            } else if space.left_out.is_some() {
+            } else if space.left_out.is_some() || space.columns_fault.is_some() {
                 Condition::Incomplete
             } else if space.is_stale || space.from > self.next {
                 Condition::Loading

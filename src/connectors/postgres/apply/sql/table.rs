@@ -14,6 +14,7 @@ use postgres_protocol::escape::escape_literal;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
+use super::columns::is_outdated;
 use super::displaced::Written;
 use super::row::{Row, key_text};
 use super::state::Space;
@@ -369,14 +370,19 @@ impl Table<'_> {
     ) -> Result<Vec<Differing>, Trouble> {
         let table = self.qualified();
         let identity = self.identity();
+        let is_outdated = is_outdated(&self.space.columns);
+        // With typed columns, the problem of a row that has a value follows from that value.
+        let is_typed = !self.space.columns.is_empty();
         let compare = format!(
             "SELECT place, t.key IS NULL FROM {ROWS} LEFT JOIN LATERAL (
-                SELECT * FROM {table} t WHERE t.{identity} = u.{identity} LIMIT 1) t ON true
-            WHERE (t.signers, t.height, t.time, t.stored_key, t.reference)
+                SELECT {COLUMNS}, {is_outdated} AS is_outdated FROM {table} t
+                WHERE t.{identity} = u.{identity} LIMIT 1) t ON true
+            WHERE is_outdated OR (t.signers, t.height, t.time, t.stored_key, t.reference)
                     IS DISTINCT FROM (u.signers, u.height, u.time, u.stored_key, u.reference)
                 OR CASE WHEN u.reference IS NOT NULL THEN {is_exact} AND t.raw IS NULL
                     ELSE (t.key, t.value, t.raw) IS DISTINCT FROM (u.key, u.value, u.raw)
-                        OR {is_exact} AND t.problem IS DISTINCT FROM u.problem END"
+                        OR {is_exact} AND t.problem IS DISTINCT FROM u.problem
+                            AND (NOT {is_typed} OR u.value IS NULL) END"
         );
 
         let found = query(self.client, &compare, rows).await?;

@@ -97,11 +97,16 @@ async fn watch(
             review_at = Instant::now() + REVIEW_EVERY;
         }
 
-        let mut problems = Vec::new();
-        for (name, space) in state::load(client).await?.unwrap_or_default().tables {
+        let saved = state::load(client).await?.unwrap_or_default();
+        let mut problems = Vec::from_iter(saved.rulebook_problem);
+        for (name, space) in saved.tables {
             let why = match space.condition {
                 Condition::Missing => {
                     "no space has exactly that prefix. Look it up with `consortium space show`"
+                }
+                Condition::Removed if space.declared_as.is_some() => {
+                    "that space was removed. Drop the table once the rulebook has left it out, or \
+                     restart with --again if you trust a new space there"
                 }
                 Condition::Removed => {
                     "that space was removed. Take it out of --spaces, or restart with --again if \

@@ -11,7 +11,8 @@ DECLARE
     hint constant text := 'Check the key, or allow its prefix with --writes-under of apply.';
 BEGIN
     IF transaction IS NOT NULL THEN
-        keys := ARRAY(SELECT jsonb_path_query(transaction, '$."do"[*].*.key') #>> '{}');
+        keys := ARRAY(SELECT jsonb_path_query(transaction, '$."do"[*].*.key') #>> '{}')
+            || ARRAY(SELECT jsonb_path_query(transaction, '$."do"[*].*.keys[*]') #>> '{}');
     END IF;
 
     <<each_key>>
@@ -171,12 +172,38 @@ BEGIN
     RETURN state;
 END $$;
 
+-- If `step` sets fields, replaces its objects with their text. It also sorts the keys, so that a
+-- request is recognised although a query has selected them in another order.
+CREATE OR REPLACE FUNCTION consortium.with_text_fields(step jsonb) RETURNS jsonb
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN jsonb_typeof(step -> 'set') IS DISTINCT FROM 'object' THEN step ELSE
+        step || jsonb_build_object('set', (
+            SELECT jsonb_object_agg(part, CASE
+                WHEN part = 'keys' AND jsonb_typeof(content) = 'array' THEN (
+                    SELECT coalesce(jsonb_agg(key ORDER BY key::text COLLATE "C"), '[]')
+                    FROM jsonb_array_elements(content) key)
+                WHEN jsonb_typeof(content) = 'object' THEN to_jsonb(content::text)
+                ELSE content END)
+            FROM jsonb_each(step -> 'set') s(part, content)))
+    END
+$$;
+
+-- Returns the transaction of ledger.set, or null if an argument is null.
+CREATE OR REPLACE FUNCTION consortium.setting(keys text[], fields jsonb, expected jsonb)
+RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT jsonb_build_object('do', jsonb_build_array(consortium.with_text_fields(
+        jsonb_build_object('set',
+            jsonb_build_object('keys', keys, 'fields', fields, 'expected', expected)))))
+    WHERE num_nulls(keys, fields, expected) = 0 AND array_position(keys, NULL) IS NULL
+$$;
+
 -- Replaces each value in a transaction with its text, which keeps the digits of its numbers.
 CREATE OR REPLACE FUNCTION consortium.with_text_values(transaction jsonb) RETURNS jsonb
 LANGUAGE sql IMMUTABLE AS $$
     SELECT jsonb_object_agg(part, CASE WHEN jsonb_typeof(steps) <> 'array' THEN steps ELSE (
         SELECT coalesce(jsonb_agg(
-            coalesce(jsonb_set(step, path, to_jsonb(value)), step) ORDER BY place), '[]')
+            coalesce(jsonb_set(step, path, to_jsonb(value)), consortium.with_text_fields(step))
+            ORDER BY place), '[]')
         FROM jsonb_array_elements(steps) WITH ORDINALITY s(step, place),
             LATERAL (SELECT ARRAY[CASE part WHEN 'do' THEN 'put' ELSE 'value' END, 'value'])
                 p(path),
@@ -248,6 +275,11 @@ BEGIN
                     format(form, '$4'), format(old_form, '$3'),
                     CASE old_kind WHEN 'jsonb' THEN $$, 'is_json', true$$ END)
             FROM jsonb_each_text(bytes) b(kind, form), jsonb_each_text(bytes) o(old_kind, old_form)
+        UNION ALL SELECT 'set', keys || $$, fields jsonb, expected jsonb DEFAULT '{}'$$, format(
+                $$%s, NULL, jsonb_build_object('transaction', consortium.setting(%s, $3, $4))$$,
+                key, list)
+            FROM (VALUES ('key text', '$2', 'ARRAY[$2]'), ('keys text[]', 'NULL', '$2'))
+                k(keys, key, list)
         UNION ALL SELECT 'transact', 'transaction jsonb',
             $$NULL, NULL, jsonb_build_object('transaction', consortium.with_text_values($2))$$
         UNION ALL SELECT 'propose',
@@ -287,7 +319,8 @@ END $do$;
 --
 -- PostgreSQL prefers `text` to `anycompatible`, so a call with a textual or untyped id still finds
 -- the function above. It has no preference between `json` and `jsonb`, so the usual types of ids
--- have exact variants that decide for an untyped transaction.
+-- have exact variants that decide for an untyped transaction. Untyped fields find the variants
+-- for `text`.
 DO $do$
 DECLARE
     kinds constant text[] := '{text, bytea, jsonb, json}';
@@ -310,6 +343,11 @@ BEGIN
         UNION ALL SELECT 'propose',
                 format('id anycompatible, parties text[], transaction %s, lifetime interval', kind)
             FROM unnest(ARRAY['jsonb', 'json']) kind
+        UNION ALL SELECT 'set', format('id %s, %s, fields %s, expected %3$s DEFAULT ''{}''',
+                id_kind, keys, kind)
+            FROM unnest(ARRAY['key text', 'keys text[]']) keys,
+                (VALUES ('text', 'text'), ('anycompatible', 'text'), ('anycompatible', 'jsonb'),
+                    ('anycompatible', 'json')) k(id_kind, kind)
         UNION ALL SELECT name, format('id anycompatible, %s text', parameter)
             FROM (VALUES ('delete', 'key'), ('forget', 'key'), ('accept', 'agreement'),
                 ('reject', 'agreement'), ('resolve', 'state')) n(name, parameter)
@@ -317,7 +355,8 @@ BEGIN
         types := string_to_array(
             regexp_replace(variant.parameters, '\w+ ([^ ,]+)( DEFAULT .*)?', '\1', 'g'), ', ');
         SELECT string_agg('$' || place || CASE WHEN place = 1 THEN '::pg_catalog.text'
-                WHEN kind = 'json' THEN '::pg_catalog.jsonb' ELSE '' END, ', ' ORDER BY place)
+                WHEN kind = 'json' OR variant.name = 'set' AND place > 2
+                THEN '::pg_catalog.jsonb' ELSE '' END, ', ' ORDER BY place)
             INTO arguments FROM unnest(types) WITH ORDINALITY t(kind, place);
         EXECUTE format('CREATE OR REPLACE FUNCTION ledger.%I(%s) RETURNS text LANGUAGE sql AS %L',
             variant.name, variant.parameters,

@@ -24,6 +24,7 @@
 mod holds;
 mod request;
 mod sender;
+mod terms;
 mod uploader;
 mod window;
 
@@ -31,19 +32,19 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use consortium_api::{DetailedEvent, Encoding, Event, Wait};
-use consortium_application::records::{Code, Operation, Records};
+use consortium_application::records::{Code, Operation, Records, Update};
 use consortium_application::{Application, kv};
 use consortium_client::Page;
 use consortium_client::blocks::Genesis;
 use consortium_client::confidential::Keyring;
-use consortium_client::entries::StoredForm;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use self::request::{empty_operation, transaction_of};
+use self::request::{empty_operation, needs_upload};
 pub(super) use self::sender::send;
 pub(super) use self::uploader::upload;
 use self::window::Window;
+use super::state::Saved;
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::history::Restore;
@@ -55,12 +56,8 @@ const ATTEMPT_MASK: u64 = 3;
 /// The number of outcomes at which they are committed without waiting for more.
 const OUTCOMES_MAX: usize = 8192;
 
-/// The scripts that complete a new outbox, or one of release 0.4.
-const UPGRADE: [&str; 3] = [
-    include_str!("upgrade.sql"),
-    include_str!("rights.sql"),
-    include_str!("functions.sql"),
-];
+/// The scripts that create the functions, or replace those of an earlier release.
+const FUNCTIONS: [&str; 2] = [include_str!("rights.sql"), include_str!("functions.sql")];
 
 const SETTLE: &str = "
     INSERT INTO consortium.requests AS r (sequence, number, state, attempt, code, message, height,
@@ -137,6 +134,7 @@ impl Outbox {
         client: &Client,
         now: &Page,
         member: Option<String>,
+        saved: &Saved,
     ) -> Result<Option<Self>, Halt> {
         let keyring = match &plan.ledger.keyring {
             Some(keyring) if plan.sql.has_outbox => Some(keyring),
@@ -154,15 +152,22 @@ impl Outbox {
             create(client, keyring, &chain, now, window).await?;
         }
         if !has_table(client, "known_writers").await? {
-            for script in UPGRADE {
+            client.batch_execute(include_str!("upgrade.sql")).await?;
+        }
+        let ask = "SELECT WHERE to_regprocedure('ledger.set(text, text, jsonb, jsonb)') IS NULL";
+        if client.execute_typed(ask, &[]).await? > 0 {
+            for script in FUNCTIONS {
                 client.batch_execute(script).await?;
             }
         }
         if !has_table(client, "requests_in_order").await? {
             client.batch_execute(include_str!("order.sql")).await?;
         }
-        if plan.sql.has_outbox {
-            set_prefixes(plan, client, !exists).await?;
+        if plan.sql.has_outbox && !set_prefixes(plan, client, saved, !exists).await? {
+            plan.report.warning(
+                "this outbox accepts requests for any key, even with a mistyped prefix. To refuse \
+                 them, name the prefixes that it may write with --writes-under",
+            );
         }
         let mut outbox = Self::load(client, now, member).await?;
 
@@ -353,10 +358,14 @@ impl Outcome {
         let code = event.result.code;
         let is_agreement = Operation::has_agreement_tag(&operation);
         // An acceptance repeats what the proposer has encrypted and uploaded.
-        let is_acceptance =
-            is_agreement && matches!(Operation::from_bytes(&operation), Ok(Operation::Accept(..)));
+        let is_acceptance = is_agreement
+            && matches!(
+                Operation::from_bytes(&operation),
+                Ok(Operation::Accept(..) | Operation::AcceptUpdate(..))
+            );
         let result = event.result.encoding.read(&event.result.value);
-        let text = plain(&String::from_utf8_lossy(&result.unwrap_or_default()));
+        let result = result.unwrap_or_default();
+        let text = plain(&String::from_utf8_lossy(Update::without_values(&result)));
 
         let mut outcome = Self {
             state: "rejected",
@@ -371,12 +380,7 @@ impl Outcome {
             outcome.code = Some("refused".into());
             outcome.message = Some("apply has refused to send the request".into());
         } else if code == 0 {
-            let changes = transaction_of(&operation).changes;
-            let has_upload = changes.iter().any(|(key, value)| {
-                let form = value.as_ref().map(|value| StoredForm::of(key, value));
-                form == Some(StoredForm::Digest)
-            });
-            outcome.executed = (has_upload && !is_acceptance).then_some(operation);
+            outcome.executed = (!is_acceptance && needs_upload(&operation)).then_some(operation);
             outcome.state = if outcome.executed.is_some() {
                 "pending"
             } else {
@@ -463,28 +467,31 @@ async fn create(
     Ok(())
 }
 
-/// Tells the functions under which prefixes they may write. An outbox that has accepted any key
-/// only warns of the others, until the operator names prefixes with `--writes-under`.
-async fn set_prefixes(plan: &Plan<'_>, client: &Client, is_new: bool) -> Result<(), Halt> {
+/// Tells the functions under which prefixes they may write, and returns whether they refuse others.
+/// An outbox that has accepted any key only warns of the others, until the operator names prefixes
+/// with `--writes-under`. If the options name none at all, the earlier prefixes remain.
+pub(super) async fn set_prefixes(
+    plan: &Plan<'_>,
+    client: &Client,
+    saved: &Saved,
+    is_new: bool,
+) -> Result<bool, Halt> {
     let options = &plan.sql;
-    let prefixes = Vec::from_iter(options.spaces.values().chain(&options.writes_under));
-    let becomes_strict = is_new && !prefixes.is_empty() || !options.writes_under.is_empty();
+    let prefixes = Vec::from_iter(saved.followed().chain(&options.writes_under));
+    let becomes_strict = is_new && (options.has_rulebook || !prefixes.is_empty())
+        || !options.writes_under.is_empty();
+    let keeps_earlier = !options.has_rulebook && !options.names_prefixes() || prefixes.is_empty();
 
     let update = "UPDATE consortium.outbox SET is_strict = is_strict OR $2,
-            prefixes = CASE WHEN $1 = '{}' THEN prefixes ELSE $1 END
+            prefixes = ARRAY(
+                SELECT DISTINCT unnest($1 || CASE WHEN $3 THEN prefixes END) ORDER BY 1)
         RETURNING is_strict";
     let values = [
         (&prefixes as _, Type::TEXT_ARRAY),
         (&becomes_strict as _, Type::BOOL),
+        (&keeps_earlier as _, Type::BOOL),
     ];
-    let row = client.query_typed_one(update, &values).await?;
-    if !row.get::<_, bool>(0) {
-        plan.report.warning(
-            "this outbox accepts requests for any key, even with a mistyped prefix. To refuse \
-             them, name the prefixes that it may write with --writes-under",
-        );
-    }
-    Ok(())
+    Ok(client.query_typed_one(update, &values).await?.get(0))
 }
 
 fn genesis<'a>(plan: &'a Plan<'_>) -> Result<&'a Genesis, Halt> {

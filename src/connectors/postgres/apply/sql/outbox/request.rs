@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 use consortium_api::Encoding;
-use consortium_application::records::{
-    Condition, KEYS_MAX, Operation, Proposal, Query, Records, Transaction,
-};
-use consortium_application::{Application, kv};
+use consortium_application::kv;
+use consortium_application::records::{Condition, Operation, Proposal, Transaction, Update};
 use consortium_client::ClientError;
+use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, Keyring, is_private};
+use consortium_client::entries::StoredForm;
 use consortium_crypto::Digest;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio_postgres::Row;
 
 use super::holds::has_remedy;
-use crate::apply::sql::problem_of;
-use crate::compare::State;
+use super::terms;
+use crate::apply::sql::{agreements, problem_of};
 use crate::halt::plain;
 use crate::{Halt, LedgerReader};
 
@@ -97,14 +97,14 @@ impl From<ConfidentialError> for Unsent {
     }
 }
 
-fn refused(code: &str, why: impl ToString) -> Unsent {
+pub(super) fn refused(code: &str, why: impl ToString) -> Unsent {
     Unsent::Refused(UnsentReason {
         code: code.into(),
         message: plain(&why.to_string()),
     })
 }
 
-fn invalid(why: impl ToString) -> Unsent {
+pub(super) fn invalid(why: impl ToString) -> Unsent {
     refused("invalid", why)
 }
 
@@ -143,14 +143,27 @@ impl Request {
             return vec![key.clone().into()];
         }
 
-        let all = match self.arguments() {
-            Ok(arguments) if arguments.transaction.is_some() => arguments.transaction(&[], &[]),
-            Ok(_) | Err(_) => return Vec::new(),
-        };
-        let all = all.unwrap_or_default();
+        let all = self.given_terms().unwrap_or_default().outline();
         let read = all.conditions.into_iter().map(|(key, _)| key);
         read.chain(all.changes.into_iter().map(|(key, _)| key))
             .collect()
+    }
+
+    /// Returns the terms, if the request has a valid transaction.
+    fn given_terms(&self) -> Option<Update> {
+        let mut arguments = self.arguments().ok()?;
+        arguments.take_title().ok()?;
+        terms::read(&arguments.transaction?).ok()
+    }
+
+    /// Returns whether the operation depends on the current values of confidential records.
+    pub(super) fn sets_confidential_fields(&self) -> bool {
+        // Most requests are ruled out without being parsed.
+        let arguments = self.arguments.as_deref().unwrap_or_default();
+        arguments.contains("\"set\"")
+            && self
+                .given_terms()
+                .is_some_and(|terms| terms.records().any(|key| is_private(key)))
     }
 
     pub(super) fn key(&self) -> Option<&str> {
@@ -191,15 +204,15 @@ impl Request {
         self.sequence | self.attempt
     }
 
-    /// Returns the operation, which has yet to be encrypted. An acceptance looks its agreement up
-    /// in a state of at least the height `floor`.
+    /// Returns the operation, which has yet to be encrypted. It reads agreements and confidential
+    /// records from a state of at least the height `floor`.
     pub(super) async fn operation(
         &self,
         ledger: &LedgerReader,
         keyring: &Keyring,
         floor: u64,
     ) -> Result<Bytes, Unsent> {
-        let arguments = self.arguments()?;
+        let mut arguments = self.arguments()?;
         let key = self.key.as_deref().unwrap_or_default().as_bytes();
         let value = self.value.as_deref().unwrap_or_default();
 
@@ -217,13 +230,30 @@ impl Request {
                 whole(Operation::Forget(stored_key))
             }
             "forget" => whole(Operation::Forget(Bytes::copy_from_slice(key))),
-            "transact" => whole(Operation::Transact(arguments.transaction(key, value)?)),
+            "transact" | "set" => {
+                let terms = Box::pin(arguments.terms(key, value, keyring, floor)).await?;
+                whole(if terms.sets.is_empty() {
+                    Operation::Transact(terms.transaction)
+                } else {
+                    Operation::Update(terms)
+                })
+            }
             "propose" => {
                 let parties = arguments.parties.iter().map(|party| party.parse());
                 let parties = parties.collect::<Result<_, _>>().map_err(invalid)?;
                 let seconds = u32::try_from(arguments.seconds).unwrap_or_default();
-                let all = arguments.transaction(key, value)?;
-                whole(Operation::Propose(Proposal::new(parties, seconds, all)))
+                let title = arguments.take_title()?;
+                let terms = Box::pin(arguments.terms(key, value, keyring, floor)).await?;
+
+                let mut proposal = if terms.sets.is_empty() {
+                    Proposal::new(parties, seconds, terms.transaction)
+                } else {
+                    Proposal::of_update(parties, seconds, terms)
+                };
+                if let Some(title) = title {
+                    proposal = proposal.with_title(&title).map_err(invalid)?;
+                }
+                whole(Operation::Propose(proposal))
             }
             "accept" => {
                 let acceptance = accept(ledger, keyring, arguments.agreement()?, floor);
@@ -237,21 +267,32 @@ impl Request {
 }
 
 impl Arguments {
-    /// Returns the transaction, which is a put of `key` and `value` unless one was given.
-    fn transaction(&self, key: &[u8], value: &[u8]) -> Result<Transaction, Unsent> {
+    /// Returns the terms to sign, which are a put of `key` and `value` unless others were given.
+    async fn terms(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        keyring: &Keyring,
+        floor: u64,
+    ) -> Result<Update, Unsent> {
         let Some(given) = &self.transaction else {
-            return Ok(Transaction::default().put(key.to_vec(), value.to_vec()));
+            let put = Transaction::default().put(key.to_vec(), value.to_vec());
+            return Ok(Update::new(put, Vec::new()));
         };
 
-        let bytes = Records::new().operation_from_json(&json!({ "transact": given }));
-        let all = transaction_of(&bytes.map_err(invalid)?);
-        let size = all.conditions.len() + all.changes.len();
-        if !(1..=KEYS_MAX).contains(&size) {
-            return Err(invalid(format!(
-                "a transaction must have 1 to {KEYS_MAX} conditions and changes"
-            )));
+        let entries = keyring.client().entries();
+        entries.include(Height(floor));
+        terms::without_confidential_sets(&entries, terms::read(given)?).await
+    }
+
+    /// Removes the title from the transaction, and returns it.
+    fn take_title(&mut self) -> Result<Option<String>, Unsent> {
+        let parts = self.transaction.as_mut().and_then(Value::as_object_mut);
+        match parts.and_then(|parts| parts.remove("title")) {
+            Some(Value::String(title)) => Ok(Some(title)),
+            Some(Value::Null) | None => Ok(None),
+            Some(_) => Err(invalid("a title must be a string")),
         }
-        Ok(all)
     }
 
     fn agreement(&self) -> Result<Digest, Unsent> {
@@ -267,19 +308,17 @@ async fn accept(
     id: Digest,
     floor: u64,
 ) -> Result<Operation, Unsent> {
-    let page = ledger
-        .page(&Query::Agreement(id), State::Since(floor))
-        .await;
+    let page = agreements::look_up(ledger, id, floor).await;
     let found = page.map_err(Unsent::Failed)?.answer.agreements.pop();
     let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
 
-    let opened = keyring.open_transaction(&agreement.transaction, &agreement.proposer.client);
+    let opened = keyring.open_transaction(agreement.ordinary_terms(), &agreement.proposer.client);
     keyring.check_spaces(&opened.await?).await?;
     if agreement.closed_by.is_none() {
         keyring.secure_values(&agreement).await?;
     }
 
-    Ok(Operation::Accept(id, agreement.transaction))
+    Ok(Operation::acceptance_of(&agreement))
 }
 
 /// Returns the operation that changes nothing. Under a request's sequence number, it takes the
@@ -289,7 +328,16 @@ pub(super) fn empty_operation() -> Bytes {
     bytes.expect("an empty transaction must encode").into()
 }
 
-/// Returns the conditions and changes of any operation.
+/// Returns whether the prepared `operation` writes a forgettable value.
+pub(super) fn needs_upload(operation: &[u8]) -> bool {
+    let changes = transaction_of(operation).changes;
+    changes.iter().any(|(key, value)| {
+        let form = value.as_ref().map(|value| StoredForm::of(key, value));
+        form == Some(StoredForm::Digest)
+    })
+}
+
+/// Returns the ordinary conditions and changes of any operation, which exclude its sets.
 pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
     let all = Transaction::default();
     let copy = Bytes::copy_from_slice;
@@ -302,7 +350,10 @@ pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
         }
         Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
             let decoded = Operation::from_bytes(operation).ok();
-            let found = decoded.as_ref().and_then(Operation::transaction);
+            let found = decoded.as_ref().and_then(|decoded| match decoded.update() {
+                Some(update) => Some(&update.transaction),
+                None => decoded.transaction(),
+            });
             found.cloned().unwrap_or(all)
         }
     }

@@ -22,7 +22,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     FROM pg_proc p, aclexplode(coalesce(proacl, acldefault('f', proowner))) a
     WHERE pronamespace = 'ledger'::regnamespace AND prosecdef AND a.grantee <> proowner
         AND proname IN ('put', 'delete', 'cas', 'transact', 'forget', 'propose', 'accept', 'reject',
-            'resolve')
+            'resolve', 'set')
 $$;
 
 -- Fails if the session may have reached `called` through a privilege that is not intended. While
@@ -151,7 +151,7 @@ BEGIN
         WHERE prosecdef AND prorettype <> 'trigger'::regtype
             AND has_function_privilege('public', p.oid, 'EXECUTE')
             AND CASE WHEN prosecdef AND prokind <> 'a' THEN pg_get_functiondef(p.oid) END
-                ~* '\mledger"?\."?(put|delete|cas|transact|forget|propose|accept|reject)\M'
+                ~* '\mledger"?\."?(put|set|delete|cas|transact|forget|propose|accept|reject)\M'
             AND p.oid NOT IN (SELECT function FROM consortium.grants());
 
     -- A trigger runs its function without checking the privilege EXECUTE.
@@ -160,5 +160,5 @@ BEGIN
             p.oid::regprocedure)
         FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
         WHERE prosecdef AND tgenabled <> 'D' AND tgrelid NOT IN (SELECT consortium.own_relations())
-            AND prosrc ~* '\mledger"?\."?(put|delete|cas|transact|forget|propose|accept|reject)\M';
+            AND prosrc ~* '\mledger"?\."?(put|set|delete|cas|transact|forget|propose|accept|reject)\M';
 END $$;

@@ -11,7 +11,7 @@ use super::Sender;
 use crate::Halt;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
-    Request, Status, Unsent, UnsentReason, empty_operation, transaction_of,
+    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, transaction_of,
 };
 use crate::apply::sql::{json, problem_of_read};
 
@@ -127,8 +127,9 @@ impl Sender<'_> {
     ) -> Result<Option<Bytes>, Unsent> {
         // An erasure must not overtake the upload of a value.
         let expected = request.expected_json();
+        let reads_records = request.sets_confidential_fields();
         if is_waiting
-            && (expected.is_some() || request.is_forget())
+            && (expected.is_some() || reads_records || request.is_forget())
             && self.follows_write(request).await.map_err(Unsent::Failed)?
         {
             return Ok(None);
@@ -155,13 +156,22 @@ impl Sender<'_> {
         {
             return Ok(None);
         }
-        Ok(Some(prepared?))
+
+        // An upload after a crash could not compute the same values again.
+        let prepared = prepared?;
+        if reads_records && needs_upload(&prepared) {
+            return Err(invalid(
+                "a request cannot both set confidential fields and write a forgettable value, so \
+                 use ledger.cas or a put with the whole value",
+            ));
+        }
+        Ok(Some(prepared))
     }
 
-    /// Returns whether an earlier request that may write the key of `request` is on its way.
+    /// Returns whether an earlier request that may write a key of `request` is on its way.
     async fn follows_write(&self, request: &Request) -> Result<bool, Halt> {
         let ask = "SELECT FROM consortium.requests WHERE state = 'pending' AND settled_at IS NULL
-            AND id IS NOT NULL AND number < $1 AND (key = $2 OR key IS NULL)
+            AND id IS NOT NULL AND number < $1 AND (key = $2) IS NOT FALSE
             AND code IS DISTINCT FROM 'waiting' LIMIT 1";
         let key = request.key();
         let values = [(&request.number as _, Type::INT8), (&key as _, Type::TEXT)];

@@ -1,0 +1,273 @@
+//! The tables that a rulebook declares, and what its later versions do to them.
+
+use std::fs;
+use std::sync::Arc;
+
+use consortium::api::Wait;
+use consortium::application::records::{Operation, RulebookProposal};
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, Doors, Options, Rules};
+use serde_json::json;
+
+use super::solo;
+use crate::postgres::run;
+use crate::source::Session;
+use crate::{Rig, assert_says};
+
+const STATES: &str = "SELECT name, state FROM ledger.spaces ORDER BY 1";
+
+/// Returns the declaration of a space of bob. `settings` and `fields` have one item on each line.
+pub(super) fn space(name: &str, settings: &str, fields: &str) -> String {
+    format!(
+        "[spaces.{name}]\nowner = 'bob'\nwriters = ['bob']\n{settings}\n\
+         [spaces.{name}.fields]\n{fields}\n"
+    )
+}
+
+impl Rig {
+    /// Puts a rulebook with these spaces into effect.
+    pub(super) fn declare(&self, spaces: &[String]) {
+        fs::write(self.path("rulebook.toml"), spaces.concat()).expect("the file is written");
+        self.cli("rulebook propose rulebook.toml --as bob");
+    }
+
+    /// Puts `text` into effect after the version `replaced`, without parsing it.
+    fn declare_unchecked(&self, replaced: u64, text: &str) {
+        let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
+        let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
+        let rules = Rules::of(&genesis).expect("rules");
+        let key = consortium_datadir::keys::identity(&self.path("bob")).expect("his key");
+        let basis = RulebookProposal::basis_of(replaced, []);
+        let proposal = RulebookProposal::new(basis, text.into(), Vec::new());
+        let proposal = Operation::ProposeRulebook(proposal.into()).to_bytes();
+
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(async {
+            let doors = Arc::new(Doors(vec![Api::new(&self.bob_url()).expect("an address")]));
+            let client = Client::new(doors, rules, &genesis.parameters, key, Options::default());
+            let submit = async |operation: Vec<u8>| {
+                let submitted = client.submit(operation.into(), Wait::Durable).await;
+                let result = submitted.expect("it is submitted").result;
+                result.expect("a result").value
+            };
+            let id = submit(proposal.expect("a valid operation")).await;
+
+            // An approval has its tag, the proposer's name, the id, a flag and no secrets.
+            let approval = hex::decode(format!("3b03{}{id}0100", hex::encode("bob")));
+            let result = submit(approval.expect("the id is in hex")).await;
+            assert_says(&result, "in effect");
+        });
+    }
+
+    /// Waits until `table` has these columns after those that every table has.
+    fn has_typed_columns(&mut self, table: &str, want: &str) {
+        let ask = format!(
+            "SELECT string_agg(attname || ' ' || atttypid::regtype, ', ' ORDER BY attnum)
+            FROM pg_attribute
+            WHERE attrelid = 'ledger.{table}'::regclass AND attnum > 9 AND NOT attisdropped"
+        );
+        self.shows(&ask, want);
+    }
+}
+
+#[test]
+fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let packs = |fields: &str| [space("packs", "", &format!("holder = 'member'\n{fields}"))];
+    rig.declare(&packs("lot = 'text'\nnote = 'text'"));
+    rig.cli(r#"submit put packs/1 {"holder":"bob","lot":"7","note":"old"}"#);
+    rig.apply(&["--outbox", "--history"]);
+    let holders = "SELECT holder, count(*) FROM ledger.packs GROUP BY 1";
+    rig.shows(holders, "bob|1");
+    let mistyped = rig.bob.try_sql("bob", "SELECT ledger.put(1, 't/a', '1')");
+    assert_says(&mistyped.expect_err("no table"), "outside the spaces");
+
+    rig.local(
+        "CREATE VIEW lots AS SELECT key, lot, note FROM ledger.packs;
+        CREATE INDEX ON ledger.packs (lot);
+        ALTER TABLE ledger.packs ADD weight json",
+    );
+    let prepare = "PREPARE holders AS SELECT holder FROM ledger.packs; EXECUTE holders;
+        BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+    let mut reader = Session::open_at(&rig.bob, "bob", prepare);
+
+    // One field is added and another is removed, under a snapshot from before that.
+    let weight = "weight = { type = 'decimal', places = 2, optional = true }";
+    rig.declare(&packs(&format!("lot = 'text'\n{weight}")));
+    let columns = "holder text, lot text, note text, weight json, weight_ numeric";
+    rig.has_typed_columns("packs", columns);
+    assert_eq!(reader.try_query("EXECUTE holders").as_deref(), Some("bob"));
+
+    // The reader's lock delays the next change of the columns, but not the rows.
+    rig.local("CREATE VIEW shouted AS SELECT upper(lot) FROM ledger.packs");
+    rig.declare(&packs(&format!("lot = 'integer'\n{weight}")));
+    rig.shows(STATES, "packs|incomplete");
+    rig.cli(r#"submit put packs/2 {"holder":"bob","lot":8,"weight":1.5}"#);
+    rig.shows(holders, "bob|2");
+    reader.run("COMMIT");
+
+    rig.apply(&["--outbox", "--history"]);
+    rig.warns("the view public.shouted cannot be recreated");
+    rig.local("DROP VIEW shouted");
+    rig.shows(STATES, "packs|current");
+    rig.shows("TABLE lots ORDER BY 1", "packs/1||old\npacks/2|8|");
+    let rows = "SELECT weight_, problem FROM ledger.packs ORDER BY key";
+    rig.shows(rows, "|the field 'lot' does not fit its type\n1.50|");
+    rig.shows("SELECT count(*) FROM ledger.history", "2");
+    rig.passes_check();
+
+    // A dump keeps the columns working, and a check notices one that was changed by hand.
+    rig.kill("apply");
+    let dump = run(rig.bob.tool("pg_dump").args(["--clean", "bob"]));
+    rig.local(&dump.expect("a dump"));
+    rig.local(
+        "SET consortium.applies = on; ALTER TABLE ledger.packs DISABLE TRIGGER consortium_columns;
+        UPDATE ledger.packs SET holder = 'eve' WHERE key = 'packs/1';
+        DROP VIEW lots; ALTER TABLE ledger.packs DROP note",
+    );
+    let (report, code) = rig.check();
+    let want = json!({"packs/1": "changed"});
+    assert_eq!((&report[0]["differences"], code), (&want, Some(4)));
+    rig.apply(&["--outbox", "--history", "--again"]);
+    rig.cli(r#"submit put packs/3 {"holder":"bob","lot":9}"#);
+    rig.shows(holders, "bob|3");
+    let columns = "holder text, lot bigint, weight json, weight_ numeric";
+    rig.has_typed_columns("packs", columns);
+    rig.passes_check();
+}
+
+#[test]
+fn typed_columns_survive_any_confidential_value_and_are_erased_with_it() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let fields = "order = 'text'\ntime = 'time'\ntime_ = 'integer'\nxmin = 'boolean'
+        dueDate = 'date'\nplace = 'decimal'\nt = { one_of = ['a', \"b'\"] }
+        scan = { type = 'document', optional = true }\nitems = { lines = { n = 'integer' } }";
+    let people = space("people", "forgettable = true", "name = 'text'");
+    let deals = |readers: &str| space("deals", &format!("readers = [{readers}]"), fields);
+    rig.declare(&[deals("'bob'"), people.clone()]);
+    let good = r#"{"order":"17","time":"2027-01-31T13:00:00.5+01:00","time_":5e2,"xmin":true,
+        "dueDate":"2028-02-29","place":1.250,"t":"b'","items":[{"n":1}]}"#;
+    let good: String = good.split_whitespace().collect();
+    rig.cli(&format!("submit put _private/bob/deals/good {good}"));
+
+    let options = ["--outbox", "--forgettable", "--key=erp"];
+    rig.apply(&options);
+    let unread = "SELECT \"order\", problem ~ 'not a reader' FROM ledger.deals";
+    rig.shows(unread, "|t");
+    rig.declare(&[deals("'bob', 'bob/erp'"), people]);
+    let typed = "\"order\", time__ AT TIME ZONE 'UTC', time_, xmin_, dueDate, place, t, items";
+    rig.shows(
+        &format!("SELECT {typed}, problem FROM ledger.deals"),
+        r#"17|2027-01-31 12:00:00.5|500|t|2028-02-29|1.250|b'|[{"n": 1}]|"#,
+    );
+
+    rig.local(
+        r#"SELECT ledger.put(name, '_private/bob/deals/' || name, value) FROM (VALUES
+            ('array', '[1]'), ('empty', '{}'), ('nul', '{"order": "\u0000"}'), ('text', 'order'),
+            ('ranges', '{"order": null, "time": "2027-01-31T12:00:00+99:00", "time_": 1e30,
+                "dueDate": "2027-02-29", "t": "c"}'),
+            ('types', '{"order": 1, "time": "now", "time_": 1.5, "xmin": "true", "place": "NaN",
+                "dueDate": "today", "t": ["a"], "scan": [], "items": {}}')
+        ) hostile(name, value);
+        SELECT ledger.put('ada', 'people/1', '{"name": "Ada"}')"#,
+    );
+    let problems = format!(
+        "SELECT substr(key, 20), num_nonnulls({typed}, scan), left(problem, 30) FROM ledger.deals
+        WHERE problem IS NOT NULL ORDER BY 1"
+    );
+    let want = [
+        "array|0|the value is not a JSON object",
+        "empty|0|the field 'order' is missing",
+        "nul|0|the value has the character U+",
+        "ranges|0|the field 'order' is missing",
+        "text|0|the value is not JSON",
+        "types|0|the field 'order' does not fit",
+    ];
+    rig.shows(&problems, &want.join("\n"));
+
+    let names = "SELECT name, problem FROM ledger.people";
+    rig.shows(names, "Ada|");
+    rig.cli("forget people/1");
+    rig.shows(names, "|the value was forgotten");
+    let url = rig.bob.url("bob");
+    rig.until("a check without differences", |rig| {
+        run(&mut rig.command(&["apply", &url, "--dir=bob", "--key=erp", "--check"])).is_ok()
+    });
+}
+
+#[test]
+fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let numbers = |name: &str, settings: &str| space(name, settings, "n = 'integer'");
+    rig.apply(&["--rulebook", "--outbox", "--history", "--forgettable"]);
+    rig.arrives("NOT EXISTS (SELECT FROM ledger.outbox)");
+    rig.local("CREATE VIEW ledger.mine AS SELECT 1");
+    let others = [numbers("history", ""), numbers("mine", "")].concat();
+    rig.declare(&[numbers("a", ""), others]);
+    rig.shows(STATES, "a|current\nhistory_|current\nmine_|current");
+    rig.local(r#"SELECT ledger.put(1, 'a/1', '{"n": 1}')"#);
+    assert_eq!(rig.settled(), "1|executed|");
+
+    // This also leaves out one space, and corrects the kind of another that is still empty.
+    rig.declare(&[
+        numbers("b", "prefix = 'a/'"),
+        numbers("a", "prefix = 'other/'"),
+        numbers("mine", "forgettable = true"),
+    ]);
+    for (key, n) in [("a/2", 2), ("other/3", 3), ("history/4", 4), ("mine/5", 5)] {
+        rig.cli(&format!(r#"submit put {key} {{"n":{n}}}"#));
+    }
+    let sums = ["a", "b", "a_", "history_", "mine_"]
+        .map(|table| format!("(SELECT sum(n) FROM ledger.{table})"));
+    let sums = format!("SELECT {}", sums.join(", "));
+    rig.shows(&sums, "3|3|3|4|5");
+    rig.shows("SELECT count(*) FROM ledger.history", "7");
+
+    // A later release may write a rulebook that this one cannot parse.
+    rig.declare_unchecked(2, "future = true");
+    rig.warns("apply cannot read the ledger's rulebook");
+    rig.local("DROP TABLE ledger.b");
+    rig.apply(&["--rulebook", "--outbox", "--history", "--forgettable"]);
+    rig.local(r#"SELECT ledger.put(2, 'a/6', '{"n": 6}')"#);
+    rig.shows("SELECT sum(n) FROM ledger.a", "9");
+    rig.shows("SELECT count(*) FROM ledger.spaces", "4");
+}
+
+#[test]
+fn a_rulebook_changes_nothing_for_a_job_that_names_its_spaces_or_has_none() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.bob.sql("postgres", "CREATE DATABASE shared");
+    let shared = rig.bob.url("shared");
+    rig.start("shared", &["apply", &shared, "--dir=bob"]);
+    rig.apply(&["--outbox", "--spaces=t/,u/"]);
+    rig.shows(STATES, "t|current\nu|missing");
+
+    rig.declare(&["t", "u", "v"].map(|name| space(name, "", "n = 'integer'")));
+    rig.local(r#"SELECT ledger.put(1, 't/1', '{"n": 1}'), ledger.put(2, 'u/1', '{"n": 2}')"#);
+    let both = "SELECT count(*) FROM (TABLE ledger.t UNION ALL TABLE ledger.u) every";
+    rig.shows(both, "2");
+    rig.shows(STATES, "t|current\nu|current");
+    rig.has_typed_columns("t", "");
+    let outside = rig.bob.try_sql("bob", "SELECT ledger.put(3, 'v/1', '1')");
+    assert_says(&outside.expect_err("not named"), "outside the spaces");
+
+    rig.start("shared", &["apply", &shared, "--dir=bob", "--again"]);
+    rig.wait_for_log("shared", "applies the shared tables");
+    let has_nothing = "SELECT to_regnamespace('ledger'), count(*) FROM consortium.sources";
+    assert_eq!(rig.bob.sql("shared", has_nothing), "|0");
+
+    rig.apply(&["--outbox"]);
+    rig.shows(STATES, "t|current\nu|current\nv|current");
+    rig.has_typed_columns("v", "n bigint");
+    rig.has_typed_columns("t", "");
+    rig.apply(&["--rulebook"]);
+    rig.shows("SELECT n FROM ledger.t", "1");
+}

@@ -1,0 +1,144 @@
+//! Requests and agreements that set some fields of records.
+
+use consortium_testing::tiered;
+
+use super::rulebook::space;
+use super::solo;
+use crate::assert_says;
+
+#[test]
+fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create people/ --writers bob --forgettable");
+    rig.cli("space create _private/bob/s/ --writers bob --readers bob --hide-keys");
+    rig.cli("space create _private/bob/e/ --writers bob --readers bob --forgettable");
+    for key in ["t/a", "t/b", "people/1", "_private/bob/e/1"] {
+        rig.cli(&format!(r#"submit put {key} {{"z":1.10,"n":0}}"#));
+    }
+    let spaces = "--spaces=t/,people/,_private/bob/s/,_private/bob/e/";
+    rig.apply(&["--outbox", "--history", spaces]);
+    rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
+
+    rig.local("CREATE ROLE app; GRANT USAGE ON SCHEMA ledger TO app");
+    for (call, why) in [
+        (
+            r#"SET ROLE app; SELECT ledger.set(0, 't/a', '{"n": 1}')"#,
+            "permission denied",
+        ),
+        (
+            r#"SELECT ledger.set(0, ARRAY['t/a', 'u/a'], '{"n": 1}')"#,
+            "outside the spaces",
+        ),
+        ("SELECT ledger.set(0, 't/a', NULL)", "is null"),
+    ] {
+        assert_says(&rig.bob.try_sql("bob", call).expect_err(call), why);
+    }
+
+    rig.local(
+        r#"BEGIN;
+        SELECT ledger.set('a', 't/a', '{"n": 1}');
+        SELECT ledger.set('b', ARRAY['t/b', 't/a'], '{"m": 2.50}'::json);
+        SELECT ledger.set('b', ARRAY['t/a', 't/b'], '{"m": 2.50}'::jsonb);
+        SELECT ledger.set('c', ARRAY['t/a', 't/b'], '{"n": 9}', '{"n": 1}');
+        SELECT ledger.set('d', 't/none', '{"n": 1}'), ledger.set('e', 't/a', '[1]');
+        SELECT ledger.put('f', '_private/bob/s/hidden', '{"n":0}');
+        SELECT ledger.set('g', '_private/bob/s/hidden', '{"secret": 1}');
+        SELECT ledger.transact('h', '{"do": [{"put": {"key": "t/c", "value": {}}},
+            {"set": {"keys": ["t/b", "_private/bob/s/hidden"], "fields": {"n": 3}}}]}');
+        SELECT ledger.set('i', '_private/bob/s/hidden', '{"n": 4}', '{"secret": 2}');
+        SELECT ledger.set('j', 'people/1', '{"secret": 1}');
+        SELECT ledger.set('k', '_private/bob/e/1', '{"secret": 1}');
+        COMMIT"#,
+    );
+    let want = "a|executed|\nb|executed|\nc|rejected|unmet\nd|rejected|unmet\ne|rejected|invalid\n\
+        f|executed|\ng|executed|\nh|executed|\ni|rejected|unmet\nj|rejected|invalid\n\
+        k|rejected|invalid";
+    assert_eq!(rig.settled(), want);
+    let texts = "SELECT convert_from(raw, 'UTF8') FROM (TABLE ledger.s UNION TABLE ledger.t) every";
+    let want = [
+        r#"{"n":3,"secret":1}"#,
+        r#"{"z":1.10,"n":1,"m":2.50}"#,
+        r#"{"z":1.10,"n":3,"m":2.50}"#,
+        "{}",
+    ];
+    rig.shows(&format!("{texts} ORDER BY key"), &want.join("\n"));
+    rig.shows("SELECT count(*) FROM ledger.history WHERE key = 't/a'", "3");
+    rig.passes_check();
+
+    let kept = "SELECT count(*) FROM consortium.requests r WHERE r::text ~ 'secret|hidden'";
+    assert_eq!(rig.local(kept), "0");
+    let mut log = Vec::new();
+    for file in std::fs::read_dir(rig.path("bob/data/log")).expect("the member's log") {
+        log.extend(std::fs::read(file.expect("a file").path()).unwrap_or_default());
+    }
+    let has = |text: &str| log.windows(text.len()).any(|part| part == text.as_bytes());
+    assert!(has("2.50"), "the log has the public fields");
+    assert!(!has("secret"));
+    assert!(!has("hidden"));
+}
+
+#[test]
+fn one_statement_proposes_a_hand_over_and_its_terms_show_every_record() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let count = tiered(300, 5000);
+    rig.declare(&[space("packs", "", "holder = 'text'")]);
+    rig.apply(&["--outbox", "--key=erp", "--history"]);
+    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.local(&format!(
+        r#"SELECT ledger.put(n, 'packs/' || n, '{{"holder": "maker"}}')
+        FROM generate_series(1, {count}) n"#
+    ));
+    let holders = "SELECT holder, signers, count(*) FROM ledger.packs GROUP BY 1, 2";
+    rig.shows(holders, &format!("maker|{{bob/erp}}|{count}"));
+
+    rig.local(
+        r#"SELECT ledger.propose('pallet', '{bob/shop}', jsonb_set('{"title": "Pallet 7", "do":
+            [{"set": {"fields": {"holder": "haulier"}, "expected": {"holder": "maker"}}}]}',
+            '{do,0,set,keys}', jsonb_agg(key))) FROM ledger.packs;
+        SELECT ledger.propose('rider', '{bob/shop}', '{"title": "Only a put", "do": [
+            {"put": {"key": "packs/0", "value": {"holder": "shop"}}},
+            {"set": {"key": "packs/1", "fields": {"holder": "eve"}}}]}');
+        SELECT ledger.propose('single', '{bob/shop}', '{"title": "One pack", "do": [
+            {"put": {"key": "packs/0", "value": {"holder": "shop"}}}]}')"#,
+    );
+    let terms = "SELECT title, a.key, operation, c.value ->> 'holder', count(*)
+        FROM ledger.agreements a JOIN ledger.agreement_changes c ON c.agreement = a.id
+        GROUP BY 1, 2, 3, 4 ORDER BY 1, 3";
+    let want = format!(
+        "One pack|packs/0|put|shop|1\nOnly a put||put|shop|1\nOnly a put||set|eve|1\n\
+         Pallet 7||if_fields|maker|{count}\nPallet 7||set|haulier|{count}"
+    );
+    rig.shows(terms, &want);
+    rig.passes_check();
+    let steps = "SELECT transaction #> '{do,1}' FROM ledger.agreements WHERE title = 'Only a put'";
+    let step = r#"{"set": {"keys": ["packs/1"], "fields": {"holder": "eve"}}}"#;
+    assert_eq!(rig.local(steps), step);
+
+    // The other party starts late, so it lists the agreements instead of reading their events.
+    rig.bob.sql("postgres", "CREATE DATABASE shop");
+    let url = rig.bob.url("shop");
+    rig.apply_as("shop", &url, &["--outbox", "--key=shop"]);
+    let has_all = "(SELECT count(*) = 3 FROM ledger.agreements)";
+    rig.until("the terms", |rig| rig.bob.comes_true("shop", has_all, 1));
+    assert_eq!(rig.bob.sql("shop", terms), want);
+    rig.bob.sql(
+        "shop",
+        r#"SELECT ledger.accept('pallet', agreement) FROM ledger.agreement_changes
+        GROUP BY agreement HAVING bool_and((operation = 'if_fields'
+            OR operation = 'set' AND value = '{"holder": "haulier"}') IS TRUE)"#,
+    );
+
+    rig.shows(holders, &format!("haulier|{{bob/erp,bob/shop}}|{count}"));
+    let versions = "SELECT count(*) FROM ledger.history WHERE value ->> 'holder' = 'haulier'";
+    rig.shows(versions, &count.to_string());
+    let is_settled = "(SELECT state = 'executed' AND message !~ 'holder' FROM ledger.outbox
+        WHERE id = 'pallet')";
+    rig.until("the outcome", |rig| {
+        rig.bob.comes_true("shop", is_settled, 1)
+    });
+    rig.passes_check();
+}
