@@ -401,6 +401,26 @@ test("an agreement reads as its terms", async () => {
   assert.doesNotMatch(await browser.visit(place, /the terms took effect at/), /→/);
 });
 
+test("an agreement on an update shows its title, its fields and all its records", async () => {
+  const title = "<img src=x> close two claims";
+  const set = {
+    keys: ["claims/C-1004", "claims/C-1005"],
+    fields: '{"status":"<b>closed</b>"}',
+    expected: '{"status":"open"}',
+  };
+  const propose = { parties: ["alice"], seconds: 3600, title, update: { set: [set] } };
+  await ledger.run("submit", JSON.stringify({ propose }), "--dir", "ledger", "--as", "bob");
+  const listed = async () => (await alice.agreements.list("alice").next()).value.agreements;
+  const { id } = await until("the proposal", async () => (await listed()).find((it) => it.title));
+
+  await browser.visit("agreements", /<img src=x> close two claims.*Open it to read its 2 changes/s);
+  const text = await browser.visit(`agreement/${id}`, /proposer calls them .?<img src=x> close/);
+  assert.match(text, /in 2 existing records:.*<b>closed<\/b>.*before:.*"open".*C-1004.*C-1005/s);
+  assert.doesNotMatch(text, /_title|_update/);
+  await browser.picture("clerk-update");
+  await certified(await alice.agreements.reject(id));
+});
+
 test("a dropped document is checked against an entry, or found among the entries", async () => {
   const secret = "5e".repeat(32);
   const record = async (file, content) => {

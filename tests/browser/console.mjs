@@ -492,6 +492,18 @@ test("a dropped file is checked, and the page says in words what it proves", asy
   );
 });
 
+test("a dropped history of a prefix shows every version, unless a page is missing", async () => {
+  await ledger.run("history", "--prefix", "orders/", "--proof", "all.proof", "--dir", "ledger");
+  const proved = /Checked.*keys under orders\/ had exactly \d+ retained/s;
+  const text = await drop(pathOf("all.proof"), proved);
+  assert.match(text, /removed entirely would not appear.*orders\/1\s+1\s/s);
+
+  const { proof: state } = await json(`${ledger.apis[0]}/v1/histories?limit=1&certified=true`);
+  const file = { proof: "consortium pages 1", state, pages: [] };
+  writeFileSync(pathOf("first-page.proof"), `${JSON.stringify(file, null, 2)}\n`);
+  await drop(pathOf("first-page.proof"), /proves nothing: the last page of an answer is missing/);
+});
+
 test("a disclosure that is chosen with the keyboard shows its value, writer and time", async () => {
   await run("bob", "disclose", "_private/alice/deals/17", "--proof", "deal.proof");
   await visit("about", /What is checked/);

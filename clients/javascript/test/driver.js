@@ -54,6 +54,9 @@ const ENTRY_CALLS = {
   },
   read: async (entries, { key }) => shownEntry(await entries.read(key)),
   read_json: async (entries, { key }) => (await entries.read(key)).json(),
+  async set(entries, call) {
+    await entries.set(call.key, call.fields, { ...options(call), expected: call.expected });
+  },
   async transact(entries, call) {
     await entries.transact(transaction(call), options(call));
   },
@@ -74,6 +77,11 @@ function perform(call) {
 
 const CALLS = {
   accept: async ({ agreement }) => void (await client.agreements.accept(agreement)),
+  accept_update: async ({ agreement }) => void (await client.agreements.acceptUpdate(agreement)),
+  async agreement(call) {
+    const { title, update } = (await client.agreements.get(call.agreement)).agreement;
+    return { title, sets: update.sets.map((set) => ({ ...set, keys: set.keys.map(text) })) };
+  },
   announce: async () => void (await client.confidential.announce()),
   async cas(call) {
     await client.compareAndSet(call.key, call.old ?? null, call.value, options(call));
@@ -142,7 +150,8 @@ const CALLS = {
   },
   printable: ({ value }) => printable(value),
   async propose(call) {
-    const result = await client.agreements.propose(call.parties, transaction(call), options(call));
+    const settings = { ...options(call), title: call.title };
+    const result = await client.agreements.propose(call.parties, transaction(call), settings);
     return result.agreement;
   },
   put: async (call) => void (await client.put(call.key, call.value, options(call))),

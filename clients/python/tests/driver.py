@@ -96,6 +96,8 @@ def perform_on_entries(entries: Entries, call: dict[str, Any]) -> object:
             return shown_entry(entries.read(key))
         case "read_json":
             return entries.read(key).json()
+        case "set":
+            entries.set(key, call["fields"], expected=call["expected"], id=id)
         case "transact":
             entries.transact(**transaction(call), id=id)
         case "write":
@@ -115,6 +117,12 @@ def perform(client: Client, call: dict[str, Any]) -> object:
     match call["call"]:
         case "accept":
             client.accept(call["agreement"])
+        case "accept_update":
+            client.accept_update(call["agreement"])
+        case "agreement":
+            agreed = client.agreement(call["agreement"])
+            assert agreed and agreed.update
+            return {"title": agreed.title, "sets": [vars(it) for it in agreed.update.sets]}
         case "announce":
             client.announce_reading_key()
         case "cas":
@@ -173,7 +181,8 @@ def perform(client: Client, call: dict[str, Any]) -> object:
         case "printable":
             return printable(value)
         case "propose":
-            return client.propose(call["parties"], **transaction(call), id=id).agreement
+            title = call.get("title")
+            return client.propose(call["parties"], **transaction(call), title=title, id=id).agreement
         case "put":
             client.put(key, value, id=id)
         case "put_all":

@@ -2,11 +2,12 @@
 //!
 //! | Call | Fields | Value |
 //! |---|---|---|
-//! | `accept` | `agreement` | |
+//! | `accept`, `accept_update` | `agreement` | |
+//! | `agreement` (libraries only) | `agreement` | its `title`, and the `sets` of its update |
 //! | `announce` | | |
 //! | `cas` | `key`, `value`, (`old`, `id`) | |
 //! | `changes` | `from`, `count`, `prefix` | the changes |
-//! | `check` | `file`, (`genesis`) | for a disclosure, whether its name is only a claim |
+//! | `check` | `file`, (`genesis`) | whether a disclosed name is a claim, or the pages' answers |
 //! | `create_space` | see [`create_space`] | |
 //! | `delete` | `key`, (`id`) | |
 //! | `dry_run` | a transaction | `code`, `message` and the `key` that failed |
@@ -17,7 +18,7 @@
 //! | `list` | `key`, (`skip_closed`) | the `keys`, and the `closed` prefixes that were skipped |
 //! | `list_at` | `key` (a prefix), `at` (a height) | the states of the first page's entries |
 //! | `printable` (libraries only) | `value` | the escaped text |
-//! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
+//! | `propose` | `parties`, a transaction, (`id`, `title`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |
 //! | `put_all` (libraries only) | `keys`, `value` | each concurrent put's error kind, or null |
 //! | `set_owner` (not Rust) | `prefix`, `owner` | |
@@ -40,6 +41,7 @@
 //! | `prove` | `key` | the `entry`, the text of the `file`, and `reveals_secret` |
 //! | `read` | `key` | the entry |
 //! | `read_json` | `key` | the parsed value, or null if the key is absent |
+//! | `set` | `key`, `fields`, `expected`, (`id`) | |
 //! | `transact` | a transaction, (`id`) | |
 //! | `write` | `key`, `value`, (`id`) | |
 //! | `write_json` | `key`, `json`, (`id`) | |

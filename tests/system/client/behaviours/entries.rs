@@ -25,6 +25,7 @@ fn all_clients_behave_alike() {
         a_rejected_write_is_an_error,
         a_write_with_an_id_executes_once,
         one_transaction_spans_every_kind_of_space,
+        fields_are_set_once_in_every_kind_of_space,
         a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
         a_mistyped_prefix_publishes_no_secret,
         a_running_writer_publishes_nothing_after_its_space_is_removed,
@@ -465,5 +466,62 @@ fn assert_nothing_leaks(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>
     for form in [SECRET, &hex::encode(SECRET)] {
         let leak = log.lines().find(|line| line.contains(form));
         assert_eq!(leak, None);
+    }
+}
+
+fn fields_are_set_once_in_every_kind_of_space(scene: &mut Scene<'_>) {
+    const NAME: &str = "Lovelace";
+
+    for space in spaces(scene, "fields") {
+        let key = space.key("1");
+        let set = |fields: Value, expected: Value| {
+            let objects = json!({ "fields": fields, "expected": expected });
+            with(read("entries.set", &key), &objects)
+        };
+        let assert_fails = |scene: &mut Scene<'_>, expected: Value, why: &str| {
+            let reply = scene.call(&set(json!({ "n": 0 }), expected));
+            assert!(text(&reply["message"]).contains(why), "{reply}");
+        };
+
+        assert_fails(scene, json!({}), "the record does not exist");
+        scene.ok(&write("entries.write", &key, r#"{"a":{"b":1,"b":2}}"#));
+        assert_fails(scene, json!({}), "not a JSON object");
+
+        let record = r#" { "kg": 1.50, "\u006e" : 1, "to":"\u0061", "in": {"n": [1, "},"]} } "#;
+        scene.ok(&write("entries.write", &key, record));
+        assert_fails(
+            scene,
+            json!({ "kg": 1.5 }),
+            "does not have the expected value",
+        );
+
+        let from = scene.settle();
+        let fields = json!({ "n": 2, "name": NAME });
+        let first = set(fields, json!({ "n": 1, "to": "a", "lot": null }));
+        let first = with(first, &json!({ "id": space.key("first") }));
+        scene.ok(&first);
+        scene.ok(&set(json!({ "n": 3 }), json!({})));
+        scene.ok(&first);
+
+        let changed = record.replace(": 1,", ": 3,");
+        let changed = changed.replace("]} }", &format!(r#"]}},"name":"{NAME}" }}"#));
+        assert_eq!(space.read(scene, "1"), format!("1={changed}"));
+        assert_eq!(space.history(scene, "1").len(), 4);
+
+        let tail = [
+            "tail",
+            "--dir",
+            "ledger",
+            "-o",
+            "json",
+            "--from",
+            &from.to_string(),
+        ];
+        let events = scene.place.done(&tail);
+        let is_published = events.contains(NAME) || events.contains(&hex::encode(NAME));
+        assert_eq!(
+            is_published,
+            !space.is_forgettable && !space.is_confidential
+        );
     }
 }

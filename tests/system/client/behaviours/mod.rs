@@ -25,4 +25,5 @@ mod rounds;
 mod safeguards;
 mod spaces;
 mod terms;
+mod updates;
 mod verdicts;

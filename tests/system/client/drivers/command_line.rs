@@ -60,7 +60,7 @@ impl<'a> CommandLine<'a> {
             json_of(&operation.expect("in bounds"))
         };
         match text(&call["call"]) {
-            "accept" => write(&["accept", text(&call["agreement"])]),
+            "accept" | "accept_update" => write(&["accept", text(&call["agreement"])]),
             "announce" => write(&["reading-key", "announce"]),
             "cas" => match call["old"].as_str() {
                 Some(old) => write(&["submit", "cas", key, old, value]),
@@ -120,7 +120,13 @@ impl<'a> CommandLine<'a> {
             }
             "propose" => {
                 let parties = list(&call["parties"]);
-                Ok(run(&["propose", "--with", &parties, &transact()])?["id"].take())
+                let mut command = self.command(call, &["propose", "--with", &parties, &transact()]);
+                command.args(
+                    call["title"]
+                        .as_str()
+                        .map(|title| format!("--title={title}")),
+                );
+                Ok(self.run(&mut command)?["id"].take())
             }
             "put" | "put_forgettable" => self.submit(call, &["put", key, value]),
             "set_owner" => write(&[
@@ -254,7 +260,11 @@ impl<'a> CommandLine<'a> {
 }
 
 fn json_of(operation: &[u8]) -> String {
-    Records::new().operation_to_json(operation).to_string()
+    // Events show an update only in hex, which `submit` does not read.
+    match Operation::from_bytes(operation) {
+        Ok(decoded) if decoded.update().is_some() => decoded.to_json().to_string(),
+        Ok(_) | Err(_) => Records::new().operation_to_json(operation).to_string(),
+    }
 }
 
 fn list(field: &Value) -> String {

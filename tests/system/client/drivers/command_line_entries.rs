@@ -32,6 +32,14 @@ impl CommandLine<'_> {
                 let json = entry["value"].as_str().unwrap_or("null");
                 Ok(serde_json::from_str(json).expect("JSON"))
             }
+            "set" => {
+                let mut command = self.command(call, &["submit", "set", key]);
+                for (list, option) in [("fields", ""), ("expected", "--if=")] {
+                    let fields = call[list].as_object().expect("an object").iter();
+                    command.args(fields.map(|(name, value)| format!("{option}{name}:={value}")));
+                }
+                self.run(&mut command).map(|_| Value::Null)
+            }
             "write" => renamed(json!({ "call": "put" })),
             "write_json" => renamed(json!({ "call": "put", "value": call["json"].to_string() })),
             other => panic!("unknown call {other}"),

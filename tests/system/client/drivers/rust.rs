@@ -148,6 +148,16 @@ impl Connection {
                 let operation = encode(&Operation::Accept(id, agreement.transaction))?;
                 self.outcome(&operation, submitted).await
             }
+            "accept_update" => {
+                let id = text(&call["agreement"]).parse().expect("an id");
+                let agreement = client.agreement(id).await?.answer.agreements.remove(0);
+                outcome(keyring.accept_update(&agreement).await?)
+            }
+            "agreement" => {
+                let id = text(&call["agreement"]).parse().expect("an id");
+                let found = client.agreement(id).await?.answer.agreements[0].to_json();
+                Ok(serde_json::json!({ "title": found["title"], "sets": found["update"]["set"] }))
+            }
             "announce" => Ok(keyring.announce().await.map(|_| Value::Null)?),
             "cas" => {
                 let (old, new) = (call["old"].as_str().map(str::as_bytes), value);
@@ -202,7 +212,11 @@ impl Connection {
             "printable" => Ok(printable(text(&call["value"])).into()),
             "propose" => {
                 let parties = names(&call["parties"])?;
-                let proposal = Proposal::new(parties, PROPOSAL_SECONDS, transaction(call));
+                let mut proposal = Proposal::new(parties, PROPOSAL_SECONDS, transaction(call));
+                if let Some(title) = call["title"].as_str() {
+                    let titled = proposal.with_title(title);
+                    proposal = titled.map_err(|why| Failure::new("failed", why))?;
+                }
                 let operation = encode(&Operation::Propose(proposal))?;
                 Ok(result_of(self.write(call, &operation).await?)?.into())
             }

@@ -1,6 +1,6 @@
 //! Performs the calls on entries with the Rust client.
 
-use consortium::application::records::Moment;
+use consortium::application::records::{FieldSet, Moment};
 use consortium::client::entries::{Change, Content, Entries, Entry, Error, Listing, PendingWrite};
 use consortium::client::feed::Position;
 use serde_json::{Value, json};
@@ -34,6 +34,14 @@ pub(super) async fn perform(entries: &Entries, name: &str, call: &Value) -> Resu
         }
         "read" => Ok(show_entry(&entries.read(key).await?)),
         "read_json" => Ok(entries.read(key).await?.json()?.unwrap_or(Value::Null)),
+        "set" => {
+            let set = FieldSet::new([key.to_owned()], call["fields"].to_string());
+            finish(
+                entries.update(set.only_if(call["expected"].to_string())),
+                call,
+            )
+            .await
+        }
         "transact" => finish(entries.transact(transaction(call)), call).await,
         "write" => finish(entries.write(key, text(&call["value"])), call).await,
         "write_json" => finish(entries.write_json(key, &call["json"]), call).await,
