@@ -1,6 +1,16 @@
-//! Updates that set fields of many records, agreements on them, and titles.
+//! The operations of format 5: updates that set fields of records, agreements on them, titles and
+//! the rulebook.
 
-use consortium::application::records::{FieldSet, Operation, Proposal, Transaction, Update};
+use std::fs;
+use std::sync::Arc;
+
+use consortium::api::Wait;
+use consortium::application::records::{
+    FieldSet, Operation, Proposal, RulebookProposal, Transaction, Update,
+};
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
+use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use crate::client::calls::{accept, changes, create_space, propose, read, with, write};
@@ -16,6 +26,7 @@ fn all_clients_behave_alike() {
         an_agreement_on_an_update_is_read_and_accepted_as_such,
         a_title_reaches_the_parties,
         an_encoded_update_of_a_secret_record_is_not_sent,
+        a_step_of_the_rulebook_reloads_only_its_own_keys,
     ]);
 }
 
@@ -146,4 +157,43 @@ fn an_encoded_update_of_a_secret_record_is_not_sent(scene: &mut Scene<'_>) {
         );
     }
     assert_eq!(scene.settle(), before);
+}
+
+fn a_step_of_the_rulebook_reloads_only_its_own_keys(scene: &mut Scene<'_>) {
+    let from = scene.settle();
+    let text = format!("# The proposal for {}", scene.name);
+    let proposal = RulebookProposal::new(RulebookProposal::basis_of(0, []), text, Vec::new());
+    submit_as_member(scene, &Operation::ProposeRulebook(proposal));
+    let key = scene.key("after-the-rulebook");
+    scene.ok(&write("put", &key, "1"));
+
+    let first = &scene.ok(&changes(&from.into(), 1, ""))[0];
+    let reload = [&first["kind"], &first["key"], &first["cause"]];
+    assert_eq!(reload, ["reload", "_tables/rulebook", "rulebook"]);
+    assert_eq!(scene.ok(&changes(&from.into(), 1, &key))[0]["kind"], "put");
+}
+
+fn submit_as_member(scene: &Scene<'_>, operation: &Operation) {
+    let genesis = fs::read_to_string(scene.place.path("ledger/genesis.json")).expect("a file");
+    let genesis = Genesis::from_json(&genesis).expect("a genesis file");
+    let identity = keys::identity(&scene.place.path("ledger/alice")).expect("a key");
+    let operation = operation.to_bytes().expect("in bounds");
+
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let submitted = runtime.block_on(async {
+        let members = Arc::new(HttpTransport(vec![
+            Api::new(&scene.members[0]).expect("a URL"),
+        ]));
+        let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
+        let client = Client::new(
+            members,
+            trust,
+            &genesis.parameters,
+            identity,
+            Options::default(),
+        );
+        client.submit(operation.into(), Wait::Durable).await
+    });
+    let result = submitted.expect("it executes").result.expect("a result");
+    assert_eq!(result.code, 0, "{result:?}");
 }
