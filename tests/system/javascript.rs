@@ -9,6 +9,7 @@ use crate::node::{has, has_node, run};
 fn its_checks_agree_with_the_vectors() {
     if has_node("vectors in JavaScript") {
         run(&[], "clients/javascript/test/vectors.js");
+        run(&[], "clients/javascript/test/updates.js");
     }
 }
 

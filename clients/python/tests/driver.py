@@ -182,7 +182,9 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             return printable(value)
         case "propose":
             title = call.get("title")
-            return client.propose(call["parties"], **transaction(call), title=title, id=id).agreement
+            return client.propose(
+                call["parties"], **transaction(call), title=title, id=id
+            ).agreement
         case "put":
             client.put(key, value, id=id)
         case "put_all":

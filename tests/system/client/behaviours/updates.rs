@@ -163,7 +163,7 @@ fn a_step_of_the_rulebook_reloads_only_its_own_keys(scene: &mut Scene<'_>) {
     let from = scene.settle();
     let text = format!("# The proposal for {}", scene.name);
     let proposal = RulebookProposal::new(RulebookProposal::basis_of(0, []), text, Vec::new());
-    submit_as_member(scene, &Operation::ProposeRulebook(proposal));
+    submit_as_member(scene, &Operation::ProposeRulebook(Box::new(proposal)));
     let key = scene.key("after-the-rulebook");
     scene.ok(&write("put", &key, "1"));
 
