@@ -1,9 +1,9 @@
-//! Checks the prefix, the writers and the readers of a space.
+//! Checks the prefix, the key, the mode, the writers and the readers of a space.
 //!
 //! The parser accepts all of this, because a space can come to have it through an earlier format, a
 //! handover or the removal of a member.
 
-use consortium_application::records::{TABLES, Who};
+use consortium_application::records::{Mode, TABLES, Who};
 use consortium_blocks::is_signer_name;
 use consortium_confidential::PRIVATE;
 
@@ -79,6 +79,31 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
                  space already exists, choose another prefix"
             ));
         }
+    }
+
+    let is_text = str::from_utf8(&space.prefix).is_ok();
+    if is_text && !prefix.ends_with(|last: char| last.is_ascii_punctuation()) {
+        warnings.push(format!(
+            "has the prefix '{prefix}', which does not end in a separator, so it also covers keys \
+             such as '{prefix}x/1'. Unless the space already exists, add / to it"
+        ));
+    }
+
+    if let Some(key) = &space.key
+        && key.to_string().starts_with(&*prefix)
+    {
+        warnings.push(format!(
+            "repeats its prefix in the key, so its keys are {prefix}{key}. Leave the prefix out \
+             of the template"
+        ));
+    }
+
+    if space.settings.mode == Mode::Grow && !space.fields.is_empty() {
+        warnings.push(
+            "is append-only and has fields, but a JSON object cannot be extended. To forbid \
+             changes, use mode = \"once\""
+                .into(),
+        );
     }
 
     for writer in &space.settings.writers {

@@ -5,8 +5,11 @@
 
 mod access;
 mod cases;
+mod operations;
 mod rules;
 mod shapes;
+mod tokens;
+mod types;
 
 use std::fmt;
 
@@ -42,7 +45,7 @@ impl Report {
 pub struct Finding {
     /// The line, counted from 1.
     pub line: usize,
-    /// The name of the space that it concerns.
+    /// The name of the space that it concerns. It is empty if it concerns the whole file.
     pub space: String,
     /// What was found. It contains no control characters.
     pub message: String,
@@ -68,6 +71,16 @@ impl Rulebook {
     /// Runs the test cases, and looks for settings and rules that cannot work. It needs no ledger.
     pub fn check(&self) -> Report {
         let mut report = Report::default();
+        if self.spaces.is_empty() {
+            report.warnings.push(Finding {
+                line: 1,
+                space: String::new(),
+                message: "the file declares no spaces. If an export wrote it, check whether that \
+                          export failed"
+                    .into(),
+            });
+        }
+
         for space in &self.spaces {
             access::check(self, space, &mut report);
             rules::check(self, space, &mut report);

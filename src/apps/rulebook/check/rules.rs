@@ -5,6 +5,7 @@ use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, Rule, Term, outline};
 
 use super::shapes::{Analysis, Notes, Write, can_sign};
+use super::types::simplify;
 use super::{Finding, Report};
 use crate::book::Rulebook;
 use crate::space::Space;
@@ -27,6 +28,14 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let about_rule = |what: &String| format!("rule \"{}\" {what}", rule.message());
         let mut notes = Analysis::notes(book, space, term);
         notes.doubts.extend(signer_doubts(book, &signers));
+        let simplified = simplify(space, rule);
+        for doubt in simplified.iter().flat_map(|found| &found.doubts) {
+            if !notes.doubts.contains(doubt) {
+                notes.doubts.push(doubt.clone());
+            }
+        }
+
+        let term = simplified.as_ref().map_or(term, |found| &found.term);
         if let Some(problem) = problem(book, space, rule, term, &notes) {
             let problem = Finding::new(space, line, &about_rule(&problem));
             report.problems.push(problem);

@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use consortium_application::records::Who;
 use consortium_rules::Term;
+use toml_edit::Datetime;
 
 use super::access::can_exist;
 use crate::book::Rulebook;
@@ -22,6 +23,9 @@ use crate::space::Space;
 
 /// A longer list of shapes is replaced by [`Shape::Any`], which bounds the work for a hostile rule.
 const SHAPES_MAX: usize = 256;
+
+pub(super) const MIXED_ORDER: &str = "orders two values of different types, which fails. To \
+                                      compare a date with now, put timestamp(...) around both";
 
 /// A set of values.
 #[derive(Clone)]
@@ -33,6 +37,10 @@ enum Shape<'a> {
     Number,
     /// This string, or any string.
     Text(Option<&'a str>),
+    /// A string that a field of the type `date` can have.
+    Date,
+    /// A string that a field of the type `time` can have.
+    Time,
     /// An object with the declared fields. A stored one may also have those of older rulebooks.
     Record {
         fields: &'a [Field],
@@ -142,8 +150,10 @@ impl<'a> Analysis<'a> {
             Term::Signed(name) => {
                 let names = self.contents(name);
                 let is_signer = |name: &Shape<'_>| {
-                    matches!(name, Shape::Text(None) | Shape::Any)
-                        || matches!(name, Shape::Text(Some(name)) if can_sign(name))
+                    matches!(
+                        name,
+                        Shape::Text(None) | Shape::Date | Shape::Time | Shape::Any
+                    ) || matches!(name, Shape::Text(Some(name)) if can_sign(name))
                 };
                 truth(names.iter().any(is_signer), !names.is_empty())
             }
@@ -219,9 +229,9 @@ impl<'a> Analysis<'a> {
     fn declared(&self, field: &'a Field, is_stored: bool) -> Shapes<'a> {
         let exactly = |text: &'a String| Shape::Text(Some(text));
         let mut shapes = match &field.kind {
-            Kind::Text | Kind::Date | Kind::Time | Kind::Reference { .. } => {
-                vec![Shape::Text(None)]
-            }
+            Kind::Text | Kind::Reference { .. } => vec![Shape::Text(None)],
+            Kind::Date => vec![Shape::Date],
+            Kind::Time => vec![Shape::Time],
             Kind::Integer | Kind::Decimal { .. } => vec![Shape::Number],
             Kind::Boolean => truth(true, true),
             Kind::Choice(choices) => choices.iter().map(exactly).collect(),
@@ -279,6 +289,12 @@ impl<'a> Analysis<'a> {
                 "compares {name} with \"{text}\", which is not one of its values: {}",
                 suggestion(text, choices)
             ));
+        } else if let Term::Text(text) = other
+            && let Some(form) = values.iter().find_map(form_of_time)
+        {
+            self.notes.doubts.push(format!(
+                "compares {name} with \"{text}\", which is not {form}"
+            ));
         } else if matches!(other, Term::Text(_) | Term::Number | Term::Bool(_)) {
             self.notes.doubts.push(format!(
                 "compares {name} with a value of another type, which it never equals"
@@ -295,18 +311,17 @@ impl<'a> Analysis<'a> {
                 (Shape::Any, _)
                     | (_, Shape::Any)
                     | (Shape::Number, Shape::Number)
-                    | (Shape::Text(_), Shape::Text(_))
+                    | (
+                        Shape::Text(_) | Shape::Date | Shape::Time,
+                        Shape::Text(_) | Shape::Date | Shape::Time
+                    )
                     | (Shape::Bool(_), Shape::Bool(_))
             )
         };
 
         let can_succeed = a.iter().any(|a| b.iter().any(|b| has_order(a, b)));
         if !can_succeed && !a.is_empty() && !b.is_empty() {
-            self.notes.doubts.push(
-                "orders two values of different types, which fails. To compare a date with now, \
-                 put timestamp(...) around both"
-                    .into(),
-            );
+            self.notes.doubts.push(MIXED_ORDER.into());
         }
         truth(can_succeed, can_succeed)
     }
@@ -430,6 +445,21 @@ fn undeclared(name: &str, fields: &[Field]) -> String {
     format!("uses the field '{name}', which is not declared: {advice}")
 }
 
+fn form_of_time(shape: &Shape<'_>) -> Option<&'static str> {
+    match shape {
+        Shape::Date => Some("a date such as 2027-01-31"),
+        Shape::Time => Some("a time such as 2027-01-31T12:00:00Z"),
+        _ => None,
+    }
+}
+
+/// Returns the rest of `text` if it begins with a valid date.
+fn after_date(text: &str) -> Option<&str> {
+    let (date, rest) = text.split_at_checked("2027-01-31".len())?;
+    date.parse::<Datetime>().ok()?.date?;
+    Some(rest)
+}
+
 fn bounded(shapes: Shapes<'_>) -> Shapes<'_> {
     if shapes.len() > SHAPES_MAX {
         return vec![Shape::Any];
@@ -464,7 +494,15 @@ fn can_compare(wanted: bool, a: &[Shape<'_>], b: &[Shape<'_>]) -> bool {
         (Shape::Hidden, _) | (_, Shape::Hidden) => false,
         (Shape::Bool(a), Shape::Bool(b)) => (a == b) == wanted,
         (Shape::Text(Some(a)), Shape::Text(Some(b))) => (a == b) == wanted,
-        (Shape::Text(_), Shape::Text(_))
+        (Shape::Date, Shape::Text(Some(text))) | (Shape::Text(Some(text)), Shape::Date) => {
+            !wanted || after_date(text) == Some("")
+        }
+        (Shape::Time, Shape::Text(Some(text))) | (Shape::Text(Some(text)), Shape::Time) => {
+            !wanted || after_date(text).is_some_and(|rest| !rest.is_empty())
+        }
+        (Shape::Text(_), Shape::Text(_) | Shape::Date | Shape::Time)
+        | (Shape::Date, Shape::Text(_) | Shape::Date)
+        | (Shape::Time, Shape::Text(_) | Shape::Time)
         | (Shape::Number, Shape::Number)
         | (Shape::List(_), Shape::List(_))
         | (Shape::Record { .. } | Shape::Change, Shape::Record { .. } | Shape::Change) => true,

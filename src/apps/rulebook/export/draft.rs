@@ -13,6 +13,11 @@ use crate::field::{Field, Kind};
 use crate::read::{default_prefix, normalized};
 use crate::space::{Space, owners};
 
+/// The rest of the comment for a space whose fields of the type `member` have become choices.
+const MEMBERS_REPLACED: &str = " the export replaced the type \"member\" with one_of.\n\
+    # This file now names companies that the ledger's rules for those fields do not allow.\n\
+    # To allow them too, change the type back to \"member\".\n";
+
 /// A rulebook that is being changed.
 pub(super) struct Draft<'a> {
     document: DocumentMut,
@@ -162,10 +167,22 @@ impl<'a> Draft<'a> {
         }
 
         // A choice between the earlier members compiles to the same rule.
+        let mut comments = String::new();
         for space in affected {
             let fields = self.space(&space.name).get_mut("fields");
+            if fields.is_some() {
+                comments.push_str(&format!(
+                    "\n# In the space {},{MEMBERS_REPLACED}",
+                    space.name
+                ));
+            }
             replace_members(fields, &space.fields, &before.members);
         }
+
+        // The fields may be in an inline table, which has no room for a comment.
+        let trailing = self.document.trailing().as_str().unwrap_or_default();
+        let trailing = format!("{trailing}{comments}");
+        self.document.set_trailing(trailing);
     }
 }
 

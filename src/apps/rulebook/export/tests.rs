@@ -236,12 +236,33 @@ fn types_and_cases_survive_a_change_of_the_members_or_of_other_spaces() {
     let text = with(&|spaces| spaces[1].settings.writers.extend([who("pharmacy")]));
     let choice = r#"holder = { one_of = ["haulier", "hospital", "maker", "wholesaler"] }"#;
     assert!(text.contains(choice), "{text}");
+    let comment = "# In the space packs, the export replaced the type \"member\"";
+    assert_eq!(text.matches(comment).count(), 1, "{text}");
 
     let text = with(&|spaces| assert!(spaces[1].settings.writers.remove(&who("hospital"))));
     assert!(text.contains("members = [") && text.contains("type = \"member\""));
 
     let text = with(&|spaces| spaces[0].rule_set = RuleSet::default());
     assert!(!text.contains("batches.fields") && text.contains("packs.fields"));
+}
+
+#[test]
+fn the_type_member_is_kept_unless_a_company_is_new() {
+    let with = |writers: &str| {
+        format!("[spaces.s]\nowner = 'a'\nwriters = [{writers}]\nfields = {{ m = 'member' }}")
+    };
+    let previous = with("'a', 'd'");
+    for (writers, is_kept) in [
+        (["a", "d/erp"], true),
+        (["a", "a"], true),
+        (["a", "b"], false),
+    ] {
+        let mut spaces = ledger_of(&previous);
+        spaces[0].settings.writers = writers.map(who).into();
+        let text = exported(Some(&previous), &spaces);
+        assert_eq!(text.contains("m = 'member'"), is_kept, "{text}");
+        assert_eq!(text.contains("# In the space s,"), !is_kept, "{text}");
+    }
 }
 
 #[test]

@@ -61,6 +61,70 @@ fn a_rule_that_no_write_could_meet_is_refused() {
     }
 }
 
+/// Returns whether the evaluator accepts a typical new entry under `rule`.
+fn accepts_an_entry(rule: &str) -> bool {
+    let book = parse(&with_space(&format!("{FIELDS}\nrules.r = '''{rule}'''")));
+    let mut write = Example::default();
+    write.key = "s/2".into();
+    write.new = Some(r#"{"status":"due","n":2,"due":"2028-02-29","items":[]}"#.into());
+
+    let mut steps = write.steps();
+    let rules = &book.spaces()[0].rule_set;
+    let checked = rules.check(&mut write, &mut steps, &mut Scratch::default());
+    checked.is_ok()
+}
+
+#[test]
+fn a_calculation_that_never_succeeds_is_refused_unless_the_rule_can_do_without_it() {
+    for (rule, part) in [
+        ("timestamp(new.due) > now", "timestamp("),
+        ("timestamp(new.due) == now", "never equals"),
+        ("get('s/' + new.n) != null", "string(...)"),
+        ("size(new.n) > 0", "'size' to a number"),
+        ("new.due.getFullYear() > 2000", "to a string"),
+        (
+            "timestamp(new.due) + 30 > timestamp(now)",
+            "'+' to a timestamp",
+        ),
+        ("key.startsWith('x/')", "begins with \"s/\""),
+        ("(key == 'x/1')", "begins with \"s/\""),
+        ("new.due == \"31.01.2027\"", "not a date"),
+        ("new.due in ['2027-02-29']", "not a date"),
+    ] {
+        assert!(!accepts_an_entry(rule), "{rule}");
+        assert_finds(&check_rule(FIELDS, rule).problems, 4, part);
+
+        let report = check_rule(FIELDS, &format!("old == null || {rule}"));
+        assert_eq!(report.problems, [], "{rule}");
+        assert_finds(&report.warnings, 4, part);
+    }
+}
+
+#[test]
+fn a_calculation_that_can_succeed_is_not_reported() {
+    for rule in [
+        "timestamp(new.due) - duration('1d') > timestamp(now)",
+        "get('s/' + string(new.n)) == null",
+        "key.startsWith('s') && key.startsWith('s/2') && key.startsWith('\\x73/')",
+        "new.due == '2028-02-29' && new.due > '2028'",
+        "[1].all(key, key + 1 > 0) && ['x/'].all(key, key.startsWith('x/'))",
+        "size(new.n > 0 ? 'a' : 1) == 1 // size(new.n)",
+        "new.n * 5e-1 + .5 > 0xe-14 && r'\\' + \"size(new.n)\" != key",
+    ] {
+        assert!(accepts_an_entry(rule), "{rule}");
+        let report = check_rule(FIELDS, rule);
+        assert_eq!(report.problems, [], "{rule}");
+        assert_eq!(report.warnings, [], "{rule}");
+    }
+}
+
+#[test]
+fn a_file_without_spaces_gets_a_warning() {
+    let report = parse("").check();
+    assert!(report.is_ok());
+    assert_finds(&report.warnings, 1, "no spaces");
+}
+
 #[test]
 fn a_doubtful_rule_gets_a_warning_and_a_proper_one_gets_none() {
     for (settings, rule, part) in [
@@ -110,6 +174,9 @@ fn settings_that_cannot_work_are_refused_and_doubtful_ones_get_a_warning() {
         ("readers = []\nprefix = '_private/bob/'", "reserved for bob"),
         ("readers = []\nwriters = ['alice', 'bob']", "not a reader"),
         ("readers = []\nfields.a = 'text'", "do not enforce"),
+        ("prefix = 'ord'", "does not end in a separator"),
+        ("key = 's/{n}'\nfields.n = 'integer'", "keys are s/s/{n}"),
+        ("mode = 'append-only'\nfields.a = 'text'", "be extended"),
     ] {
         let report = check(rest);
         assert!(report.is_ok(), "{rest}");
@@ -159,10 +226,12 @@ fn a_case_fails_with_its_line_unless_it_has_the_stated_outcome() {
 /// Returns a random expression that uses only declared fields. `$` stands for an operand.
 fn expression(rng: &mut ChaCha8Rng, depth: usize) -> String {
     let leaves = "old new old.n new.n new.status new.who new.items new.due null true false 0 1 \
-                  'due' 'x' 'alice' key now changes signers get('s/1') after(key) has(new.who) []";
+                  'due' 'x' 'alice' key now changes signers get('s/1') after(key) has(new.who) [] \
+                  's/' '2027-01-31' timestamp(now) duration('1h')";
     let forms = "($ == $);($ != $);($ < $);($ in $);($ && $);($ || $);(!$);($ ? $ : $);($ + $);\
                  [$, $];{'k': $};{'k': $}.k;($)[0];size($);dyn($);string($);signed($);get($);\
-                 ($).all(x, $);($).exists(x, x == $);($).map(x, x)";
+                 ($).all(x, $);($).exists(x, x == $);($).map(x, x);($ - $);($ * $);(-$);\
+                 timestamp(dyn($));int($);($).startsWith($);($).getHours();($).sum();($).split($)";
     if depth == 0 || rng.random_bool(0.15) {
         let leaves = Vec::from_iter(leaves.split(' '));
         return (*leaves.choose(rng).unwrap()).into();
