@@ -37,8 +37,9 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     };
     rig.new_ledger(&COMPANIES, &[]);
     let rulebook = format!("{EXAMPLE}/rulebook.toml");
-    for company in COMPANIES {
-        rig.done(&["rulebook", "propose", &rulebook, "--dir", company]);
+    rig.done(&["rulebook", "propose", &rulebook, "--dir", "buyer"]);
+    for company in ["carrier", "bank", "maker"] {
+        rig.done(&["rulebook", "approve", &rulebook, "--dir", company]);
     }
     let port = listen_on_tcp(&mut rig);
     for company in COMPANIES {
@@ -59,7 +60,7 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     let printed = run(&mut java).unwrap_or_else(|why| panic!("{why}"));
     let expected = [
         "maker: rejected: space invoices/ of maker: rule \"only the bank marks an invoice paid\" \
-         is not met",
+         is not met (key invoices/1)",
         "bank: executed",
         "buyer: 120000 cents were paid, signed by bank",
     ];
