@@ -52,6 +52,7 @@ mod rejoin;
 mod restore;
 mod rights;
 mod rotation;
+mod rulebook;
 mod rules;
 mod signers;
 mod standing;

@@ -1,47 +1,11 @@
-//! Rules on running members, and the example that is built on them. The test of
-//! `docs/use/rules.md` runs the ordinary commands, so this file has what must fail or warn.
+//! Rules on running members. The test of `docs/use/rules.md` runs the ordinary commands, so this
+//! file has what must fail or warn.
 
 use std::fs;
-use std::path::Path;
 
 use serde_json::json;
 
 use crate::support::{Dev, Place, code, err};
-
-const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
-
-#[test]
-fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
-    let place = Place::new();
-    let program = Path::new(env!("CARGO_BIN_EXE_consortium"));
-    let programs = program.parent().expect("a directory").display();
-    let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
-    let mut script = place.other(&Path::new(EXAMPLE).join("run.sh"), &[]);
-    let output = script.env("PATH", path).output().expect("it runs");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(code(&output), 0, "{printed}\n{}", err(&output));
-    for rule in [
-        "both parties sign an order",
-        "only the bank marks an invoice paid",
-        "a new invoice is due and names an order",
-    ] {
-        let rejection = format!("rule \"{rule}\" is not met");
-        assert!(printed.contains(&rejection), "{printed}");
-    }
-    assert!(printed.contains("buyer,maker"), "{printed}");
-    assert!(!err(&output).contains("warning"), "{}", err(&output));
-}
-
-#[test]
-fn the_tutorial_shows_the_rule_files_of_the_example() {
-    let tutorial = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tutorial.md");
-    let tutorial = fs::read_to_string(tutorial).expect("the tutorial");
-    for name in ["orders.toml", "invoices.toml"] {
-        let file = fs::read_to_string(Path::new(EXAMPLE).join(name)).expect(name);
-        let block = format!("```toml {name}\n{file}```\n");
-        assert!(tutorial.contains(&block), "{name}");
-    }
-}
 
 /// Runs a command on the ledger, checks its exit code, and returns its standard error.
 fn run(place: &Place, line: &str, exit: i32) -> String {

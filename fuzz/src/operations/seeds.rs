@@ -2,8 +2,9 @@
 //! together they cover most kinds of operation.
 
 use consortium::application::records::{
-    Agreement, Condition, FieldSet, Keep, Mode, NewSpace, Operation, Proposal, Query, Records,
-    Rules, SpaceChange, Transaction, Update, Who, stand_in, with_size_class,
+    Agreement, Condition, FieldSet, Keep, Mode, NewSpace, OpenRulebook, Operation, Proposal, Query,
+    RULEBOOK_PROPOSALS, Records, RulebookAnswer, RulebookProposal, Rules, SpaceChange, SpaceTerms,
+    Transaction, Update, Who, check_answer, stand_in, with_size_class,
 };
 use consortium::application::{Application, kv};
 use consortium::blocks::ViewRules;
@@ -15,14 +16,14 @@ use consortium::membership::register::{self, Act, Consent, Motion, Request};
 use consortium_rules::RuleSet;
 use serde_json::{Value, json};
 
-use super::{ENDS_BLOCK, IS_REPEATED, SIGNER, USES_FORMAT_1, USES_KV, WAITS, genesis};
+use super::{ENDS_BLOCK, IS_REPEATED, Member, SIGNER, USES_FORMAT_1, USES_KV, WAITS, genesis};
 use crate::fixture::{CLIENT, KEYS, NEWCOMER, put};
 use crate::{input, proofs};
 
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([agreements(), readers(false), readers(true), closing()]);
-    seeds.extend([closing_request(), updates()]);
+    seeds.extend([closing_request(), updates(), rulebook()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -295,6 +296,47 @@ fn closing_request() -> Vec<u8> {
         .records(0, Operation::CancelClosing("s/a/".into()))
         .by(1, &put(b"s/a/1", b"w"))
         .0
+}
+
+/// Returns an input in which a rulebook is proposed, is rejected by one member, and takes effect.
+fn rulebook() -> Vec<u8> {
+    let mut terms = SpaceTerms::new("s/".into(), Who::Member("a".into()), rules());
+    let mut set = RuleSet::default();
+    set.add("small", "new < 10").expect("a valid rule");
+    terms.rule_set = set.to_bytes().into();
+
+    let basis = RulebookProposal::basis_of(0, []);
+    let proposal = RulebookProposal::new(basis, "text".into(), vec![terms]);
+    let propose = Operation::ProposeRulebook(Box::new(proposal));
+    let open = stored_proposal(&propose);
+
+    let answer = |answer| Operation::AnswerRulebook(Box::new(answer));
+    Seed::new(0)
+        .records(0, propose)
+        .records(0, answer(RulebookAnswer::approval(&open)))
+        .records(2, answer(RulebookAnswer::rejection(&open)))
+        .records(1, answer(RulebookAnswer::approval(&open)))
+        .by(1, &put(b"s/1", b"5"))
+        .queries(b"s/1")
+        .0
+}
+
+/// Executes `propose` in a ledger's first block, because the id depends on what the ledger stores.
+fn stored_proposal(propose: &Operation) -> OpenRulebook {
+    let mut member = Member::new(0);
+    let operation = propose.to_bytes().expect("a valid operation");
+    member.submit(KEYS[0].identity.public(), &operation, 1);
+    member.end_block();
+
+    let query = Query::Get(format!("{RULEBOOK_PROPOSALS}a").into(), None);
+    let request = query.to_bytes().expect("a valid query");
+    let proof = member.application.query(&request).expect("an answer");
+    let root = member.ledger.tip().state.expect("a state root");
+    let (_, mut answer) = check_answer(&root, &proof.into()).expect("a valid proof");
+
+    let version = answer.entries.pop().and_then(|entry| entry.version);
+    let open = OpenRulebook::from_version(&version.expect("the proposal is stored"));
+    open.expect("it decodes").expect("it is open")
 }
 
 fn tables() -> Vec<u8> {

@@ -214,6 +214,12 @@ pub trait Reader: Send + Sync {
     fn owner_requests(&self, _limit: usize) -> Vec<records::OwnerRequest> {
         Vec::new()
     }
+
+    /// Returns the deadlines of the rulebooks that `voters` have proposed and that concern `member`.
+    #[doc(hidden)]
+    fn rulebook_deadlines(&self, _member: &str, _voters: &[String]) -> records::RulebookDeadlines {
+        records::RulebookDeadlines::default()
+    }
 }
 
 /// A deterministic state machine whose operations and results are bytes.

@@ -98,6 +98,7 @@ pages! {
     threat_model: "docs/threat-model.md",
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
+    use_rulebook: "docs/use/rulebook.md",
     use_rules: "docs/use/rules.md",
     use_safeguards: "docs/use/safeguards.md",
     use_agreements: "docs/use/agreements.md",

@@ -22,6 +22,7 @@ from .queues import Queues
 from .reads import Reads
 from .retries import Retries
 from .rights import Rights
+from .rulebook import Rulebook
 from .tables import Tables
 from .transfers import Transfers
 
@@ -30,6 +31,7 @@ FEATURES: list[type[Feature]] = [
     Till,
     Invoices,
     Transfers,
+    Rulebook,
     Retries,
     SecretAgreements,
     Agreements,

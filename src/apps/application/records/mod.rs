@@ -93,6 +93,8 @@ use self::features::removals::Remover;
 pub use self::features::reserved::{Effect, TABLES};
 use self::features::step::Step;
 #[doc(hidden)]
+pub use self::queries::open_rulebooks::RulebookDeadlines;
+#[doc(hidden)]
 pub use self::queries::owner_requests::OwnerRequest;
 use self::queries::proof;
 pub use self::queries::proof::check_answer;

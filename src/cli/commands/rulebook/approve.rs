@@ -39,8 +39,8 @@ pub(super) async fn propose(
     let identity = signing.or_member(common, first_owner)?;
     let member = records.member_of(&identity)?;
 
-    let plan = Plan::of_text(records, &text, Some(&member), Depth::Quick).await?;
-    sign(common, targets, records, identity, &plan, None).await
+    let (plan, id) = Plan::to_propose(records, &text, &member).await?;
+    sign(common, targets, records, identity, &plan, id).await
 }
 
 pub(super) async fn approve(

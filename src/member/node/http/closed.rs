@@ -229,7 +229,7 @@ pub(super) fn book(
 }
 
 /// Returns the name under which this member confirms closings, unless it is only an observer.
-fn own_name(parts: &Parts) -> Option<String> {
+pub(super) fn own_name(parts: &Parts) -> Option<String> {
     let (height, register) = parts.shared_status.register();
     let own = register.get(&parts.who.me)?;
     let signer = register.signer(&own.identity, height.next());

@@ -32,6 +32,7 @@ pub(super) mod readiness;
 pub(super) mod records;
 pub(super) mod responses;
 pub(super) mod retention;
+pub(super) mod rulebook_warnings;
 pub(crate) mod server;
 pub(super) mod signed_operations;
 pub(super) mod signed_reply;

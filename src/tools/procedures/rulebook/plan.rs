@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consortium_application::records::{
     Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
 };
+use consortium_crypto::Digest;
 use consortium_rulebook::{Rulebook, Space};
 
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
@@ -116,6 +117,28 @@ impl Plan {
         }
         plan.consent.clone_from(&open.consent);
         Ok(plan)
+    }
+
+    /// Plans `text` for a `member` that wants to propose it. If an open proposal would do the same,
+    /// this returns its plan and its id, so that the companies' approvals are not split.
+    pub async fn to_propose(
+        records: &Records<'_>,
+        text: &str,
+        member: &str,
+    ) -> Result<(Self, Option<Digest>), Error> {
+        let mut same = records.proposals().await?;
+        same.retain(|proposed| proposed.open.proposal.text == text);
+        same.sort_by_key(|proposed| proposed.proposed_us);
+
+        for proposed in &same {
+            match Self::of_proposal(records, proposed, Depth::Quick).await {
+                Ok(plan) => return Ok((plan, Some(proposed.open.id))),
+                Err(Error::Outdated | Error::Mismatch) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let plan = Self::of_text(records, text, Some(member), Depth::Quick).await?;
+        Ok((plan, None))
     }
 
     /// Returns whether any space would be created or changed.

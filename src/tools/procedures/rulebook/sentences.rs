@@ -155,7 +155,7 @@ fn new_space(heading: String, space: &Space) -> Section {
     }
 
     add_fields(&mut section, space, None);
-    for rule in written_rules(space) {
+    for rule in own_rules(space) {
         section.add_rule("It has the rule", rule);
     }
 
@@ -306,12 +306,10 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
     let old_set = RuleSet::from_any_bytes(&current.rule_set).unwrap_or_default();
     let count = section.sentences.len();
 
-    // Without drift, the sentences about fields stand for the generated rules.
+    // Without drift, the sentences about fields stand for the rules that they compile into.
     let before = before.filter(|before| before.rule_set.to_bytes() == current.rule_set);
     let (new, old) = match before {
-        Some(before) if before.fields != space.fields => {
-            (written_rules(space), written_rules(before))
-        }
+        Some(before) if before.fields != space.fields => (own_rules(space), own_rules(before)),
         Some(_) | None => (space.rule_set.rules(), old_set.rules()),
     };
 
@@ -327,31 +325,6 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
     for rule in old {
         if new.iter().all(|other| other.message() != rule.message()) {
             section.add_rule("It loses the rule", rule);
-        }
-    }
-
-    // Other generated rules, such as one about deletions, can change along with the fields.
-    let about_no_field = |rule: &&Rule| {
-        let mut fields = space
-            .fields
-            .iter()
-            .chain(before.iter().flat_map(|old| &old.fields));
-        !fields.any(|field| rule.message().split(' ').any(|word| word == field.name))
-    };
-    let is_listed = |rule: &Rule| new.contains(rule) || old.contains(rule);
-    let has_message = |set: &RuleSet, rule: &Rule| {
-        set.rules()
-            .iter()
-            .any(|other| other.message() == rule.message())
-    };
-    for (set, other, what) in [
-        (&space.rule_set, &old_set, "It gets the rule"),
-        (&old_set, &space.rule_set, "It loses the rule"),
-    ] {
-        for rule in set.rules().iter().filter(about_no_field) {
-            if !is_listed(rule) && !has_message(other, rule) {
-                section.add_rule(what, rule);
-            }
         }
     }
 
@@ -414,25 +387,34 @@ pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String
 /// Names the members whose approvals are missing, as in `bank and 1 other member`.
 pub fn missing_in_words(missing: &MissingApprovals) -> String {
     let mut names = Vec::from_iter(missing.members.iter().cloned());
-    let which = if names.is_empty() { "more" } else { "other" };
+    let other = if names.is_empty() { "" } else { "other " };
     match missing.others {
         0 => {}
-        1 => names.push(format!("1 {which} member")),
-        count => names.push(format!("{count} {which} members")),
+        1 => names.push(format!("1 {other}member")),
+        count => names.push(format!("{count} {other}members")),
     }
     list(&names, "and")
 }
 
-fn written_rules(space: &Space) -> &[Rule] {
+/// Returns the rules that do not follow from the fields and the key. Those are the written ones,
+/// and the rule against deletions that directly precedes them.
+fn own_rules(space: &Space) -> &[Rule] {
     let all = space.rule_set.rules();
-    &all[all.len() - space.written_rules.len()..]
+    let generated = &all[..all.len() - space.written_rules.len()];
+    let forbids_deletion = generated
+        .last()
+        .is_some_and(|rule| rule.expression() == "new != null");
+    &all[generated.len() - usize::from(forbids_deletion)..]
 }
 
 fn field_in_words(field: &Field) -> String {
     let mut words = field.kind.to_string();
     if let Kind::Lines(fields) = &field.kind {
         let each = |field: &Field| format!("{} ({})", field.name, field_in_words(field));
-        words = format!("a list of lines with {}", list(fields.iter().map(each), "and"));
+        words = format!(
+            "a list of lines with {}",
+            list(fields.iter().map(each), "and")
+        );
     }
 
     match (field.is_optional, field.is_fixed) {

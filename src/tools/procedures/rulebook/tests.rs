@@ -1,1 +1,239 @@
+//! Tests the decisions of an approval, the sentences of plans, and approvals that are interrupted.
 
+use consortium_application::records::{
+    MissingApprovals, Operation, RulebookProposal, SpaceTransition,
+};
+use consortium_crypto::Digest;
+
+use super::approval::{State, Step, next_step};
+use super::*;
+use crate::procedure::{History, Next};
+use crate::testing::spaces::{Company, assert_works, who};
+use crate::testing::{assert_decides, interrupted, key};
+
+#[test]
+fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
+    let id = Digest([1; 32]);
+    let missing = MissingApprovals::default;
+    let new = State {
+        may_propose: true,
+        lacks_reading_key: true,
+        ..State::default()
+    };
+    let unannounced = State {
+        proposal: Some((id, missing())),
+        ..new.clone()
+    };
+    let open = State {
+        lacks_reading_key: false,
+        ..unannounced.clone()
+    };
+    let deferred = State {
+        unannounced: [who("bob")].into(),
+        ..open.clone()
+    };
+    let adopted = State {
+        in_effect: Some(2),
+        ..State::default()
+    };
+    let ungranted = State {
+        ungranted: vec![("a/".into(), vec![who("bob")])],
+        ..adopted.clone()
+    };
+
+    let step = |step| Ok(Next::Step(step));
+    let done = |outcome| Ok(Next::Done(outcome));
+    let readers = deferred.unannounced.clone();
+    let missing = missing();
+    for (state, taken, expected) in [
+        (&new, None, step(Step::Propose)),
+        (&new, Some(Step::Propose), Err(Error::Outdated)),
+        (&State::default(), None, Err(Error::Outdated)),
+        (&unannounced, None, step(Step::AnnounceReadingKey)),
+        (&deferred, None, done(Outcome::Deferred { id, readers })),
+        (&open, None, step(Step::Approve)),
+        (
+            &open,
+            Some(Step::Approve),
+            done(Outcome::Waiting { id, missing }),
+        ),
+        (
+            &ungranted,
+            None,
+            step(Step::Grant("a/".into(), vec![who("bob")])),
+        ),
+        (&adopted, None, done(Outcome::InEffect { number: 2 })),
+    ] {
+        let history = History::of(Vec::from_iter(taken), Vec::new());
+        assert_decides(next_step(state, &history), expected);
+    }
+}
+
+/// Returns what a plan says if the used space `a` changes from the settings `old` to `new`.
+fn sentences(old: &str, new: &str) -> Vec<String> {
+    let parse = |settings| Rulebook::parse(&format!("[spaces.a]\n{settings}")).expect(settings);
+    let books = [old, new].map(parse);
+    let [old, new] = books.each_ref().map(|book| &book.spaces()[0]);
+
+    let transition = SpaceTransition::new(terms_of(new), Some(terms_of(old)));
+    let section = sentences::of_space(new, Some(old), &transition);
+    let sentences = section.sentences.into_iter();
+    sentences.map(|sentence| sentence.text).collect()
+}
+
+#[test]
+fn a_plan_states_every_difference() {
+    let stricter = "Taking back a stricter term needs a vote, unless joint owners have set it.";
+    let fields = "owner = 'x'\nfields = { n = { type = 'text', fixed = true } }";
+    let cases: [(&str, &str, &[&str]); 9] = [
+        ("owner = 'x'", "owner = 'x' # a comment", &[]),
+        (
+            "owner = 'x'",
+            "owner = ['y', 'z']\nwriters = ['y']",
+            &[
+                "It passes from x to y and z jointly.",
+                "y may now write.",
+                "x may no longer write.",
+            ],
+        ),
+        (
+            "owner = 'x'\nreaders = ['y']",
+            "owner = 'x'\nreaders = ['z']",
+            &[
+                "z can read all past and future values, and the past cannot be taken away again.",
+                "y can no longer read new values, but can still read the earlier ones.",
+            ],
+        ),
+        (
+            "owner = 'x'",
+            "owner = 'x'\nmode = 'once'\nkeep_for = '90 days'",
+            &[
+                "Its entries are written once, and can never be changed or deleted.",
+                "It keeps a replaced version for 90 days.",
+                "The members drop the older versions of its entries for good.",
+                stricter,
+            ],
+        ),
+        (
+            "owner = 'x'\nfields = { n = 'text', m = 'date' }",
+            "owner = 'x'\nfields = { n = 'integer', k = { type = 'boolean', optional = true } }",
+            &[
+                "The field n becomes a whole number. It was text.",
+                "The new field k is true or false, which is optional.",
+                "The field m is removed.",
+                stricter,
+            ],
+        ),
+        (
+            "owner = 'x'\nrules = { a = 'true', b = 'true' }",
+            "owner = 'x'\nrules = { a = 'key != \"\"' }",
+            &[
+                "It changes the rule \"a\":",
+                "It loses the rule \"b\":",
+                stricter,
+            ],
+        ),
+        (
+            "owner = 'x'\nrules = { a = 'true', b = 'true' }",
+            "owner = 'x'\nrules = { b = 'true', a = 'true' }",
+            &["Its rules are checked in another order."],
+        ),
+        (
+            fields,
+            &format!("{fields}\ndeletable = true"),
+            &["It loses the rule \"a record cannot be deleted\":"],
+        ),
+        // A field that is named like a word of that rule must not hide its loss.
+        (
+            "owner = 'x'\nfields = { record = { type = 'text', fixed = true } }",
+            "owner = 'x'\nfields = { record = 'text' }",
+            &[
+                "The field record becomes text. It was text, which never changes.",
+                "It loses the rule \"a record cannot be deleted\":",
+            ],
+        ),
+    ];
+
+    for (old, new, expected) in cases {
+        assert_eq!(sentences(old, new), expected, "{new}");
+    }
+}
+
+async fn adopt_with_interruptions(company: &Company, text: &str) -> Vec<Step> {
+    let records = Records::open(&company.ledger).await.unwrap();
+    let plan = Plan::of_text(&records, text, None, Depth::All)
+        .await
+        .unwrap();
+    let fresh = async |_: &[Step]| {
+        Approval::new(
+            &records,
+            &company.home,
+            company.identity.clone(),
+            &plan,
+            None,
+        )
+        .unwrap()
+    };
+
+    let transcript = interrupted(fresh, |_| true).await;
+    assert!(matches!(transcript.result, Ok(Outcome::InEffect { .. })));
+    assert_eq!(transcript.repeated, []);
+    transcript.steps
+}
+
+#[tokio::test]
+async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader_its_past() {
+    let company = Company::start().await;
+    let member = company.member().await.name;
+    let book =
+        |readers: &str| format!("[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n");
+    let prefix = format!("_private/{member}/deals/");
+
+    let steps = adopt_with_interruptions(&company, &book(&format!("'{member}'"))).await;
+    assert_eq!(
+        steps,
+        [Step::Propose, Step::AnnounceReadingKey, Step::Approve]
+    );
+    let keyring = company.keyring(&company.identity).await;
+    let key_of_deal = format!("{prefix}1");
+    keyring
+        .put(key_of_deal.as_bytes(), b"secret")
+        .await
+        .unwrap();
+
+    company.name("shop", &key(1)).await;
+    let shop = company.client("shop");
+    let steps = adopt_with_interruptions(&company, &book(&format!("'{shop}'"))).await;
+    let grant = Step::Grant(prefix.clone().into(), vec![shop]);
+    assert_eq!(steps, [Step::Propose, Step::Approve, grant]);
+    assert_works(&company.keyring(&key(1)).await, prefix.as_bytes()).await;
+}
+
+#[tokio::test]
+async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined() {
+    let company = Company::start().await;
+    let member = company.member().await.name;
+    let honest = format!("[spaces.a]\nowner = '{member}'\nrules = {{ never = 'key == \"\"' }}\n");
+    let without_rule = Rulebook::parse(&format!("[spaces.a]\nowner = '{member}'\n")).unwrap();
+
+    let spaces = vec![terms_of(&without_rule.spaces()[0])];
+    let basis = RulebookProposal::basis_of(0, []);
+    let forged = RulebookProposal::new(basis, honest.clone(), spaces);
+    let forged = Operation::ProposeRulebook(Box::new(forged))
+        .to_bytes()
+        .unwrap();
+    let identity = company.identity.clone();
+    company
+        .ledger
+        .submit(identity, forged.into())
+        .await
+        .unwrap();
+
+    let records = Records::open(&company.ledger).await.unwrap();
+    let proposed = records.proposals().await.unwrap().pop().unwrap();
+    let plan = Plan::of_proposal(&records, &proposed, Depth::Quick).await;
+    assert!(matches!(plan, Err(Error::Mismatch)), "{plan:?}");
+
+    let (_, joined) = Plan::to_propose(&records, &honest, &member).await.unwrap();
+    assert_eq!(joined, None);
+}

@@ -15,6 +15,7 @@ use crate::records::encoding::query::Query;
 use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::transaction::Transaction;
 use crate::records::queries::closed::{Source, describe_missing};
+use crate::records::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::records::queries::owner_requests::{self, OwnerRequest};
 use crate::records::queries::wanted;
 use crate::records::state::draft::State;
@@ -159,6 +160,10 @@ impl Reader for View {
         };
         let of_space = |space| owner_requests::of_space(&self.state, space);
         spaces.iter().flat_map(of_space).take(limit).collect()
+    }
+
+    fn rulebook_deadlines(&self, member: &str, voters: &[String]) -> RulebookDeadlines {
+        open_rulebooks::deadlines(&self.state, member, voters)
     }
 }
 

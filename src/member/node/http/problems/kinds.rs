@@ -18,7 +18,9 @@ use super::judge::Source::{Ledger, LedgerState, Polled, Recorded};
 use super::judge::{Check, Kind, Source};
 use super::resources::{Resources, Use};
 use crate::handle::Parts;
-use crate::http::{blocked_spaces, closed, jobs, peer_warnings, retention, usage};
+use crate::http::{
+    blocked_spaces, closed, jobs, peer_warnings, retention, rulebook_warnings, usage,
+};
 use crate::status::commit_latency::{SLOW, SLOW_PERCENT_MAX};
 use crate::status::members;
 
@@ -112,6 +114,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::warning("key_rotation", Recorded),
     Kind::warning("closed_books", Recorded),
     Kind::warning("blocked_space", LedgerState(blocked_spaces::warnings)),
+    Kind::warning("rulebook", LedgerState(rulebook_warnings::warnings)),
     Kind::warning("closing", LedgerState(waiting_closings)),
     Kind::warning("book_copies", LedgerState(closed::short_books)),
     Kind::warning("quota", LedgerState(|parts| usage::usage(parts).warnings))

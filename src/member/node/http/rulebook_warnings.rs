@@ -1,0 +1,44 @@
+//! Warns a member of proposed rulebooks that wait for its answer, and if its own will soon expire.
+
+use super::closed::own_name;
+use crate::handle::Parts;
+
+const DAY_US: u64 = 86_400 * 1_000_000;
+/// The proposer gets this much time to remind the others.
+const EXPIRY_NOTICE_US: u64 = 2 * DAY_US;
+
+pub(super) fn warnings(parts: &Parts) -> Vec<String> {
+    let Some(member) = own_name(parts) else {
+        return Vec::new();
+    };
+    let voters = parts.shared_status.register().1.voters_names();
+    let voters = Vec::from_iter(voters.iter().map(ToString::to_string));
+    let deadlines = parts.latest.get().rulebook_deadlines(&member, &voters);
+
+    let now_us = parts.shared_status.tip().header.timestamp_us;
+    let is_open = |deadline_us: &u64| *deadline_us > now_us;
+    let unanswered = deadlines.unanswered_us.into_iter().filter(is_open);
+
+    let mut warnings = Vec::new();
+    let waiting = match unanswered.count() {
+        0 => None,
+        1 => Some("1 proposed rulebook waits".to_owned()),
+        count => Some(format!("{count} proposed rulebooks wait")),
+    };
+    if let Some(waiting) = waiting {
+        warnings.push(format!(
+            "{waiting} for this member's answer. See the plan, and how to approve or reject it, \
+             with: consortium member pending --dir MEMBER_DIR"
+        ));
+    }
+
+    let own_us = deadlines.own_us.filter(is_open);
+    if own_us.is_some_and(|deadline_us| deadline_us - now_us < EXPIRY_NOTICE_US) {
+        warnings.push(
+            "the rulebook that this member has proposed expires within 2 days. See whose approval \
+             it lacks with: consortium rulebook show --dir MEMBER_DIR"
+                .to_owned(),
+        );
+    }
+    warnings
+}

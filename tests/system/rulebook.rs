@@ -1,0 +1,296 @@
+//! Rulebooks on running members, and the examples that are built on them. The test of
+//! `docs/use/rulebook.md` runs the ordinary commands, so this file checks what they say.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::support::{Dev, Place, code, err};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Runs the script of an example, and returns what it has printed.
+fn run_example(name: &str) -> String {
+    let place = Place::new();
+    let program = Path::new(env!("CARGO_BIN_EXE_consortium"));
+    let programs = program.parent().expect("a directory").display();
+    let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
+
+    let script = Path::new(ROOT).join("examples").join(name).join("run.sh");
+    let mut script = place.other(&script, &[]);
+    let output = script.env("PATH", path).output().expect("it runs");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(code(&output), 0, "{printed}\n{}", err(&output));
+    assert!(!err(&output).contains("warning"), "{}", err(&output));
+    printed
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "'{part}' is not in:\n{text}");
+    }
+}
+
+#[test]
+fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
+    let expected = [
+        "rule \"both parties sign an order\" is not met",
+        "rule \"only the bank marks an invoice paid\" is not met",
+        "rule \"order must exist in orders\" is not met",
+        "buyer,maker",
+        "It met the rules that this rulebook declares for orders.",
+    ];
+    assert_contains(&run_example("supply-chain"), &expected);
+}
+
+#[test]
+fn the_recall_finds_every_pack_and_proves_who_had_it() {
+    // Each pack was created and handed over twice, and 100 of them changed twice more.
+    let expected = [
+        "holder: maker → haulier, 600 packs",
+        "100 \"holder\":\"hospital\"",
+        "500 \"holder\":\"wholesaler\"",
+        "2000 retained versions of 600 keys below. None is left out.",
+    ];
+    assert_contains(&run_example("recall"), &expected);
+}
+
+#[test]
+fn the_tutorial_shows_parts_of_the_rulebook_of_the_example() {
+    let read = |path| fs::read_to_string(Path::new(ROOT).join(path)).expect(path);
+    let example = read("examples/supply-chain/rulebook.toml");
+    let tutorial = read("docs/tutorial.md");
+
+    let (_, shown) = tutorial
+        .split_once("```toml rulebook.toml\n")
+        .expect("a block");
+    let (shown, _) = shown.split_once("```").expect("its end");
+    assert_contains(&example, &Vec::from_iter(shown.split("\n\n")));
+}
+
+/// Runs a command on the ledger, checks its exit code, and returns all that it has printed.
+#[track_caller]
+fn run(place: &Place, line: &str, exit: i32) -> String {
+    let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
+    let output = place.run(&words);
+    let printed = format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        err(&output)
+    );
+    assert_eq!(code(&output), exit, "{line}: {printed}");
+    printed
+}
+
+#[track_caller]
+fn says(place: &Place, line: &str, exit: i32, expected: &[&str]) {
+    assert_contains(&run(place, line, exit), expected);
+}
+
+const FIRST: &str = "\
+[spaces.stock]
+owner = 'alice'
+writers = ['alice', 'bob']
+fields = { count = 'integer' }
+
+[spaces.deals]
+owner = 'alice'
+readers = ['alice']
+";
+
+#[test]
+fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let write = |name: &str, text: &str| fs::write(place.path(name), text).expect("written");
+    write("first", FIRST);
+    write(
+        "windows",
+        &format!("\u{feff}{}", FIRST.replace('\n', "\r\n")),
+    );
+    write("other", &format!("{FIRST}# another text\n"));
+    write("typo", &FIRST.replace("'bob'", "'bop'"));
+    write("broken", &FIRST.replace("'integer'", "'integr'"));
+    write(
+        "second",
+        &FIRST
+            .replace(
+                "'integer' }",
+                "'integer' }\nrules = { small = 'new.count < 10' }",
+            )
+            .replace("readers = ['alice']", "readers = ['bob']"),
+    );
+
+    says(
+        &place,
+        "rulebook check broken",
+        2,
+        &["line 4,", "'integer'"],
+    );
+    says(&place, "rulebook plan typo", 1, &["is called bop"]);
+    partners_see_the_same_plan_and_approve_exactly_its_text(&place);
+    a_plan_names_the_entries_and_agreements_that_stop_fitting(&place);
+    drift_outdates_a_proposal_and_is_exported(&place);
+    an_added_reader_gets_the_secrets_from_the_owner(&place);
+    a_proof_names_the_version_that_governed_a_write(&place);
+}
+
+fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
+    let plan = run(place, "rulebook plan first", 0);
+    assert_contains(&plan, &["It needs the approval of alice and bob."]);
+    says(
+        place,
+        "rulebook propose first --as alice",
+        0,
+        &[&plan, "It waits for bob."],
+    );
+    says(place, "member pending bob", 0, &[&plan, "rulebook approve"]);
+    says(place, "member pending alice", 0, &["nothing is waiting"]);
+    says(
+        place,
+        "status bob --check",
+        1,
+        &["1 proposed rulebook waits"],
+    );
+
+    says(
+        place,
+        "rulebook approve other --as bob",
+        1,
+        &["exactly the text"],
+    );
+    says(
+        place,
+        "rulebook approve first --key shop",
+        1,
+        &["only the identity key"],
+    );
+    says(place, "rulebook reject first --as bob", 0, &["is recorded"]);
+    says(place, "member pending bob", 0, &["nothing is waiting"]);
+    assert!(!run(place, "space show", 0).contains("stock/"));
+
+    says(
+        place,
+        "rulebook propose windows --as bob",
+        0,
+        &["in effect as version 1."],
+    );
+    says(
+        place,
+        "rulebook approve first --as alice",
+        0,
+        &["in effect as version 1."],
+    );
+    says(
+        place,
+        "rulebook plan first",
+        0,
+        &["No change: this is version 1"],
+    );
+    assert_eq!(run(place, "rulebook show 1", 0), FIRST);
+}
+
+fn a_plan_names_the_entries_and_agreements_that_stop_fitting(place: &Place) {
+    let wrong = "submit --as bob put stock/nails {\"count\":\"5\"}";
+    says(place, wrong, 1, &["count must be a whole number"]);
+    run(place, "submit --as bob put stock/nails {\"count\":50}", 0);
+    run(place, "submit --as bob put stock/bolts {\"count\":5}", 0);
+    run(
+        place,
+        "submit --as alice put _private/alice/deals/1 secret",
+        0,
+    );
+
+    let propose = |count: u8| {
+        let line =
+            format!("agreement propose --as bob --with alice set stock/bolts count:={count}");
+        run(place, &line, 0)[..64].to_owned()
+    };
+    let too_many = propose(11);
+    let few = propose(9);
+
+    let plan = run(place, "rulebook plan second", 0);
+    let expected = [
+        "The entry stock/nails does not fit: rule \"small\" is not met.",
+        "1 of 2 entries would stop fitting.",
+        &format!("The agreement {too_many} of bob would fail: for stock/bolts, rule \"small\""),
+        "Permanent: bob can read all past and future values",
+    ];
+    assert_contains(&plan, &expected);
+    assert!(!plan.contains(&few), "{plan}");
+}
+
+fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
+    run(place, "rulebook propose second --as alice", 0);
+    run(
+        place,
+        "space change stock/ --remove-writers bob --as alice",
+        0,
+    );
+    says(
+        place,
+        "rulebook approve second --as bob",
+        1,
+        &["is outdated"],
+    );
+    says(
+        place,
+        "rulebook show",
+        0,
+        &["has drifted", "bob may now write."],
+    );
+
+    let exported = run(place, "rulebook export", 0);
+    assert_contains(&exported, &["count = 'integer'"]);
+    fs::write(place.path("exported"), exported).expect("written");
+    says(
+        place,
+        "rulebook plan exported",
+        0,
+        &["No change to any space."],
+    );
+}
+
+fn an_added_reader_gets_the_secrets_from_the_owner(place: &Place) {
+    says(place, "rulebook propose second --as alice", 0, &["Drift: "]);
+    says(
+        place,
+        "rulebook approve second --as bob",
+        0,
+        &["in effect as version 2."],
+    );
+    run(place, "get _private/alice/deals/1 --as bob", 1);
+
+    says(place, "member pending alice", 0, &["give bob the secrets"]);
+    says(
+        place,
+        "rulebook approve second --as alice",
+        0,
+        &["bob can now read"],
+    );
+    says(place, "get _private/alice/deals/1 --as bob", 0, &["secret"]);
+    assert!(!run(place, "rulebook show", 0).contains("drift"));
+}
+
+fn a_proof_names_the_version_that_governed_a_write(place: &Place) {
+    run(place, "submit --as bob put stock/nails {\"count\":1}", 0);
+    for version in [1, 2] {
+        let line = format!("rulebook prove stock/nails --version {version} --proof p");
+        run(place, &line, 0);
+
+        let verified = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+        let expected =
+            format!("under version {version} of the rulebook, which alice, bob approved");
+        assert_contains(&verified, &[&expected, "It met the rules"]);
+    }
+
+    // After a vote has removed the rules, the text no longer governs the space.
+    fs::write(place.path("none"), "").expect("written");
+    run(place, "space change stock/ --rules none --vote", 0);
+    run(place, "submit --as bob put stock/nails anything", 0);
+    let proved = place.json(&["rulebook", "prove", "stock/nails", "--dir", "ledger"]);
+    assert_eq!(proved["rules_as_declared"], json!(false));
+    assert_eq!(proved["rulebook"]["version"], json!(2));
+}
