@@ -242,8 +242,11 @@ fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
         &["has drifted", "bob may now write."],
     );
 
-    let exported = run(place, "rulebook export", 0);
-    assert_contains(&exported, &["count = 'integer'"]);
+    run(place, "space create notes/ --as bob", 0);
+    says(place, "rulebook export", 0, &["spaces were left out (1)"]);
+
+    let exported = run(place, "rulebook export notes/", 0);
+    assert_contains(&exported, &["count = 'integer'", "[spaces.notes]"]);
     fs::write(place.path("exported"), exported).expect("written");
     says(
         place,

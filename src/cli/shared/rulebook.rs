@@ -32,7 +32,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
 
     let mut parts = Vec::new();
     if let Some(title) = plan.book.title() {
-        parts.push(terminal::line(&format!("Plan for \"{title}\"")));
+        parts.push(unpadded(&format!("Plan for \"{title}\"")));
     }
     if !plan.sections.is_empty() {
         parts.push(sections_text(&plan.sections));
@@ -48,7 +48,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
 
 pub(crate) fn sections_text(sections: &[Section]) -> String {
     let each = |section: &Section| {
-        let heading = terminal::line(&section.heading);
+        let heading = unpadded(&section.heading);
         let sentences = section.sentences.iter().map(sentence_text);
         Vec::from_iter([heading].into_iter().chain(sentences)).join("\n")
     };
@@ -64,13 +64,28 @@ fn sentence_text(sentence: &Sentence) -> String {
         Topic::Warning => "Warning: ",
         Topic::Obstacle => "Impossible: ",
     };
-    let mut text = format!("  {label}{}", terminal::line(&sentence.text));
+    let mut text = format!("  {label}{}", unpadded(&sentence.text));
 
     // The bar keeps a line of an expression from passing for a sentence of the plan.
     for line in sentence.expression.iter().flat_map(|all| all.lines()) {
-        text += &format!("\n    | {}", terminal::line(line.trim_ascii()));
+        text += &format!("\n    | {}", unpadded(line.trim_ascii()));
     }
     text
+}
+
+/// Escapes a line that quotes the proposer. If the terminal wrapped it within several spaces, the
+/// rest could pass for a sentence of the plan.
+fn unpadded(text: &str) -> String {
+    let mut shown = String::new();
+    for letter in terminal::line(text).chars() {
+        let is_single_space = letter == ' ' && !shown.ends_with(' ');
+        if letter.is_whitespace() && !is_single_space {
+            shown.extend(letter.escape_unicode());
+        } else {
+            shown.push(letter);
+        }
+    }
+    shown
 }
 
 pub(crate) fn governing_json(governing: &Governing) -> Value {
@@ -88,6 +103,7 @@ pub(crate) fn governing_json(governing: &Governing) -> Value {
         "rulebook": rulebook,
         "space": governing.space,
         "rules_as_declared": governing.are_rules_declared,
+        "unchecked_fields": governing.has_unchecked_fields,
     })
 }
 
@@ -101,7 +117,15 @@ pub(crate) fn governing_text(governing: &Governing) -> String {
     let approvers = Vec::from_iter(adopted.parties.approved.iter().map(String::as_str));
     let rules = match &governing.space {
         Some(space) if governing.are_rules_declared => {
-            format!("It met the rules that this rulebook declares for {space}.")
+            let unproved = if governing.has_unchecked_fields {
+                "Its fields were not checked, because the members cannot read them. The space's"
+            } else {
+                "The space's"
+            };
+            format!(
+                "It met the rules that this rulebook declares for {space}. {unproved} writers and \
+                 mode at that time are not proved."
+            )
         }
         Some(space) => format!(
             "However, this does not show that it met the rules that the rulebook declares for \
@@ -170,9 +194,21 @@ impl From<Error> for Failure {
             ),
             Error::Unexportable { .. } => Self::refused(
                 error,
-                "write the rulebook by hand. It does not have to declare every space",
+                "name the prefixes of fewer spaces. A rulebook does not have to declare them all",
             ),
             Error::Impossible { .. } | Error::Form(_) => Self::refused(error, "correct the file"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quotation_cannot_be_padded_to_look_like_the_next_line() {
+        assert_eq!(unpadded("a b"), "a b");
+        assert_eq!(unpadded("a   b"), r"a \u{20} b");
+        assert!(!unpadded("a\u{3000}b").contains('\u{3000}'));
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::{Entry, LIMIT_MAX, Query, Range};
+use consortium_application::records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range};
 use consortium_client::Page;
 use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::StoredForm;
@@ -183,10 +183,23 @@ impl Report {
         on_frozen: &mut impl FnMut(&Bytes, String),
     ) -> Result<(), Gap> {
         let scan = Scan::start(ledger).await?;
-        let query = Query::List(Range::of(prefix.clone()), None).limited(LIMIT_MAX);
-        let mut next = scan.first(query).await?;
+        let dropped = dropped_closings(&scan, prefix).await?;
 
-        while let Some(page) = next {
+        let mut next = Some(prefix.clone());
+        while let Some(from) = next {
+            // Closed entries never change again, and the members no longer have them.
+            if let Some(closing) = dropped.iter().find(|each| from.starts_with(&each.prefix)) {
+                next = closing.end().filter(|end| end.starts_with(prefix));
+                continue;
+            }
+
+            let mut range = Range::of(prefix.clone());
+            range.from = from;
+            let query = Query::List(range, None).limited(LIMIT_MAX);
+            let Some(page) = scan.first(query).await? else {
+                break;
+            };
+
             let mut write = Rewrite::after_page(&page);
             for entry in &page.answer.entries {
                 if !is_thorough && (self.tried >= ENTRIES_MAX || self.lookups >= LOOKUPS_MAX) {
@@ -199,7 +212,10 @@ impl Report {
                     Err(gap) => self.gap = Some(gap),
                 }
             }
-            next = scan.next(&page).await?;
+            next = match page.answer.next {
+                Some(Next::Key(key)) => Some(key),
+                _ => None,
+            };
         }
         Ok(())
     }
@@ -238,6 +254,17 @@ impl Report {
 
         Err(Gap::TooManyLookups)
     }
+}
+
+/// Returns the closings under `prefix` whose entries the members have begun to drop.
+async fn dropped_closings(scan: &Scan<'_>, prefix: &Bytes) -> Result<Vec<Closing>, RequestError> {
+    let mut closings = Vec::new();
+    let query = Query::Closings(Range::of(prefix.clone())).limited(LIMIT_MAX);
+    scan.each_page(query, |page| closings.extend(page.answer.closings.clone()))
+        .await?;
+
+    closings.retain(|closing| closing.phase >= Phase::Dropping);
+    Ok(closings)
 }
 
 /// Returns the value of `key` as the ledger stores it.

@@ -30,8 +30,6 @@ pub(super) async fn propose(
     signing: &Signing,
 ) -> Result<(), Failure> {
     let (text, book) = check::read(path)?;
-    check::require_ok(path, &book.check())?;
-
     let first_owner = book
         .spaces()
         .first()
@@ -39,8 +37,9 @@ pub(super) async fn propose(
     let identity = signing.or_member(common, first_owner)?;
     let member = records.member_of(&identity)?;
 
-    let (plan, id) = Plan::to_propose(records, &text, &member).await?;
-    sign(common, targets, records, identity, &plan, id).await
+    let plan = Plan::of_text(records, &text, Some(&member), Depth::Quick).await?;
+    check::require_ok(path, &plan.check())?;
+    sign(common, targets, records, identity, &plan, None).await
 }
 
 pub(super) async fn approve(

@@ -9,11 +9,10 @@ mod show;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use consortium_procedures::rulebook::{self, Records};
+use consortium_procedures::rulebook::Records;
 
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};
-use crate::cli::shell::output::Output;
 use crate::cli::shell::runtime::on_runtime;
 use crate::cli::shell::target::Targets;
 
@@ -87,7 +86,12 @@ pub(crate) enum RulebookCommand {
     },
     /// Print a rulebook that describes the ledger's spaces as they are now.
     #[command(after_help = "Example:  consortium rulebook export >rulebook.toml")]
-    Export,
+    Export {
+        /// Add the spaces under these prefixes to those of the rulebook in effect [default: all
+        /// spaces if there is no rulebook yet, and otherwise none].
+        #[arg(value_name = "PREFIX")]
+        prefixes: Vec<String>,
+    },
 }
 
 pub(crate) fn run(common: &Common, command: &RulebookCommand) -> Result<(), Failure> {
@@ -122,9 +126,6 @@ async fn with_ledger(common: &Common, command: &RulebookCommand) -> Result<(), F
             version,
             proof,
         } => show::governing(common, &records, key, *version, proof.as_deref()).await,
-        RulebookCommand::Export => {
-            let text = rulebook::export(&records).await?;
-            show::print_text(Output::new(common), &text)
-        }
+        RulebookCommand::Export { prefixes } => show::export(common, &records, prefixes).await,
     }
 }

@@ -40,6 +40,10 @@ impl Named {
         if found.iter().any(|proposed| !proposed.is_outdated) {
             found.retain(|proposed| !proposed.is_outdated);
         }
+        // Companies that propose one text at the same time leave copies that nobody approves.
+        if found.iter().any(|proposed| !proposed.approved.is_empty()) {
+            found.retain(|proposed| !proposed.approved.is_empty());
+        }
         if found.len() <= 1 {
             return Ok(found.pop());
         }
@@ -80,7 +84,7 @@ pub(super) async fn run(
     let plan = match Named::of(which)? {
         Named::File(text) => {
             let plan = Plan::of_text(records, &text, None, Depth::All).await?;
-            check::warn(which, &plan.book.check());
+            check::warn(which, &plan.check());
             plan
         }
         id @ Named::Id(_) => of_proposal(records, &id.proposal(records).await?, Depth::All).await?,
@@ -104,6 +108,6 @@ pub(super) async fn of_proposal(
 ) -> Result<Plan, Failure> {
     let plan = Plan::of_proposal(records, proposed, depth).await?;
     let name = format!("proposal {}", short(proposed.open.id));
-    check::warn(Path::new(&name), &plan.book.check());
+    check::warn(Path::new(&name), &plan.check());
     Ok(plan)
 }

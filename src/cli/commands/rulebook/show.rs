@@ -153,11 +153,29 @@ pub(super) async fn text(
 }
 
 /// Prints a rulebook. A file or a pipe gets exactly its bytes, so that it can be approved.
-pub(super) fn print_text(output: Output, text: &str) -> Result<(), Failure> {
+fn print_text(output: Output, text: &str) -> Result<(), Failure> {
     if output.is_json() {
         return output.document(&json!({"text": text}), |_| String::new());
     }
     output.value(text.as_bytes())
+}
+
+pub(super) async fn export(
+    common: &Common,
+    records: &Records<'_>,
+    prefixes: &[String],
+) -> Result<(), Failure> {
+    let prefixes = Vec::from_iter(prefixes.iter().map(|prefix| prefix.clone().into()));
+    let exported = consortium_procedures::rulebook::export(records, &prefixes).await?;
+    print_text(Output::new(common), &exported.text)?;
+
+    if exported.left_out > 0 {
+        say(format!(
+            "note: other spaces were left out ({}). To add some, name their prefixes",
+            exported.left_out
+        ));
+    }
+    Ok(())
 }
 
 pub(super) async fn governing(

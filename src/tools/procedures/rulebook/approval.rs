@@ -34,7 +34,8 @@ pub struct Approval<'a> {
     identity: SecretKey,
     member: String,
     plan: &'a Plan,
-    /// The proposal to approve. Without one, the member proposes the plan itself.
+    /// The proposal to approve. Without one, the member proposes the plan itself, unless another
+    /// member has already done so.
     id: Option<Digest>,
     /// The proposal as it was last observed.
     open: Option<OpenRulebook>,
@@ -109,7 +110,12 @@ impl<'a> Approval<'a> {
         let open = &proposed.open;
         let is_chosen = match self.id {
             Some(id) => open.id == id,
-            None => open.proposer == self.member,
+            // Another's proposal needs its approval, so joining it must not give that member a veto.
+            None => {
+                open.proposer == self.member
+                    || proposed.approved.contains(&open.proposer)
+                    || self.plan.consent.required.contains(&open.proposer)
+            }
         };
 
         // A proposer replaces a proposal that needs a vote by now.
@@ -230,8 +236,8 @@ impl Procedure for Approval<'_> {
         let plan = self.plan;
 
         // The proposals come first, so that one which takes effect meanwhile is not missed.
-        let mut proposals = records.proposals().await?.into_iter();
-        let proposed = proposals.find(|proposed| self.is_target(proposed));
+        let mut proposals = records.proposals().await?;
+        proposals.retain(|proposed| self.is_target(proposed));
         let current = records.current().await?;
 
         let replaced = plan.replaces.as_ref().map(|old| old.number);
@@ -258,6 +264,8 @@ impl Procedure for Approval<'_> {
         );
         let mut unannounced = self.without_reading_key(&records, readers).await?;
 
+        // Companies that propose one text at the same time all approve the oldest proposal.
+        let proposed = proposals.into_iter().min_by_key(|each| each.proposed_us);
         self.open = proposed.as_ref().map(|proposed| proposed.open.clone());
         Ok(State {
             proposal: proposed.map(|proposed| (proposed.open.id, proposed.missing)),

@@ -1,25 +1,50 @@
 //! Writes the spaces of a ledger as a rulebook.
 
+use bytes::Bytes;
 use consortium_application::records::{LIMIT_MAX, Query, Range, Space, TABLES};
-use consortium_rulebook::{ExistingSpace, SPACES_MAX};
+use consortium_rulebook::{ExistingSpace, Rulebook, SPACES_MAX};
 use consortium_rules::RuleSet;
 
-use super::Error;
 use super::state::Records;
+use super::{Error, declared_at};
 
-/// Returns a rulebook that describes the ledger's spaces as they are. It keeps the types, comments
-/// and test cases of the rulebook in effect.
-pub async fn export(records: &Records<'_>) -> Result<String, Error> {
+/// A rulebook that describes spaces as they are.
+#[derive(Clone, Debug)]
+pub struct Exported {
+    pub text: String,
+    /// The number of spaces that were not selected.
+    pub left_out: usize,
+}
+
+/// Describes the spaces of the rulebook in effect, and those under `prefixes`. If there is neither
+/// a rulebook nor a prefix, it describes all spaces. The text keeps the types, comments and test
+/// cases of the rulebook in effect.
+pub async fn export(records: &Records<'_>, prefixes: &[Bytes]) -> Result<Exported, Error> {
     let mut spaces = Vec::new();
     let query = Query::Spaces(Range::of("")).limited(LIMIT_MAX);
     let scan = &records.scan;
     scan.each_page(query, |page| spaces.extend(page.answer.spaces.clone()))
         .await?;
-
     spaces.retain(|space| !holds_shared_tables(space));
+
+    // Any member can create spaces, which must not get into the partners' file by themselves.
+    let current = records.current().await?;
+    let previous = current.as_ref().map(|current| current.text.as_str());
+    let book = previous.map(Rulebook::parse).transpose()?;
+    let existing_count = spaces.len();
+    if book.is_some() || !prefixes.is_empty() {
+        spaces.retain(|space| {
+            declared_at(book.as_ref(), &space.prefix).is_some()
+                || prefixes
+                    .iter()
+                    .any(|prefix| space.prefix.starts_with(prefix))
+        });
+    }
+
+    let left_out = existing_count - spaces.len();
     if spaces.len() > SPACES_MAX {
         let count = spaces.len();
-        let reason = format!("the ledger has {count}, but a rulebook can have only {SPACES_MAX}");
+        let reason = format!("there are {count}, but a rulebook can have only {SPACES_MAX}");
         return Err(Error::Unexportable { reason });
     }
 
@@ -35,11 +60,11 @@ pub async fn export(records: &Records<'_>) -> Result<String, Error> {
         ));
     }
 
-    let current = records.current().await?;
-    let previous = current.as_ref().map(|current| current.text.as_str());
-    consortium_rulebook::export(previous, &existing).map_err(|error| Error::Unexportable {
+    let text = consortium_rulebook::export(previous, &existing);
+    let text = text.map_err(|error| Error::Unexportable {
         reason: error.to_string(),
-    })
+    })?;
+    Ok(Exported { text, left_out })
 }
 
 /// `share` manages these spaces, which lie under `_tables/` or `_private/MEMBER/_tables/`.

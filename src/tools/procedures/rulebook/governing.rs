@@ -26,6 +26,8 @@ pub struct Governing {
     pub space: Option<String>,
     /// Whether the rules that the ledger applied are exactly those that the text declares.
     pub are_rules_declared: bool,
+    /// Whether the space declares fields that the members cannot read, and so did not check.
+    pub has_unchecked_fields: bool,
 }
 
 impl Governing {
@@ -112,6 +114,8 @@ impl Governing {
             version,
             rulebook,
             are_rules_declared,
+            has_unchecked_fields: space
+                .is_some_and(|space| !space.is_enforced() && !space.fields.is_empty()),
         })
     }
 }

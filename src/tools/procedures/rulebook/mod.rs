@@ -23,7 +23,7 @@ use consortium_client::confidential::ConfidentialError;
 use consortium_rulebook::{Rulebook, Space};
 
 pub use self::approval::{Approval, Outcome, grant, reject};
-pub use self::export::export;
+pub use self::export::{Exported, export};
 pub use self::governing::Governing;
 pub(crate) use self::pending::pending;
 pub use self::plan::{Depth, Plan};

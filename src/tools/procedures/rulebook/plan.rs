@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
+    Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
 };
 use consortium_crypto::Digest;
-use consortium_rulebook::{Rulebook, Space};
+use consortium_rulebook::{Finding, Report, Rulebook, Space};
 
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
@@ -119,26 +119,18 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Plans `text` for a `member` that wants to propose it. If an open proposal would do the same,
-    /// this returns its plan and its id, so that the companies' approvals are not split.
-    pub async fn to_propose(
-        records: &Records<'_>,
-        text: &str,
-        member: &str,
-    ) -> Result<(Self, Option<Digest>), Error> {
-        let mut same = records.proposals().await?;
-        same.retain(|proposed| proposed.open.proposal.text == text);
-        same.sort_by_key(|proposed| proposed.proposed_us);
+    /// Checks the text. A problem of a space that stays as it is counts only as a warning, so that
+    /// any ledger can adopt its own export.
+    pub fn check(&self) -> Report {
+        let is_unchanged = |finding: &mut Finding| {
+            let mut all = self.book.spaces().iter().zip(&self.transitions);
+            all.any(|(space, transition)| space.name == finding.space && !transition.is_change())
+        };
 
-        for proposed in &same {
-            match Self::of_proposal(records, proposed, Depth::Quick).await {
-                Ok(plan) => return Ok((plan, Some(proposed.open.id))),
-                Err(Error::Outdated | Error::Mismatch) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let plan = Self::of_text(records, text, Some(member), Depth::Quick).await?;
-        Ok((plan, None))
+        let mut report = self.book.check();
+        let excused = report.problems.extract_if(.., is_unchanged);
+        report.warnings.extend(excused);
+        report
     }
 
     /// Returns whether any space would be created or changed.
@@ -183,7 +175,8 @@ async fn obstacles(records: &Records<'_>, standing: &Standing) -> Result<Vec<Sen
 
     if let Some(other) = &standing.overlapping {
         reasons.push(format!(
-            "The prefix {prefix} overlaps the space {} of {}. Choose another prefix.",
+            "The prefix {prefix} overlaps the space {} of {}. Choose another prefix, or first \
+             remove that space with `consortium space remove`.",
             shown(&other.prefix),
             other.owner
         ));
@@ -191,12 +184,7 @@ async fn obstacles(records: &Records<'_>, standing: &Standing) -> Result<Vec<Sen
         let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
         let page = records.scan.first(query).await?;
         if let Some(entry) = page.and_then(|mut page| page.answer.entries.pop()) {
-            reasons.push(format!(
-                "A new space needs a prefix without entries, but {} exists. Choose another \
-                 prefix, or let the owner first create the space with `consortium space create \
-                 --evict`.",
-                shown(&entry.key)
-            ));
+            reasons.push(occupied(&declared.owner, &entry));
         }
     }
 
@@ -216,7 +204,42 @@ async fn obstacles(records: &Records<'_>, standing: &Standing) -> Result<Vec<Sen
     let obstacles = reasons.into_iter();
     let mut sentences = Vec::from_iter(obstacles.map(|text| Sentence::new(Topic::Obstacle, text)));
     sentences.extend(unknown_clients(records, transition));
+    sentences.extend(possible_vote(records, transition));
     Ok(sentences)
+}
+
+/// Explains what the `owner` of a new space can do about an `entry` under its prefix.
+fn occupied(owner: &Who, entry: &Entry) -> String {
+    let key = shown(&entry.key);
+    let company = owner.accounts().next().unwrap_or("OWNER");
+    let signer = entry
+        .version
+        .as_ref()
+        .and_then(|version| version.signer.as_ref());
+
+    let problem = "A new space needs a prefix without entries";
+    match signer {
+        Some(signer) => format!(
+            "{problem}, but {signer} has written {key}. Choose another prefix. Under {company}/, \
+             no other company can write."
+        ),
+        None => format!(
+            "{problem}, but a key without a name has written {key}. Choose another prefix, or let \
+             the owner first create the space with `consortium space create --evict`."
+        ),
+    }
+}
+
+/// Warns if a space that looks unused may have had entries, which only the ledger can tell.
+fn possible_vote(records: &Records<'_>, transition: &SpaceTransition) -> Option<Sentence> {
+    let current = transition.current.as_ref()?;
+    let if_used = SpaceTransition::new(transition.declared.clone(), Some(current.clone()));
+    let voters = records.voters();
+
+    let is_decisive = if_used.needs_vote(&voters) && !transition.needs_vote(&voters);
+    let may_have_expired = transition.is_unused && current.settings.keep != Keep::default();
+    let text = "It has no entries. If it has had some that expired, this change also needs a vote.";
+    (is_decisive && may_have_expired).then(|| Sentence::new(Topic::Warning, text))
 }
 
 /// Warns of a client that is named before it exists, which is allowed but often a typo.

@@ -222,21 +222,52 @@ fn add_access(section: &mut Section, declared: &SpaceTerms, current: &SpaceTerms
         section.add(Topic::Access, format!("It passes from {from} to {to}."));
     }
 
+    add_writers(
+        section,
+        &declared.settings.writers,
+        &current.settings.writers,
+    );
+
     let mut add = |names: BTreeSet<Who>, topic, what: &str| {
         if !names.is_empty() {
             section.add(topic, format!("{} {what}.", list(&names, "and")));
         }
     };
-    let writers = &declared.settings.writers;
-    let old_writers = &current.settings.writers;
-    add(writers - old_writers, Topic::Access, "may now write");
-    add(old_writers - writers, Topic::Access, "may no longer write");
-
     if let Some((readers, old_readers)) = declared.readers.as_ref().zip(current.readers.as_ref()) {
         let gained = "can read all past and future values, and the past cannot be taken away again";
         add(readers - old_readers, Topic::Permanent, gained);
         let lost = "can no longer read new values, but can still read the earlier ones";
         add(old_readers - readers, Topic::Access, lost);
+    }
+}
+
+/// Says who gains or loses the right to write. A member's name includes its clients.
+fn add_writers(section: &mut Section, writers: &BTreeSet<Who>, old_writers: &BTreeSet<Who>) {
+    let includes = |wide: &Who, narrow: &Who| match (wide, narrow) {
+        (Who::Everybody, _) => true,
+        (Who::Member(member), Who::Client(company, _)) => member == company,
+        _ => wide == narrow,
+    };
+
+    let mut gained = writers - old_writers;
+    let mut lost = old_writers - writers;
+    let changed_count = gained.len() + lost.len();
+    gained.retain(|new| !old_writers.iter().any(|old| includes(old, new)));
+    lost.retain(|old| {
+        let overlaps = |new| includes(new, old) || includes(old, new);
+        !writers.iter().any(overlaps)
+    });
+
+    for (names, what) in [(&gained, "may now write"), (&lost, "may no longer write")] {
+        if !names.is_empty() {
+            section.add(Topic::Access, format!("{} {what}.", list(names, "and")));
+        }
+    }
+    if gained.len() + lost.len() < changed_count {
+        let new = list(writers, "and");
+        let old = list(old_writers, "and");
+        let text = format!("Its writers become {new}, instead of {old}.");
+        section.add(Topic::Access, text);
     }
 }
 
@@ -375,13 +406,27 @@ pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) ->
 
 /// Says whose approvals a plan needs on a ledger with `voter_count` voting members.
 pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String {
-    let missing = consent.missing(&BTreeSet::new(), voter_count);
+    let nobody = BTreeSet::new();
+    let missing = consent.missing(&nobody, voter_count);
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
     if consent.needs_vote {
-        text + " That includes a vote, because it relaxes terms or overrules an owner."
-    } else {
-        text
+        return text + " That includes a vote, because it relaxes terms or overrules an owner.";
     }
+
+    let mut with_vote = consent.clone();
+    with_vote.needs_vote = true;
+    let by_vote = with_vote.missing(&nobody, voter_count);
+
+    // A member must not take itself for one that has a veto.
+    let dispensable = &missing.members - &consent.required;
+    if dispensable.is_empty() || by_vote.count() == voter_count {
+        return text;
+    }
+    format!(
+        "{text} It can also take effect without {}, if {} of the {voter_count} members approve.",
+        list(&dispensable, "or"),
+        by_vote.count()
+    )
 }
 
 /// Names the members whose approvals are missing, as in `bank and 1 other member`.
@@ -468,7 +513,12 @@ pub(super) fn list(items: impl IntoIterator<Item: Display>, conjunction: &str) -
     }
 }
 
-/// Returns a key or a prefix as text, with escapes if it is not UTF-8.
+/// Returns a key or a prefix as text. It is quoted if it could pass for a part of the sentence.
 pub(super) fn shown(key: &[u8]) -> String {
-    str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string(), str::to_owned)
+    let is_plain = |letter: char| letter.is_alphanumeric() || "/_-.:".contains(letter);
+    match str::from_utf8(key) {
+        Ok(text) if text.chars().all(is_plain) => text.to_owned(),
+        Ok(text) => format!("{text:?}"),
+        Err(_) => format!("\"{}\"", key.escape_ascii()),
+    }
 }

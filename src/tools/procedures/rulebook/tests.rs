@@ -1,7 +1,7 @@
 //! Tests the decisions of an approval, the sentences of plans, and approvals that are interrupted.
 
 use consortium_application::records::{
-    MissingApprovals, Operation, RulebookProposal, SpaceTransition,
+    MissingApprovals, Operation, RulebookConsent, RulebookProposal, SpaceTransition,
 };
 use consortium_crypto::Digest;
 
@@ -85,7 +85,7 @@ fn sentences(old: &str, new: &str) -> Vec<String> {
 fn a_plan_states_every_difference() {
     let stricter = "Taking back a stricter term needs a vote, unless joint owners have set it.";
     let fields = "owner = 'x'\nfields = { n = { type = 'text', fixed = true } }";
-    let cases: [(&str, &str, &[&str]); 9] = [
+    let cases: [(&str, &str, &[&str]); 12] = [
         ("owner = 'x'", "owner = 'x' # a comment", &[]),
         (
             "owner = 'x'",
@@ -94,6 +94,27 @@ fn a_plan_states_every_difference() {
                 "It passes from x to y and z jointly.",
                 "y may now write.",
                 "x may no longer write.",
+            ],
+        ),
+        (
+            "owner = 'x'\nwriters = ['y', 'y/shop']",
+            "owner = 'x'\nwriters = ['y']",
+            &["Its writers become y, instead of y and y/shop."],
+        ),
+        (
+            "owner = 'x'\nwriters = ['y', 'z']",
+            "owner = 'x'\nwriters = ['y/shop']",
+            &[
+                "z may no longer write.",
+                "Its writers become y/shop, instead of y and z.",
+            ],
+        ),
+        (
+            "owner = 'x'",
+            "owner = 'x'\nwriters = ['everybody']",
+            &[
+                "everybody may now write.",
+                "Its writers become everybody, instead of x.",
             ],
         ),
         (
@@ -156,6 +177,25 @@ fn a_plan_states_every_difference() {
 
     for (old, new, expected) in cases {
         assert_eq!(sentences(old, new), expected, "{new}");
+    }
+}
+
+#[test]
+fn a_plan_says_whose_approval_a_quorum_can_replace() {
+    let names = |all: &str| all.split_whitespace().map(str::to_owned).collect();
+    let bypass = " It can also take effect without d, if 3 of the 4 members approve.";
+    for (required, affected, voter_count, needed, remark) in [
+        ("a b", "", 4, "a and b", ""),
+        ("a b", "d", 4, "a, b and d", bypass),
+        ("a b", "c d", 4, "a, b and 1 other member", ""),
+        ("a b c", "d", 4, "a, b and c", ""),
+        ("a b", "d", 3, "a, b and d", ""),
+    ] {
+        let mut consent = RulebookConsent::default();
+        consent.required = names(required);
+        consent.affected = names(affected);
+        let expected = format!("It needs the approval of {needed}.{remark}");
+        assert_eq!(consent_in_words(&consent, voter_count), expected);
     }
 }
 
@@ -234,6 +274,6 @@ async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined(
     let plan = Plan::of_proposal(&records, &proposed, Depth::Quick).await;
     assert!(matches!(plan, Err(Error::Mismatch)), "{plan:?}");
 
-    let (_, joined) = Plan::to_propose(&records, &honest, &member).await.unwrap();
-    assert_eq!(joined, None);
+    let steps = adopt_with_interruptions(&company, &honest).await;
+    assert_eq!(steps, [Step::Propose, Step::Approve]);
 }

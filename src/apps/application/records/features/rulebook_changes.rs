@@ -383,7 +383,7 @@ impl Translation<'_, '_> {
         Ok(())
     }
 
-    /// Changes the readers. Returns false if that is skipped, because the secrets are still missing.
+    /// Changes the readers. Returns false if that is skipped, because the secrets are missing.
     fn change_readers(&mut self, current: &SpaceTerms) -> Result<bool, &'static str> {
         let change = match self.approvals.secrets.get(&self.declared.prefix) {
             Some(ReaderSecrets::Change(change)) => change.clone(),
