@@ -215,7 +215,7 @@ pub trait Reader: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the deadlines of the rulebooks that `voters` have proposed and that concern `member`.
+    /// Returns the deadlines of the rulebooks that `voters` propose and that concern `member`.
     #[doc(hidden)]
     fn rulebook_deadlines(&self, _member: &str, _voters: &[String]) -> records::RulebookDeadlines {
         records::RulebookDeadlines::default()

@@ -15,6 +15,7 @@ pub(crate) mod field_sets;
 pub(crate) mod formats;
 pub(crate) mod founders;
 pub(crate) mod founding;
+pub(crate) mod governing;
 pub(crate) mod job;
 pub(crate) mod listing;
 pub(crate) mod membership;

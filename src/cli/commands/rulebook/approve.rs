@@ -133,7 +133,8 @@ fn print_outcome(common: &Common, outcome: &Outcome, plan: Option<&Plan>) -> Res
         Outcome::Deferred { id, readers } => (
             json!({"state": "deferred", "id": id, "without_reading_key": readers}),
             format!(
-                "It is proposed, but you cannot approve it yet, because {} announced no reading key.",
+                "It is proposed, but you cannot approve it yet, because {} announced no reading \
+                 key.",
                 if readers.len() == 1 {
                     format!("{} has", names(readers))
                 } else {

@@ -82,6 +82,12 @@ fn print_findings(label: &str, name: &Path, findings: &[Finding]) {
 }
 
 fn to_json(findings: &[Finding]) -> Value {
-    let each = |finding: &Finding| json!({"line": finding.line, "space": finding.space, "message": finding.message});
+    let each = |finding: &Finding| {
+        json!({
+            "line": finding.line,
+            "space": finding.space,
+            "message": finding.message,
+        })
+    };
     findings.iter().map(each).collect()
 }

@@ -65,7 +65,8 @@ impl Named {
             Self::Id(start) => format!("no open proposal has the id {start}"),
         };
         let next = next![
-            "it may have taken effect, expired or been replaced. List the proposals and versions with ",
+            "it may have taken effect, expired or been replaced. List the proposals and versions \
+             with ",
             on_ledger("rulebook show")
         ];
         Failure::refused(what, next)

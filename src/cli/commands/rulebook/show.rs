@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::blocks::time;
 use crate::cli::commands::rulebook::plan::{Named, is_id};
-use crate::cli::shared::rulebook::{governing_json, governing_text, sections_text};
+use crate::cli::shared::governing::{governing_json, governing_text};
+use crate::cli::shared::rulebook::sections_text;
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::options::Common;

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::application::records::{Answer, Closing, Query};
 use crate::blocks::{Genesis, Header};
+use crate::cli::shared::governing::governing_text;
 use crate::cli::shared::page_tables;
-use crate::cli::shared::rulebook::governing_text;
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
 use crate::cli::shared::verification::{Found, Report, statement};

@@ -1,6 +1,6 @@
 //! Finds the open agreements that could no longer execute under a new rulebook.
 //!
-//! Each agreement is tried as if all its parties had accepted it now. Any member can open many large
+//! Each agreement is tried as if all its parties had accepted it now. Any member can open many
 //! agreements, so the number of requests is bounded, and the plan says if that was not enough.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::prospects::now_us;
 
 /// The requests for values and terms that one plan makes.
 const REQUESTS_MAX: usize = 2_000;
-/// The keys that one request for a value also reads, because an agreement's keys are often adjacent.
+/// The keys that one request for a value also reads, because an agreement's keys often adjoin.
 const NEIGHBOURS: u16 = 250;
 
 #[derive(Debug, thiserror::Error)]

@@ -81,8 +81,8 @@ pub enum Outcome {
 }
 
 impl<'a> Approval<'a> {
-    /// Prepares the approval of `plan`. It is that of the proposal with the `id`, or else the member
-    /// proposes it first.
+    /// Prepares the approval of `plan`. It is that of the proposal with the `id`, or else the
+    /// member proposes it first.
     pub fn new(
         records: &Records<'a>,
         home: &'a Home,
@@ -110,7 +110,7 @@ impl<'a> Approval<'a> {
         let open = &proposed.open;
         let is_chosen = match self.id {
             Some(id) => open.id == id,
-            // Another's proposal needs its approval, so joining it must not give that member a veto.
+            // A proposal needs its proposer's approval, so joining it could give that one a veto.
             None => {
                 open.proposer == self.member
                     || proposed.approved.contains(&open.proposer)
@@ -326,7 +326,7 @@ async fn grant_space(keyring: &Keyring, prefix: &[u8], readers: &[Who]) -> Resul
     judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))
 }
 
-/// Records that the member with `identity` rejects `open`. If it is the proposer, that withdraws it.
+/// Records that the member with `identity` rejects `open`. For the proposer, that withdraws it.
 pub async fn reject(
     ledger: &Ledger,
     identity: &SecretKey,

@@ -1,7 +1,8 @@
 //! Proves which version of the rulebook governed a write.
 //!
-//! The proof has the answers to several queries in one state: the version with the rules that it had to
-//! meet, and the rulebook just before its block. No write follows a new rulebook in the same block.
+//! The proof has the answers to several queries in one state: the version with the rules that it
+//! had to meet, and the rulebook just before its block. No write follows a new rulebook in the same
+//! block.
 
 use bytes::Bytes;
 use consortium_application::records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Range, Version};

@@ -1,7 +1,7 @@
 //! Plans, proposes and approves rulebooks.
 //!
-//! `state` reads the rulebook and its proposals from the ledger. A [`Plan`] compares a text with the
-//! spaces that exist, `sentences` puts that into words, and [`Approval`] signs exactly that plan.
+//! `state` reads the rulebook and its proposals from the ledger. A [`Plan`] compares a text with
+//! the existing spaces, `sentences` puts that into words, and [`Approval`] signs exactly that plan.
 //!
 //! The ledger stores a text beside the spaces that it declares, but cannot check that they match.
 //! A plan for a proposal therefore compiles the text again, and refuses it if they differ.
@@ -10,7 +10,6 @@ mod agreements;
 mod approval;
 mod export;
 mod governing;
-mod pending;
 mod plan;
 mod sentences;
 mod state;
@@ -25,7 +24,6 @@ use consortium_rulebook::{Rulebook, Space};
 pub use self::approval::{Approval, Outcome, grant, reject};
 pub use self::export::{Exported, export};
 pub use self::governing::Governing;
-pub(crate) use self::pending::pending;
 pub use self::plan::{Depth, Plan};
 pub use self::sentences::{Section, Sentence, Topic, consent_in_words, missing_in_words};
 pub use self::state::{Adopted, Proposed, Records};

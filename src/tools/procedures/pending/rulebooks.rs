@@ -3,16 +3,15 @@
 use consortium_api::NamedMember;
 use consortium_rulebook::Rulebook;
 
-use super::state::{Proposed, Records};
-use super::{Depth, Error, Plan};
+use super::{Item, Matter, awaited};
 use crate::ledger::{Ledger, RequestError};
-use crate::pending::{Item, Matter, awaited};
+use crate::rulebook::{Depth, Error, Plan, Proposed, Records};
 
 /// The number of proposals whose plan is worked out. Each can read many entries, and every member
 /// can make one. The command that approves a proposal shows its plan in any case.
 const PLANS_MAX: usize = 4;
 
-pub(crate) async fn pending(
+pub(super) async fn pending(
     ledger: &Ledger,
     members: &[NamedMember],
 ) -> Result<Vec<Item>, RequestError> {

@@ -3,6 +3,8 @@
 //! Each source is read on its own, so that one which fails does not hide the others. A member of an
 //! earlier release lacks some of the sources, which then count as empty.
 
+mod rulebooks;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -178,7 +180,7 @@ async fn add_by_name(
         blocked_spaces(ledger, &members, names),
         closing_requests(ledger, &members),
         closings(ledger, &members),
-        Box::pin(rulebook::pending(ledger, &members)),
+        Box::pin(rulebooks::pending(ledger, &members)),
     );
     pending.add(Source::Agreements, agreements);
     pending.add(Source::BlockedSpaces, spaces);
