@@ -95,7 +95,12 @@ pub(super) fn of_space(
 
     let mut section = match current {
         Some(current) if !transition.declared.replaces(current) => {
-            let mut section = Section::new(format!("Change the space {name}"));
+            let verb = if transition.is_change() {
+                "Change"
+            } else {
+                "Keep"
+            };
+            let mut section = Section::new(format!("{verb} the space {name}"));
             add_changes(&mut section, space, before, current, transition);
             section
         }
