@@ -6,7 +6,6 @@ use bytes::Bytes;
 use consortium_application::records::{
     Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTransition, Who,
 };
-use consortium_crypto::Digest;
 use consortium_rulebook::{Finding, Report, Rulebook, Space};
 
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
