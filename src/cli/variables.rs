@@ -22,6 +22,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "height" | "reads" | "writes" => command.starts_with("client "),
         "key" => command == "key",
         "prefix" => command == "history",
+        "version" => command == "rulebook prove",
         "force" => matches!(command, "space close" | "member leave"),
         // A variable for `submit` must not make a script skip its vote or its closing.
         "dry-run" => !matches!(command, "submit" | "import"),

@@ -84,6 +84,8 @@ fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     runtime.block_on(make_packs(&place, count));
     set_from_the_command_line(&place);
     hand_over(&place, count);
+    a_field_that_varies_does_not_hide_the_holders(&place);
+    a_closed_prefix_is_left_out(&place);
     runtime.block_on(secret_records(&place));
     runtime.block_on(accept_in_rust(&place));
     agree_on_a_confidential_record(&place);
@@ -184,6 +186,50 @@ fn hand_over(place: &Place, count: usize) {
         r#"{"holder": "haulier", "price": 1.10}"#
     );
     assert_eq!(changes[3]["title"], "Pallet\u{200d}17");
+}
+
+fn a_field_that_varies_does_not_hide_the_holders(place: &Place) {
+    for number in 0..10 {
+        let holder = if number < 7 { "maker" } else { "haulier" };
+        let record = json!({"holder": holder, "note": number});
+        done(
+            place,
+            &format!("submit --as maker put crates/{number} {record}"),
+        );
+    }
+
+    let terms = "set --under crates/ note=audited holder=maker";
+    let id = done(
+        place,
+        &format!("agreement propose --as maker --with haulier {terms}"),
+    );
+    let shown = done(place, &format!("agreement show {}", id.trim()));
+    let expected = [
+        "\"holder\" is maker in 7, haulier in 3",
+        "something else in 2",
+    ];
+    assert_has(&shown, &expected);
+}
+
+fn a_closed_prefix_is_left_out(place: &Place) {
+    done(place, "space create years/ --as maker");
+    for key in ["years/1/a", "years/2/a"] {
+        done(place, &format!("submit --as maker put {key} {{}}"));
+    }
+    done(place, "space close years/1/ --archive books --as maker");
+    place.until("a dropped key", || {
+        let read = place.run(&words("get years/1/a"));
+        (code(&read) != 0).then_some(())
+    });
+
+    done(place, "submit --as maker set --under years/ n:=1");
+    assert_eq!(done(place, "get years/2/a").trim(), r#"{"n":1}"#);
+
+    fs::write(place.path("large.toml"), "large = 'new.n > 5'").expect("written");
+    let output = place.run(&words(
+        "space change years/ --rules large.toml --dry-run --as maker",
+    ));
+    assert_has(&err(&output), &["years/2/a"]);
 }
 
 async fn secret_records(place: &Place) {

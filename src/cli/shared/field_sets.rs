@@ -12,7 +12,9 @@ use serde_json::Value;
 use crate::application::records::{FieldError, FieldSet, UPDATE_RECORDS_MAX};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
+use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
+use crate::client::entries::Content;
 
 /// The longest file of keys, which has room for all that an update can name.
 const KEYS_FILE_BYTES_MAX: u64 = 2 << 20;
@@ -96,6 +98,14 @@ impl RequestedSet {
             .await
             .map_err(|error| writer.failure(error))?
         {
+            if matches!(entry.content, Content::Closed) {
+                let closed = terminal::bytes(&entry.key);
+                say(format!(
+                    "note: {closed} is closed, so its records stay as they are"
+                ));
+                continue;
+            }
+
             set.keys.insert(Bytes::copy_from_slice(&entry.key));
             if set.keys.len() > UPDATE_RECORDS_MAX {
                 let what = format!("there are too many records under {shown}, so nothing was sent");

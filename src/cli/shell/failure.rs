@@ -204,7 +204,9 @@ impl From<ClientError> for Failure {
             }
             ClientError::Conflict => (
                 Exit::Refused,
-                "choose a different --id for this operation".into(),
+                "choose a different --id for this operation. But if you have repeated `set \
+                 --under`, it has already executed, for the records that the prefix had then"
+                    .into(),
             ),
             ClientError::TooLong { .. } => (
                 Exit::Usage,

@@ -3,22 +3,31 @@
 //! The state only adds the old values and a name for the records. A summary is complete without
 //! it, so a lookup that fails is skipped, for example if a token gets no proofs.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_application::records::{Agreement, EqualChanges, LIMIT_MAX, Query, Range};
+use consortium_application::records::{
+    Agreement, EqualChanges, FieldValue, LIMIT_MAX, Query, Range,
+};
 use consortium_client::confidential::PRIVATE;
+use serde_json::{Map, Value};
 
 use crate::ledger::{Ledger, RequestError, Scan};
 
 /// The most pages that are read for old values. Thousands of adjacent records need only a few.
 const PAGES_MAX: usize = 32;
+/// The most values of one field that are named. The records with rarer ones are only counted.
+const NAMED_VALUES_MAX: usize = 8;
 
 /// Equal changes, with their description in words.
 pub struct Group {
     pub changes: EqualChanges,
     /// A line such as `holder: maker → haulier, 600 packs`, which still has to be escaped.
     pub line: String,
+    /// One line for each field whose old value `line` leaves open, with the values that the records
+    /// have now. These lines also have to be escaped.
+    pub present_values: Vec<String>,
 }
 
 /// Returns the groups of `agreement` without asking the members. Use it once that is closed,
@@ -38,10 +47,59 @@ pub async fn current_groups(ledger: &Ledger, agreement: &Agreement) -> Vec<Group
 fn describe(agreement: &Agreement, context: &Context) -> Vec<Group> {
     let group = |changes: EqualChanges| Group {
         line: changes.describe(context.noun(&changes.keys).unwrap_or("records")),
+        present_values: present_values(&changes, &context.values),
         changes,
     };
     let all = agreement.equal_changes(&context.values);
     all.into_iter().map(group).collect()
+}
+
+/// Counts the values of each field separately. Otherwise a proposer could hide whose records it
+/// takes, by also setting a field that differs in every record.
+fn present_values(changes: &EqualChanges, values: &BTreeMap<Bytes, Bytes>) -> Vec<String> {
+    let open_fields = changes.fields.iter().filter(|field| field.old.is_none());
+    let mut counts = BTreeMap::from_iter(open_fields.map(|field| (&field.name, BTreeMap::new())));
+
+    let mut read_count = 0;
+    for value in changes.keys.iter().filter_map(|key| values.get(key)) {
+        let Ok(record) = serde_json::from_slice::<Map<String, Value>>(value) else {
+            continue;
+        };
+        read_count += 1;
+        for (name, value) in &record {
+            if let Some(by_value) = counts.get_mut(name) {
+                *by_value.entry(value.to_string()).or_default() += 1;
+            }
+        }
+    }
+    if read_count == 0 {
+        return Vec::new();
+    }
+
+    let unread_count = changes.keys.len() - read_count;
+    let line = |(name, by_value): (&String, BTreeMap<String, usize>)| {
+        let missing_count = read_count - by_value.values().sum::<usize>();
+        let mut by_count = Vec::from_iter(by_value);
+        by_count.sort_by_key(|(_, count)| Reverse(*count));
+        let rare = by_count.split_off(by_count.len().min(NAMED_VALUES_MAX));
+        let rare_count = rare.iter().map(|(_, count)| count).sum();
+
+        let mut parts = Vec::new();
+        for (json, count) in by_count {
+            parts.push(format!("{} in {count}", FieldValue::Json(json)));
+        }
+        for (what, count) in [
+            ("something else", rare_count),
+            ("not set", missing_count),
+            ("not known", unread_count),
+        ] {
+            if count > 0 {
+                parts.push(format!("{what} in {count}"));
+            }
+        }
+        format!("{} is {}", Value::from(name.as_str()), parts.join(", "))
+    };
+    counts.into_iter().map(line).collect()
 }
 
 /// What the ledger's state says about the records of an agreement.

@@ -79,7 +79,7 @@ class Rulebook(Feature):
         version = str(life.model.entries[key].version)
         reader.operate("rulebook", "prove", key, "--version", version, "--proof", proof).succeeded()
         verified = reader.consortium("verify", "--genesis", life.genesis, "--proof", proof).json()
-        found = verified["rulebook"]["version"]
+        found = verified["proof"]["pages"]["governing"]["rulebook"]["version"]
         require(found == governing, f"{key} was governed by {found} instead of {governing}")
 
     def _key(self, company: Company) -> str:

@@ -23,6 +23,7 @@ use crate::api::Wait;
 use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{client_of, encode, fetch, opened, result_of, show, take};
+use crate::cli::shared::effects::confirm;
 use crate::cli::shared::error_probability;
 use crate::cli::shared::field_sets::SetOptions;
 use crate::cli::shared::reads::reader::Reader;
@@ -254,6 +255,12 @@ async fn accept(
         output.lines(&show::terms(&plain, &groups))?;
     }
     documents.run(common, plain.ordinary_terms())?;
+
+    // The other agreements are older than this question, and their terms are short.
+    if agreement.update.is_some() && !confirm("Accept this agreement?") {
+        let next = "repeat the command and answer y to accept it";
+        return Err(Failure::refused("nothing was accepted", next));
+    }
 
     let operation = encode(&Operation::acceptance_of(&agreement))?;
     let submitted = client.submit(operation, Wait::Durable).await?;

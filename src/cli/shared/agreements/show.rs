@@ -70,7 +70,7 @@ pub(crate) fn summaries(summaries: &[Summary]) -> String {
     let has_titles = summaries.iter().any(|summary| summary.title.is_some());
     let row = |summary: &Summary| {
         let keys = match summary.changes {
-            count if summary.key.is_empty() => format!("(an update of {count})"),
+            count if summary.key.is_empty() => format!("(records to update: {count})"),
             0 | 1 => summary.key.clone(),
             count => format!("{} and {} more", summary.key, count - 1),
         };
@@ -127,7 +127,9 @@ pub(crate) fn details(agreement: &Agreement, groups: &[Group], time_us: u64) -> 
 /// screen. More than `listed_max` keys with the same text up to their last `/` take only one line.
 fn group_lines(groups: &[Group], listed_max: usize) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
-    for Group { changes, line } in groups {
+    for group in groups {
+        let Group { changes, line, .. } = group;
+
         // Each put has been shown in full already.
         if changes.is_put {
             lines.push(("in short", line.clone()));
@@ -155,6 +157,8 @@ fn group_lines(groups: &[Group], listed_max: usize) -> Vec<(&'static str, String
             }
         }
         lines.push(("set", line.clone()));
+        let present = group.present_values.iter();
+        lines.extend(present.map(|values| ("at present", values.clone())));
     }
     lines
 }

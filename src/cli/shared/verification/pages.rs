@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::application::records::{Answer, Closing, Query};
 use crate::blocks::{Genesis, Header};
-use crate::cli::shared::governing::governing_text;
+use crate::cli::shared::governing::{governing_json, governing_text};
 use crate::cli::shared::page_tables;
 use crate::cli::shared::verification::document::ProvedValue;
 use crate::cli::shared::verification::proof::ProofReport;
@@ -91,6 +91,7 @@ fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), 
     report.proof = Some(ProofReport::Pages {
         complete: answers.iter().all(|proved| proved.closed.is_empty()),
         answers: reports,
+        governing: governing.as_ref().map(governing_json),
         table: tables.join("\n\n"),
     });
     Ok(())

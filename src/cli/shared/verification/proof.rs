@@ -65,6 +65,9 @@ pub(crate) enum ProofReport {
         /// Whether no answer leaves out a closed prefix.
         complete: bool,
         answers: Vec<pages::AnswerReport>,
+        /// The rulebook that governed a write, if that is what the file proves.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        governing: Option<serde_json::Value>,
         #[serde(skip)]
         table: String,
     },
