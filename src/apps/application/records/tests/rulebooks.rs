@@ -418,7 +418,9 @@ fn a_confidential_space_gets_exactly_the_declared_readers() {
     change.signature = Some(Signature([6; 64]));
 
     // A quorum cannot change the readers without the owner.
-    for member in ["carol", "bob", "dave"] {
+    let first = ledger.approve("carol", &open);
+    assert_eq!(first, "done: waiting for alice,bob");
+    for member in ["bob", "dave"] {
         assert_eq!(ledger.approve(member, &open), "done: waiting for alice");
     }
     let approved = ledger.approve_with(&open, ReaderSecrets::Change(change));
