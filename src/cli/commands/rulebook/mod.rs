@@ -102,7 +102,7 @@ pub(crate) fn run(common: &Common, command: &RulebookCommand) -> Result<(), Fail
 }
 
 async fn with_ledger(common: &Common, command: &RulebookCommand) -> Result<(), Failure> {
-    // What a person approves must not rest on one member's word.
+    // A person must be able to verify a plan without trusting the member that answers.
     let targets = Targets::find(common)?;
     targets.need_genesis()?;
     let records = Records::open(&targets).await?;

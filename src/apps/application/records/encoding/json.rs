@@ -30,7 +30,7 @@ use crate::kv::json::{Encoding, check_error};
 use crate::{CheckError, Outcome};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 20] = [
     "transact",
     "update",
     "create_space",
@@ -49,6 +49,8 @@ const NAMES: [&str; 18] = [
     "propose",
     "accept",
     "reject",
+    "propose_rulebook",
+    "answer_rulebook",
 ];
 
 const ONE_KIND_OF_TERMS: &str = "an agreement needs either the field `transact` or `update`";
@@ -184,10 +186,19 @@ enum Form {
     Reject {
         id: Digest,
     },
+    // These two have the whole operation in hex, because only a client that compiles the rulebook
+    // can make them.
+    ProposeRulebook {
+        bytes: String,
+    },
+    AnswerRulebook {
+        bytes: String,
+    },
 }
 
 pub(crate) fn operation(operation: &Operation) -> Value {
     let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
+    let in_hex = || hex::encode(operation.to_bytes().unwrap_or_default());
 
     let form = match operation.clone() {
         Operation::Transact(transaction) => Form::Transact(TransactForm::of(&transaction)),
@@ -220,10 +231,8 @@ pub(crate) fn operation(operation: &Operation) -> Value {
             let (prefix, encoding) = named(&prefix);
             Form::CancelClosing { prefix, encoding }
         }
-        // These have no JSON form, because only a client that compiles the file can make them.
-        Operation::ProposeRulebook(_) | Operation::AnswerRulebook(_) => {
-            return hex::encode(operation.to_bytes().unwrap_or_default()).into();
-        }
+        Operation::ProposeRulebook(_) => Form::ProposeRulebook { bytes: in_hex() },
+        Operation::AnswerRulebook(_) => Form::AnswerRulebook { bytes: in_hex() },
         Operation::RemoveAccount(account) => Form::RemoveAccount { account },
         Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
         Operation::ClaimSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), true),
@@ -484,7 +493,20 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         },
         Form::Update(form) => Operation::Update(form.read()?),
         Form::Reject { id } => Operation::Reject(id),
+        Form::ProposeRulebook { bytes } => match from_hex(&bytes)? {
+            proposal @ Operation::ProposeRulebook(_) => proposal,
+            _ => return Err(check_error("the bytes do not propose a rulebook")),
+        },
+        Form::AnswerRulebook { bytes } => match from_hex(&bytes)? {
+            answer @ Operation::AnswerRulebook(_) => answer,
+            _ => return Err(check_error("the bytes do not answer a rulebook")),
+        },
     })
+}
+
+fn from_hex(text: &str) -> Result<Operation, CheckError> {
+    let bytes = hex::decode(text).map_err(check_error)?;
+    Operation::from_bytes(&bytes).map_err(check_error)
 }
 
 /// Converts a rejection that is specific to `records` to JSON, with its code and reason.

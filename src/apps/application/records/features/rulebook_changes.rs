@@ -1,4 +1,4 @@
-//! Gives the spaces the terms that a rulebook declares.
+//! Changes the spaces to the terms that a rulebook declares.
 //!
 //! A rulebook has no rights of its own. It is translated into the ordinary operations on spaces,
 //! each signed by the owners that have approved or by a vote, so all their checks apply. The state
