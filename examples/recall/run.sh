@@ -24,7 +24,7 @@ consortium submit --as maker put batches/B1 \
     echo "batch,serial,holder,state"
     seq -f 'B1,%04g,maker,active' 0 599
 } >packs.csv
-consortium import packs.csv packs/ --as maker
+consortium import packs.csv --prefix packs/ --as maker
 
 step "The haulier cannot take a pack without the maker"
 rejected "only the holder changes an active pack" \

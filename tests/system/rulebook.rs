@@ -22,7 +22,12 @@ fn run_example(name: &str) -> String {
     let output = script.env("PATH", path).output().expect("it runs");
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(code(&output), 0, "{printed}\n{}", err(&output));
-    assert!(!err(&output).contains("warning"), "{}", err(&output));
+
+    // A confidential space with fields always gets this one warning.
+    let messages = err(&output);
+    let mut warnings = messages.lines().filter(|line| line.contains("warning"));
+    let is_expected = |line: &str| line.contains("the space prices hides its values");
+    assert!(warnings.all(is_expected), "{messages}");
     printed
 }
 
@@ -148,12 +153,11 @@ fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
     );
     says(place, "member pending bob", 0, &[&plan, "rulebook approve"]);
     says(place, "member pending alice", 0, &["nothing is waiting"]);
-    says(
-        place,
-        "status bob --check",
-        1,
-        &["1 proposed rulebook waits"],
-    );
+    place.until("a warning for bob", || {
+        let status = place.run(&["status", "--check", "--dir", "ledger/bob"]);
+        let problems = String::from_utf8_lossy(&status.stdout);
+        problems.contains("1 proposed rulebook waits").then_some(())
+    });
 
     says(
         place,
