@@ -293,6 +293,14 @@ impl Host for Fake {
         (bytes_each > 200).then_some(32)
     }
 
+    fn signers_among(&self, _: Vec<PublicKey>) -> Answer<'_, Signers> {
+        let nobody = Signers {
+            height: Height(9),
+            signers: Vec::new(),
+        };
+        Box::pin(std::future::ready(Ok(nobody)))
+    }
+
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views> {
         self.asked().views.push((from, limit));
         let header = header(Height(9));
