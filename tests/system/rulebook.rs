@@ -246,7 +246,7 @@ fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
         &["has drifted", "bob may now write."],
     );
 
-    run(place, "space create notes/ --as bob", 0);
+    run(place, "space create notes/ --writers bob --as bob", 0);
     says(place, "rulebook export", 0, &["spaces were left out (1)"]);
 
     let exported = run(place, "rulebook export notes/", 0);

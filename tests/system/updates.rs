@@ -212,7 +212,7 @@ fn a_field_that_varies_does_not_hide_the_holders(place: &Place) {
 }
 
 fn a_closed_prefix_is_left_out(place: &Place) {
-    done(place, "space create years/ --as maker");
+    done(place, "space create years/ --writers maker --as maker");
     for key in ["years/1/a", "years/2/a"] {
         done(place, &format!("submit --as maker put {key} {{}}"));
     }
