@@ -1,7 +1,7 @@
 //! Measures typed writes, updates and a large hand-over in `records`, without a member around it.
 //!
 //! ```text
-//! cargo run --release -p consortium-application --example updates
+//! cargo run --release -p consortium-rulebook --example typed_writes
 //! ```
 //!
 //! The first lines compare single blocks that write 5,000 records of four fields. The others are
@@ -17,6 +17,7 @@ use consortium_application::records::{
 };
 use consortium_application::{Application, Block, LedgerRules, Outcome, Signer, Signers, kv};
 use consortium_crypto::{Digest, Domain, PublicKey};
+use consortium_rulebook::Rulebook;
 use serde_json::json;
 
 const MEMBERS: [&str; 4] = ["maker", "haulier", "wholesaler", "hospital"];
@@ -29,16 +30,27 @@ const BLOCK_RECORDS: usize = 56 << 10;
 /// The records of one such transaction, which stay within the work of an operation.
 const TRANSACTION_RECORDS: usize = 1024;
 
-/// The rules of a pack, which stand for its types and for the signatures of a hand-over.
-const PACK_RULES: [&str; 7] = [
-    r#"new.all(f, f in ["batch", "serial", "holder", "state"])"#,
-    r#"key == "packs/" + new.batch + "/" + new.serial"#,
-    r#"get("batches/" + new.batch) != null"#,
-    r#"new.holder in ["maker", "haulier", "wholesaler", "hospital"]"#,
-    r#"new.state in ["active", "dispensed", "recalled"]"#,
-    "old == null || (new.batch == old.batch && new.serial == old.serial)",
-    "old == null || new.holder == old.holder || (signed(old.holder) && signed(new.holder))",
-];
+/// Declares the typed space, in which both sides sign a hand-over.
+const RULEBOOK: &str = r#"
+[spaces.batches]
+owner = "maker"
+
+[spaces.packs]
+owner = "maker"
+writers = ["maker", "haulier", "wholesaler", "hospital"]
+key = "{batch}/{serial}"
+
+[spaces.packs.fields]
+batch = { refers_to = "batches" }
+serial = "text"
+holder = "member"
+state = { one_of = ["active", "dispensed", "recalled"] }
+
+[spaces.packs.rules]
+"both sides sign a hand-over" = '''
+  old == null || new.holder == old.holder || (signed(old.holder) && signed(new.holder))
+'''
+"#;
 /// A rule that takes tens of thousands of steps for a list of 60 numbers.
 const SLOW_RULE: &str = "new.n.all(a, new.n.all(b, size(string(a * b)) > 0))";
 
@@ -198,7 +210,10 @@ fn costliest_block(has_updates: bool, has_slow_rules: bool) -> Vec<Signed> {
 
 fn main() {
     let mut ledger = Ledger(Records::new());
-    ledger.create_space("packs/", &PACK_RULES);
+    let book = Rulebook::parse(RULEBOOK).expect("the rulebook is valid");
+    let typed = book.space_of(b"packs/").expect("it declares the packs");
+    let rules = typed.rule_set.rules().iter().map(|rule| rule.expression());
+    ledger.create_space("packs/", &Vec::from_iter(rules));
     ledger.create_space("slow/", &[SLOW_RULE]);
     ledger.create_space("plain/", &[]);
 
