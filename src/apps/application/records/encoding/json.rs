@@ -493,20 +493,23 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         },
         Form::Update(form) => Operation::Update(form.read()?),
         Form::Reject { id } => Operation::Reject(id),
-        Form::ProposeRulebook { bytes } => match from_hex(&bytes)? {
-            proposal @ Operation::ProposeRulebook(_) => proposal,
-            _ => return Err(check_error("the bytes do not propose a rulebook")),
-        },
-        Form::AnswerRulebook { bytes } => match from_hex(&bytes)? {
-            answer @ Operation::AnswerRulebook(_) => answer,
-            _ => return Err(check_error("the bytes do not answer a rulebook")),
-        },
+        Form::ProposeRulebook { bytes } => {
+            from_hex(&bytes, |read| matches!(read, Operation::ProposeRulebook(_)))?
+        }
+        Form::AnswerRulebook { bytes } => {
+            from_hex(&bytes, |read| matches!(read, Operation::AnswerRulebook(_)))?
+        }
     })
 }
 
-fn from_hex(text: &str) -> Result<Operation, CheckError> {
+/// Decodes a whole operation, which must be of the kind that its name in JSON says.
+fn from_hex(text: &str, is_named_kind: fn(&Operation) -> bool) -> Result<Operation, CheckError> {
     let bytes = hex::decode(text).map_err(check_error)?;
-    Operation::from_bytes(&bytes).map_err(check_error)
+    let operation = Operation::from_bytes(&bytes).map_err(check_error)?;
+    if !is_named_kind(&operation) {
+        return Err(check_error("the bytes encode another kind of operation"));
+    }
+    Ok(operation)
 }
 
 /// Converts a rejection that is specific to `records` to JSON, with its code and reason.

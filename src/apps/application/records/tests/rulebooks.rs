@@ -11,6 +11,8 @@ const DEALS: &str = "_private/alice/deals/";
 const OUTDATED: &str =
     "unmet: the plan is outdated, because the rulebook, a space or the members have changed";
 
+type Edit = fn(&mut SpaceTerms);
+
 fn who(name: &str) -> Who {
     name.parse().expect("a name")
 }
@@ -255,7 +257,7 @@ fn loosening_a_used_space_takes_the_vote_that_it_takes_without_a_rulebook() {
         strict.settings.mode = Mode::Grow;
         strict
     };
-    let edits: [(fn(&mut SpaceTerms), bool); 5] = [
+    let edits: [(Edit, bool); 5] = [
         (|terms| terms.settings.mode = Mode::Change, true),
         (|terms| terms.settings.keep.versions = 5, true),
         (|terms| *terms = ruled(terms.clone(), &["new > 1"]), true),
