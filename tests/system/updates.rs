@@ -237,9 +237,12 @@ async fn secret_records(place: &Place) {
     let entries = client
         .entries()
         .with_keystore(Keystore::at(place.path("keys")));
-    let read = async |key| match entries.read(key).await.expect("read").content {
-        Content::Value(value) => serde_json::from_slice::<Value>(&value).expect("JSON"),
-        other => panic!("{key} is {other}"),
+    let read = async |key| {
+        let content = entries.read(key).await.expect("read").content;
+        let Content::Value(value) = content else {
+            panic!("{key} is {content}");
+        };
+        serde_json::from_slice::<Value>(&value).expect("JSON")
     };
 
     for key in ["notes/1", "people/1", "_private/maker/deals/1"] {

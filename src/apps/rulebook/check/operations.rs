@@ -42,10 +42,12 @@ impl<'a> Type<'a> {
 
     /// Returns the type of the variable of a loop over this value.
     pub(super) fn element(self) -> Self {
-        match self {
-            Self::List(fields) if !fields.is_empty() => Self::Map(fields),
-            _ => Self::Unknown,
+        if let Self::List(fields) = self
+            && !fields.is_empty()
+        {
+            return Self::Map(fields);
         }
+        Self::Unknown
     }
 
     pub(super) fn name(self) -> &'static str {

@@ -449,7 +449,15 @@ fn form_of_time(shape: &Shape<'_>) -> Option<&'static str> {
     match shape {
         Shape::Date => Some("a date such as 2027-01-31"),
         Shape::Time => Some("a time such as 2027-01-31T12:00:00Z"),
-        _ => None,
+        Shape::Any
+        | Shape::Null
+        | Shape::Hidden
+        | Shape::Bool(_)
+        | Shape::Number
+        | Shape::Text(_)
+        | Shape::Record { .. }
+        | Shape::Change
+        | Shape::List(_) => None,
     }
 }
 

@@ -156,7 +156,7 @@ impl<'a> Inference<'a> {
                 self.require("]")?;
                 value = match index {
                     Operand::String(name) => Operand::Of(value.type_of().field(name)),
-                    _ => self.apply(start, "[]", &[value, index]),
+                    Operand::Key | Operand::Of(_) => self.apply(start, "[]", &[value, index]),
                 };
             } else {
                 return Some(value);

@@ -9,6 +9,8 @@ use serde_json::Value;
 use super::{EVERYTHING, PACKS, parse, with_space};
 use crate::{Rulebook, TEXT_BYTES_MAX};
 
+type TextOfSize<'a> = &'a dyn Fn(usize) -> String;
+
 /// Mistakes in a space that the schema also finds, each with its line and a part of its message.
 const MALFORMED: [(&str, usize, &str); 25] = [
     ("writer = ['bob']", 3, "did you mean 'writers'?"),
@@ -184,7 +186,7 @@ fn each_limit_admits_its_value_and_no_more() {
         String::from_iter(parts.map(|(name, bytes)| sized(name, bytes)))
     };
 
-    let limits: [(&dyn Fn(usize) -> String, usize, &str); 6] = [
+    let limits: [(TextOfSize<'_>, usize, &str); 6] = [
         (&|bytes| "#".repeat(bytes), TEXT_BYTES_MAX, "65,536 bytes"),
         (&spaces, 64, "64 spaces"),
         (&rules, 128, "128 rules"),
