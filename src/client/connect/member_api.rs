@@ -249,6 +249,7 @@ impl Api {
     }
 
     /// Returns the names of `keys`. A member of an earlier release lists all other keys too.
+    #[cfg(feature = "confidential")]
     pub(crate) async fn signers_among(
         &self,
         keys: &[PublicKey],
