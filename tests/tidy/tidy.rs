@@ -77,11 +77,18 @@ const IMPURE_OUTSIDE_TESTS: &[&str] = &[
 ];
 
 /// The exceptions, each with its file, the name that it may use, and the reason.
-const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[(
-    "src/consortium/lookup.rs",
-    "HashMap",
-    "it offers no iteration",
-)];
+const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[
+    (
+        "src/consortium/lookup.rs",
+        "HashMap",
+        "it offers no iteration",
+    ),
+    (
+        "src/apps/rulebook/examples/typed_writes.rs",
+        "Instant",
+        "it is a benchmark, and no part of the library",
+    ),
+];
 
 /// The files that a program writes. The rules do not apply to them.
 const GENERATED: [&str; 3] = [
