@@ -256,7 +256,7 @@ async fn accept(
     }
     documents.run(common, plain.ordinary_terms())?;
 
-    // The other agreements are older than this question, and their terms are short.
+    // Only an update asks, because release 0.4.0 accepts other agreements without a question.
     if agreement.update.is_some() && !confirm("Accept this agreement?") {
         let next = "repeat the command and answer y to accept it";
         return Err(Failure::refused("nothing was accepted", next));

@@ -14,7 +14,7 @@ use super::form::{FormError, read_flag, read_name, require, write_name};
 use super::space_terms::SpaceTerms;
 use crate::read::Cursor;
 
-/// What a proposal would do to one space.
+/// The change that a proposal would make to one space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceTransition {

@@ -219,7 +219,7 @@ fn of_set(set: &FieldSet, current: &BTreeMap<Bytes, Bytes>) -> Vec<EqualChanges>
             fields: changes,
             is_put: false,
         });
-        // The caller discards so many groups anyway.
+        // The caller discards the result if it has more groups than this.
         if groups.len() > GROUPS_OF_A_SET_MAX {
             break;
         }
