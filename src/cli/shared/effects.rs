@@ -175,7 +175,8 @@ fn account_findings(effect: &Effect) -> Vec<String> {
     if !effect.kept_spaces.is_empty() {
         lines.push(format!(
             "The spaces {} stay, because the rulebook declares them as forgettable or with \
-             private fields. A forgettable space still loses all its entries.",
+             private fields. A forgettable space still loses its entries, but the values in its \
+             closed books are not erased.",
             prefixes(&effect.kept_spaces)
         ));
     }

@@ -119,7 +119,9 @@ impl Catalog {
         };
 
         for space in book.spaces() {
-            let is_protected = space.settings.is_forgettable || space.has_private_fields();
+            // A confidential space needs no protection, because its prefix rules out plain text.
+            let is_protected = space.readers.is_none()
+                && (space.settings.is_forgettable || space.has_private_fields());
             self.declared.insert(space.prefix.clone(), is_protected);
         }
         Ok(())
@@ -133,12 +135,13 @@ impl Catalog {
                 continue;
             }
 
-            // The values in closed books are erased only once their space is gone.
-            let mut books = effect.erased_books.iter();
-            let has_books = books.any(|book| book.prefix.starts_with(prefix));
-            if *is_protected && !has_books {
+            if *is_protected {
                 effect.spaces.remove(prefix);
                 effect.kept_spaces.insert(prefix.clone());
+
+                // The values in closed books are erased only once their space is gone.
+                let books = &mut effect.erased_books;
+                books.retain(|book| !book.prefix.starts_with(prefix));
             } else {
                 effect.declared_spaces.insert(prefix.clone());
             }

@@ -207,6 +207,11 @@ impl Remover<'_> {
             Ok(true)
         })?;
 
+        // The closed books stay with their space, so its rules still need the times of their keys.
+        if self.is_protected(prefix) {
+            return Ok(());
+        }
+
         let write_times = rows::row(WRITE_TIME, prefix);
         if self.has_rows(&write_times) {
             self.each_row(&write_times, from, |this, row, _| {
@@ -214,11 +219,6 @@ impl Remover<'_> {
                 this.draft.remove_paid(row);
                 Ok(true)
             })?;
-        }
-
-        // The values in closed books are erased only once their space is gone.
-        if self.is_protected(prefix) && self.spaces.closings.overlapping(prefix).is_none() {
-            return Ok(());
         }
 
         let stamp = Stamp::new(self.block, &Signer::Vote);
@@ -234,6 +234,11 @@ impl Remover<'_> {
 
         let head = self.draft.head(RULEBOOK_PARTIES.as_bytes());
         RulebookParties::protects(head.map(|head| head.version), prefix)
+    }
+
+    /// Returns whether the space at `prefix` will be gone once its removal has ended.
+    fn is_going(&self, prefix: &[u8]) -> bool {
+        self.removals.has(Kind::Space, prefix) && !self.is_protected(prefix)
     }
 
     fn trim(&mut self, prefix: &[u8], from: &[u8]) -> Result<(), Paused> {
@@ -383,7 +388,7 @@ impl Remover<'_> {
 
         let scanned = self.each_row(&[ERASURE], from, |this, row, body| {
             let space = this.spaces.of(&row[1..]);
-            if space.is_none_or(|space| this.removals.has(Kind::Space, &space.prefix))
+            if space.is_none_or(|space| this.is_going(&space.prefix))
                 && Paid::read(row, body)
                     .is_ok_and(|paid| paid.account == account && paid.amount > 0)
             {

@@ -571,6 +571,35 @@ fn a_vote_cannot_make_clients_publish_what_the_rulebook_protects() {
 }
 
 #[test]
+fn a_protected_space_keeps_its_closed_books_and_their_erasures_when_its_owner_is_removed() {
+    let mut ledger = Ledger::of(5, Records::new());
+    let mut erasable = terms("people/", "alice", &["alice"]);
+    erasable.settings.is_forgettable = true;
+    ledger.adopt(&["bob", "alice"], &[erasable]);
+
+    let value = format!("forgettable:{}", "a".repeat(64));
+    for key in ["people/old/1", "people/old/2", "people/new"] {
+        assert_eq!(ledger.says("alice", put(key, &value)), "done");
+    }
+    ledger.close_and_confirm("people/old/");
+    let forget = |key: &'static str| Operation::Forget(key.into());
+    assert_eq!(ledger.result("alice", &forget("people/old/1")), "done: ");
+
+    let removal = Operation::RemoveAccount("alice".into());
+    assert_eq!(ledger.result("vote", &removal), "done: ");
+    for _ in 0..3 {
+        ledger.block(&[]);
+    }
+    assert_eq!(ledger.records.removals.len(), 0);
+    assert_eq!(ledger.newest("people/new"), None);
+    assert_eq!(ledger.records.spaces.len(), 1);
+
+    assert_eq!(ledger.result("vote", &forget("people/old/2")), "done: ");
+    let erasures = ledger.ask(Query::Erasures(Range::of("people/"))).erasures;
+    assert_eq!(erasures.len(), 2);
+}
+
+#[test]
 fn only_a_rulebook_can_set_more_than_4096_bytes_of_rules() {
     let mut ledger = four();
     let expressions = Vec::from_iter((0..128).map(|number| format!("new != {number}{:40}+ 0", "")));
