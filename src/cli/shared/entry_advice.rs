@@ -40,6 +40,11 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             Err(_) => Failure::refused(what, ""),
         },
         Error::NoBook => BookError::Absent.into(),
+        Error::NothingToErase { .. } => Failure::refused(
+            what,
+            "check the spelling of the key. A value can be erased only if its field was erasable \
+             when it was written",
+        ),
         Error::NeverWritten { .. } => Failure::refused(
             what,
             next!["check the spelling with ", on_ledger("list PREFIX")],

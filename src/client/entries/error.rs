@@ -59,6 +59,14 @@ pub enum Error {
         /// The key.
         key: Bytes,
     },
+    /// The key that was to be forgotten is in a space with private fields, but none of its versions
+    /// has an erasable one, so nothing was sent.
+    #[error("found no erasable private fields of '{}', so nothing was sent", key.escape_ascii())]
+    #[non_exhaustive]
+    NothingToErase {
+        /// The key.
+        key: Bytes,
+    },
     /// A value cannot be converted from or to JSON.
     #[error("the value of '{}' is not the expected JSON: {source}", key.escape_ascii())]
     #[non_exhaustive]

@@ -107,7 +107,7 @@ impl Entries {
 
     /// Erases all past and current values of `key`, which must be in a forgettable space that this
     /// client owns. For a record with erasable private fields, any of their readers can erase
-    /// those.
+    /// those. A record without any fails with [`Error::NothingToErase`].
     pub fn forget(&self, key: impl AsRef<[u8]>) -> PendingWrite {
         self.pending(Ok(Action::Forget(copy(key))))
     }

@@ -255,6 +255,7 @@ async fn any_party_erases_all_versions(alice: &Company, bob: &Company, carol: &C
         carol.entries.forget("invoices/2").await,
         "only alice, bob can erase",
     );
+    assert_refused(bob.entries.forget("invoices/typo").await, "NothingToErase");
     bob.entries.forget("invoices/2").await.expect("an erasure");
 
     let mut history = alice

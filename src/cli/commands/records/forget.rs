@@ -75,7 +75,6 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
         if let Some(parts) = parts.map_err(|error| writer.failure(error))? {
             return forget_fields(common, &targets, &writer, &key, parts).await;
         }
-        check_has_no_private_fields(&writer, &key).await?;
     }
 
     let checked = writer.entries.check_forget(&key).await;
@@ -121,29 +120,6 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     note_kept(erase::after_forget(&writer.entries, documents, None).await);
     warn_if_unchecked();
     say(ERASING);
-    Ok(())
-}
-
-/// Fails if `key`, which has no erasable parts, is in a space with private fields. Such a space is
-/// never forgettable, so the ledger would record the erasure and reject it as `no_space`.
-async fn check_has_no_private_fields(writer: &Writer, key: &[u8]) -> Result<(), Failure> {
-    // A lookup that fails must not stop an erasure.
-    let Ok(Some(book)) = writer.entries.rulebook().await else {
-        return Ok(());
-    };
-
-    if let Some(space) = book.space_of(key)
-        && space.has_private_fields()
-    {
-        let key = terminal::bytes(key);
-        return Err(Failure::refused(
-            terminal::line(&format!(
-                "found no erasable private fields of {key}, so nothing was sent"
-            )),
-            "check the spelling of the key. A value can be erased only if its field was erasable \
-             when it was written",
-        ));
-    }
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use consortium_application::records::{
     FieldSpace, LIMIT_MAX, Query, Range, record_of_part, references_in,
 };
 use consortium_crypto::sha256;
+use consortium_rulebook::Space;
 
 use super::open::{Opening, block_of, stored_value};
 use super::rulebooks::FUTURE;
@@ -62,8 +63,8 @@ impl Entries {
         archive.book(prefix).await
     }
 
-    /// Returns the parts that `forget` has to erase, or `None` if `key` is not a record that has
-    /// had erasable private fields.
+    /// Returns the parts that `forget` has to erase, or `None` if it has to erase `key` itself.
+    /// Fails with [`Error::NothingToErase`] if it can do neither.
     #[doc(hidden)]
     pub async fn parts_to_forget(&self, key: &Bytes) -> Result<Option<ErasableParts>, Error> {
         if is_private(key) || !self.reader.has_spaces() || self.reader.secret.is_none() {
@@ -72,12 +73,32 @@ impl Entries {
 
         // The request for the versions names the key, which could be a mistyped hidden name.
         let opening = Opening::new(&self.withholding());
-        match opening.ledger.has_had_erasable_fields(key).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(None),
+        let parts = match opening.ledger.has_had_erasable_fields(key).await {
+            Ok(true) => Box::pin(self.parts_of_versions(&opening, key)).await?,
+            Ok(false) => None,
             Err(Error::Read(error)) if error.is_beyond_scopes() => return Ok(None),
             Err(error) => return Err(error),
+        };
+        if parts.is_some() {
+            return Ok(parts);
         }
+
+        // A space with private fields is never forgettable, so the ledger would record the erasure
+        // and reject it. The rulebooks were listed above, and a failure must not stop an erasure.
+        if let Ok(Some(book)) = Box::pin(opening.ledger.recent_rulebook()).await
+            && book.space_of(key).is_some_and(Space::has_private_fields)
+        {
+            return Err(Error::NothingToErase { key: key.clone() });
+        }
+        Ok(None)
+    }
+
+    /// Returns the erasable parts of all versions of the record at `key`, if it has any.
+    async fn parts_of_versions(
+        &self,
+        opening: &Opening,
+        key: &Bytes,
+    ) -> Result<Option<ErasableParts>, Error> {
         let versions = match opening.stored_versions(key, None, usize::MAX).await {
             Err(error) if error.claims_closed() => Vec::new(),
             versions => versions?,
