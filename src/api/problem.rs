@@ -135,6 +135,21 @@ impl Problem {
         Self::new(422, "private_field", message, help)
     }
 
+    /// Returns the error for a write with plain text that a rulebook would protect in the space at
+    /// `prefix`, if it were already in effect.
+    #[doc(hidden)]
+    pub fn early_write(prefix: &[u8], company: &str) -> Self {
+        let (prefix, _) = crate::Encoding::write(prefix);
+        let message = format!(
+            "a value for {prefix} would be published as plain text, because the rulebook that \
+             protects it is not in effect yet, although {company} supports it"
+        );
+        let help = "Nothing was submitted, but this member has seen the value. Write it again \
+                    after the last approval. `consortium rulebook show` lists who has yet to \
+                    approve, and `consortium rulebook reject` takes back your company's support.";
+        Self::new(422, "private_field", message, help)
+    }
+
     pub(super) fn slow_reader() -> Self {
         let help =
             "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";

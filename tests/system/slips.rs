@@ -8,7 +8,7 @@ use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place};
+use crate::support::{Dev, Place, code, err};
 
 const DIR: &str = "ledger/alice";
 const SECRET: &str = "zeppelin";
@@ -128,4 +128,77 @@ fn a_retry_is_answered_after_its_field_has_become_private() {
     // Another value under a known sequence number would be ordered with the rest of its group.
     let other = group(&place, 1, &[SECRET, PUBLIC]);
     assert_eq!(submit(&place, &other), ["private_field"; 2]);
+}
+
+#[test]
+fn a_write_before_the_last_approval_gets_into_no_block() {
+    const FIRST: &str = "
+[spaces.orders]
+owner = 'alice'
+writers = ['alice', 'bob']
+fields = { status = 'text', note = { type = 'text', optional = true } }
+";
+    const SECOND: &str = "
+[spaces.orders]
+owner = 'alice'
+writers = ['alice', 'bob']
+[spaces.orders.fields]
+status = 'text'
+note = { type = 'text', optional = true, readers = ['alice'] }
+price = { type = 'text', optional = true, readers = ['alice'] }
+
+[spaces.people]
+owner = 'alice'
+forgettable = true
+";
+
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let propose = |text: &str, company: &str| {
+        fs::write(place.path("rulebook.toml"), text).expect("written");
+        place.done(&[
+            "rulebook",
+            "propose",
+            "rulebook.toml",
+            "--dir",
+            "ledger",
+            "--as",
+            company,
+        ]);
+    };
+    let write = |key: &str, value: &str| {
+        place.run(&["submit", "put", key, value, "--dir", DIR, "--as", "alice"])
+    };
+
+    propose(FIRST, "alice");
+    propose(FIRST, "bob");
+    let second = format!("{SECOND}{RULEBOOK}");
+    propose(&second, "alice");
+
+    // A member refuses nothing until it has executed the proposal.
+    let request = json!({ "signer": "alice", "operation": put(SLIP) }).to_string();
+    for dir in [DIR, "ledger/bob"] {
+        place.until("a refused dry run", || {
+            let (_, tried) =
+                place.post_to(dir, "/v1/dry-run", "application/json", request.as_bytes());
+            (tried["code"] == "private_field").then_some(())
+        });
+    }
+
+    for key in ["invoices/1", "orders/1", "people/1"] {
+        let message = err(&write(key, SLIP));
+        assert!(message.contains("not in effect yet"), "{key}: {message}");
+    }
+    // This key has no name, so it counts for the member that it calls.
+    assert_eq!(
+        submit(&place, &group(&place, 1, &[SLIP])),
+        ["private_field"]
+    );
+
+    let still_public = write("orders/1", r#"{"status":"due","note":"soon"}"#);
+    assert_eq!(code(&still_public), 0, "{}", err(&still_public));
+
+    let events = place.done(&["tail", "--from", "0", "--dir", DIR]);
+    assert!(events.contains("orders/1"), "{events}");
+    assert!(!events.contains(SECRET), "{events}");
 }

@@ -29,12 +29,8 @@ pub(super) async fn dry_run(
         .map_err(|why| Problem::malformed(format!("not a request for a dry run: {why}")))?;
 
     member.catch_up().await?;
-    if let Some((application, state)) = member.host.application_and_state()
-        && state.has_private_fields()
-        && let Ok(operation) = request.operation_bytes(application)
-        && let Some(prefix) = state.exposes_private_field(&operation)
-    {
-        return Err(Problem::private_field(&prefix));
+    if let Some(problem) = member.host.plain_text_problem(&request) {
+        return Err(problem);
     }
 
     let tried = member.state.read(member.host.dry_run(request)).await?;

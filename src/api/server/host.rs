@@ -367,6 +367,13 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
+    /// Returns the error for a dry run whose operation this member would refuse, because it has
+    /// plain text that must not get into a block.
+    #[doc(hidden)]
+    fn plain_text_problem(&self, _request: &crate::DryRunRequest) -> Option<crate::Problem> {
+        None
+    }
+
     /// Returns an instance of the ledger's application, and its newest state. The server needs them
     /// to serve callers that may read only some keys.
     #[doc(hidden)]

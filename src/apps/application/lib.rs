@@ -199,6 +199,20 @@ pub trait Reader: Send + Sync {
         None
     }
 
+    /// Returns whether an unexpired proposal of a rulebook declares private fields or a forgettable
+    /// space. It is called for every submission.
+    #[doc(hidden)]
+    fn has_proposed_protection(&self, _now_us: u64) -> bool {
+        false
+    }
+
+    /// Returns the prefix of a space for which `operation` has plain text that an open rulebook
+    /// would protect, if `company` has proposed or approved that rulebook.
+    #[doc(hidden)]
+    fn precedes_rulebook(&self, _operation: &[u8], _company: &str, _now_us: u64) -> Option<Bytes> {
+        None
+    }
+
     /// Returns access to the closed data of `records`. Call it through `Source::of`.
     #[doc(hidden)]
     fn closed_source(&self) -> Option<records::closed::Source> {

@@ -101,6 +101,7 @@ use self::features::closer::{self, Closer};
 use self::features::removals::Remover;
 pub use self::features::reserved::{Effect, TABLES};
 use self::features::step::Step;
+use self::queries::early_writes::{ProposalCache, Proposals};
 #[doc(hidden)]
 pub use self::queries::open_rulebooks::RulebookDeadlines;
 #[doc(hidden)]
@@ -161,6 +162,7 @@ pub struct Records {
     /// See [`Application::extra_work_us`].
     extra_work_us: Vec<(String, u64)>,
     sealed: Sealed,
+    proposal_cache: ProposalCache,
     /// The durable store for the leaves, if the member saves images of the state.
     pages: Option<Arc<dyn Store>>,
 }
@@ -184,6 +186,7 @@ impl Records {
             work: 0,
             extra_work_us: Vec::new(),
             sealed: Sealed::new(),
+            proposal_cache: ProposalCache::default(),
             pages: None,
         }
     }
@@ -260,6 +263,7 @@ impl Records {
             work: 0,
             extra_work_us: Vec::new(),
             sealed: Sealed::new(),
+            proposal_cache: ProposalCache::default(),
             pages: self.pages.take(),
         };
     }
@@ -431,6 +435,7 @@ impl Application for Records {
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
             usage: self.usage(),
+            proposals: Proposals::new(self.proposal_cache.clone()),
             derived: Some(Derived::of(
                 &self.draft.counters,
                 &self.spaces,

@@ -188,8 +188,8 @@ impl<'a> Report<'a> {
             Error::Temporary(error) => temporary(error),
             Error::NotYetPrivate { .. } => Failure::refused(
                 error,
-                "wait until that rulebook is in effect, or add --allow-near-miss if every member \
-                 may read the field",
+                "wait until that rulebook is in effect, or reject it and add --allow-near-miss if \
+                 every member may read the field",
             ),
             Error::PrivateKey { .. } => {
                 Failure::refused(error, "give --key-column a column that is not private")

@@ -39,12 +39,10 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
         .with_names(register.name_lookup());
 
     let reader = parts.latest.get();
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
-    let clock_us = clock.map_or(0, |since| since.as_micros() as u64);
     let tip = parts.shared_status.tip();
     let block = Block {
         height: reader.height().max(tip.header.height.0) + 1,
-        timestamp_us: clock_us.max(tip.header.timestamp_us + 1),
+        timestamp_us: clock_us().max(tip.header.timestamp_us + 1),
         operations: &[&operation],
         sealed: false,
     };
@@ -69,7 +67,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
 }
 
 /// Returns the signer that the key or name in `text` stands for in the block at `height`.
-fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Refusal> {
+pub(super) fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Refusal> {
     if let Ok(key) = text.parse::<PublicKey>() {
         return Ok(register.signer(&key, height));
     }
@@ -83,6 +81,11 @@ fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Ref
     found
         .map(|entry| entry.signer)
         .ok_or_else(|| invalid(unknown.into()))
+}
+
+pub(super) fn clock_us() -> u64 {
+    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
+    clock.map_or(0, |since| since.as_micros() as u64)
 }
 
 fn invalid(reason: String) -> Refusal {

@@ -267,6 +267,10 @@ impl api::Host for Handle {
         Some((&*self.parts.application, self.parts.latest.get()))
     }
 
+    fn plain_text_problem(&self, request: &api::DryRunRequest) -> Option<api::Problem> {
+        private_fields::dry_run_problem(&self.parts, request)
+    }
+
     fn dry_run(&self, request: api::DryRunRequest) -> Answer<'_, api::DryRun> {
         self.read_in_turn(&DRY_RUNS, move |parts| {
             super::dry_run::dry_run(parts, &request)

@@ -60,7 +60,8 @@ pub(super) fn of_space(
     if let fields @ [_, ..] = &Vec::from_iter(private.filter(is_new))[..] {
         let text = format!(
             "Do not write {} before this rulebook is in effect. Until then, clients may send such \
-             fields as plain text.",
+             fields as plain text. Members refuse that only from companies that have approved, and \
+             not for a field that is public now.",
             list(fields, "or")
         );
         section.add(Topic::Warning, text);

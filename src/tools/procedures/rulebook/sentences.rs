@@ -299,7 +299,9 @@ fn new_space(heading: String, space: &Space) -> Section {
         section.add(Topic::Change, "Its owner can have values erased.");
         if space.readers.is_none() {
             let text = "Do not write to it before this rulebook is in effect. Until then, clients \
-                        may send its values as plain text, which can never be erased.";
+                        may send its values as plain text, which can never be erased. Members \
+                        refuse that only from companies that have approved, and only for a new \
+                        space.";
             section.add(Topic::Warning, text);
         }
     } else if space.groups.iter().any(|group| group.is_erasable) {

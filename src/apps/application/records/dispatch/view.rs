@@ -17,6 +17,7 @@ use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::space::Who;
 use crate::records::encoding::transaction::Transaction;
 use crate::records::queries::closed::{Source, describe_missing};
+use crate::records::queries::early_writes::Proposals;
 use crate::records::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::records::queries::owner_requests::{self, OwnerRequest};
 use crate::records::queries::{slips, wanted};
@@ -33,6 +34,7 @@ pub(crate) struct View {
     pub(crate) sealed: Sealed,
     /// The usage in the newest state. It is empty in a view of a past state.
     pub(crate) usage: Usage,
+    pub(crate) proposals: Proposals,
     /// What a dry run needs. A view of a past state lacks it.
     pub(crate) derived: Option<Derived>,
 }
@@ -112,6 +114,7 @@ impl Reader for View {
             state: state.clone(),
             sealed: [(height, (*root, state.clone()))].into(),
             usage: Usage::default(),
+            proposals: Proposals::default(),
             derived: None,
         }))
     }
@@ -140,6 +143,16 @@ impl Reader for View {
 
     fn exposes_private_field(&self, operation: &[u8]) -> Option<Bytes> {
         slips::slipped_space(&self.derived.as_ref()?.spaces, operation)
+    }
+
+    fn has_proposed_protection(&self, now_us: u64) -> bool {
+        self.proposals.is_any_open(&self.state, now_us)
+    }
+
+    fn precedes_rulebook(&self, operation: &[u8], company: &str, now_us: u64) -> Option<Bytes> {
+        let spaces = &self.derived.as_ref()?.spaces;
+        self.proposals
+            .exposed_space(&self.state, spaces, operation, company, now_us)
     }
 
     fn closed_source(&self) -> Option<Source> {

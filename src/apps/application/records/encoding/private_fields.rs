@@ -239,7 +239,19 @@ impl PublicFields {
     pub fn of(rules: &RuleSet) -> Option<Self> {
         let mut rules = rules.rules().iter();
         let rule = rules.find(|rule| rule.message() == PUBLIC_MESSAGE)?;
-        let list = rule.expression().strip_prefix(PUBLIC_START)?;
+        Self::from_expression(rule.expression())
+    }
+
+    /// Like [`PublicFields::of`], for one rule in its stored form.
+    pub(super) fn from_stored_rule(message: &[u8], expression: &[u8]) -> Option<Self> {
+        if message != PUBLIC_MESSAGE.as_bytes() {
+            return None;
+        }
+        Self::from_expression(str::from_utf8(expression).ok()?)
+    }
+
+    fn from_expression(expression: &str) -> Option<Self> {
+        let list = expression.strip_prefix(PUBLIC_START)?;
         let names = serde_json::from_str(list.strip_suffix(PUBLIC_END)?);
         names.ok().map(Self)
     }

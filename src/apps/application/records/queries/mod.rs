@@ -4,6 +4,7 @@ mod answer;
 mod answer_terms;
 pub mod catalog;
 pub mod closed;
+pub(super) mod early_writes;
 pub mod envelopes;
 pub(super) mod open_rulebooks;
 pub(super) mod owner_requests;

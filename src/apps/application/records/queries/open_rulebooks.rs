@@ -39,13 +39,16 @@ pub(crate) fn deadlines(state: &State, member: &str, voters: &[String]) -> Ruleb
 }
 
 fn has_answered(state: &State, open: &OpenRulebook, member: &str) -> bool {
-    let key = RulebookAnswer::prefix_for(&open.proposer) + member;
-    let value = newest(state, &key).and_then(|version| version.value);
-    let answer = value.and_then(|value| RulebookAnswer::from_value(&value).ok());
-    answer.is_some_and(|answer| answer.id == open.id)
+    stored_answer(state, &open.proposer, member).is_some_and(|answer| answer.id == open.id)
 }
 
-fn newest(state: &State, key: &str) -> Option<Version> {
+/// Returns the last answer of `member` to any proposal of `proposer`.
+pub(super) fn stored_answer(state: &State, proposer: &str, member: &str) -> Option<RulebookAnswer> {
+    let key = RulebookAnswer::prefix_for(proposer) + member;
+    RulebookAnswer::from_value(&newest(state, &key)?.value?).ok()
+}
+
+pub(super) fn newest(state: &State, key: &str) -> Option<Version> {
     let body = state.tree.get(&rows::row(ENTRY, key.as_bytes()))?;
     Some(Head::from_body(&body).ok()?.version)
 }

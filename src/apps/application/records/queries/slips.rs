@@ -14,12 +14,27 @@ use crate::records::state::spaces::Spaces;
 /// anything but public fields.
 pub(crate) fn slipped_space(spaces: &Spaces, operation: &[u8]) -> Option<Bytes> {
     let mut search = Search { spaces, last: None };
+    find_in_values(
+        operation,
+        |key| spaces.of(key).map(|space| &space.prefix),
+        |key, value| search.in_value(key, value),
+    )
+}
+
+/// Passes each key of `operation` to `in_value`, with the value that it is set to or compared with,
+/// and returns the first result. Of the keys that get the same fields, it passes only one for each
+/// result of `prefix_of`.
+pub(super) fn find_in_values<'a>(
+    operation: &[u8],
+    prefix_of: impl Fn(&[u8]) -> Option<&'a Bytes>,
+    mut in_value: impl FnMut(&[u8], &[u8]) -> Option<Bytes>,
+) -> Option<Bytes> {
     if !Operation::has_records_tag(operation) {
         return match kv::Operation::from_bytes(operation) {
-            Ok(kv::Operation::Put { key, value }) => search.in_value(key, value),
+            Ok(kv::Operation::Put { key, value }) => in_value(key, value),
             Ok(kv::Operation::CompareAndSet { key, old, new }) => {
                 let mut values = old.into_iter().chain([new]);
-                values.find_map(|value| search.in_value(key, value))
+                values.find_map(|value| in_value(key, value))
             }
             Ok(_) | Err(_) => None,
         };
@@ -27,21 +42,37 @@ pub(crate) fn slipped_space(spaces: &Spaces, operation: &[u8]) -> Option<Bytes> 
 
     let operation = Operation::from_bytes(operation).ok()?;
     let Some(update) = operation.update() else {
-        return search.in_transaction(operation.transaction()?);
+        return in_transaction(operation.transaction()?, in_value);
     };
 
     for set in &update.sets {
         // The keys are sorted, so this parses the fields only once for each space.
         let mut keys = Vec::from_iter(&set.keys);
-        keys.dedup_by_key(|key| spaces.of(key).map(|space| &space.prefix));
+        keys.dedup_by_key(|key| prefix_of(key));
         for key in keys {
             let mut objects = [&set.fields, &set.expected].into_iter();
-            if let Some(prefix) = objects.find_map(|json| search.in_value(key, json.as_bytes())) {
+            if let Some(prefix) = objects.find_map(|json| in_value(key, json.as_bytes())) {
                 return Some(prefix);
             }
         }
     }
-    search.in_transaction(&update.transaction)
+    in_transaction(&update.transaction, in_value)
+}
+
+fn in_transaction(
+    transaction: &Transaction,
+    mut in_value: impl FnMut(&[u8], &[u8]) -> Option<Bytes>,
+) -> Option<Bytes> {
+    for (key, condition) in &transaction.conditions {
+        if let Condition::Value(value) = condition
+            && let Some(prefix) = in_value(key, value)
+        {
+            return Some(prefix);
+        }
+    }
+
+    let mut changes = transaction.changes.iter();
+    changes.find_map(|(key, value)| in_value(key, value.as_deref()?))
 }
 
 struct Search<'a> {
@@ -51,19 +82,6 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn in_transaction(&mut self, transaction: &Transaction) -> Option<Bytes> {
-        for (key, condition) in &transaction.conditions {
-            if let Condition::Value(value) = condition
-                && let Some(prefix) = self.in_value(key, value)
-            {
-                return Some(prefix);
-            }
-        }
-
-        let mut changes = transaction.changes.iter();
-        changes.find_map(|(key, value)| self.in_value(key, value.as_deref()?))
-    }
-
     fn in_value(&mut self, key: &[u8], value: &[u8]) -> Option<Bytes> {
         let space = self.spaces.of(key)?;
         if !space.rules.has_private_fields() {

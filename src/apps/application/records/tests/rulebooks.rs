@@ -195,6 +195,51 @@ fn a_rulebook_takes_effect_with_the_approval_of_the_last_member_that_it_names() 
 }
 
 #[test]
+fn a_company_cannot_write_early_what_its_rulebook_protects() {
+    let mut ledger = four();
+    let mut people = terms("people/", "alice", &["bob", "carol"]);
+    people.settings.is_forgettable = true;
+    let spaces = [people, terms("notes/", "alice", &["alice"])];
+
+    let refused = |ledger: &Ledger, key: &str, now_us: u64| {
+        let reader = ledger.records.reader();
+        let operation = bytes(&put(key, "Ada"));
+        let mut companies = vec!["alice", "bob", "carol"];
+        companies.retain(|company| {
+            reader.has_proposed_protection(now_us)
+                && reader
+                    .precedes_rulebook(&operation, company, now_us)
+                    .is_some()
+        });
+        companies.join(",")
+    };
+    assert_eq!(refused(&ledger, "people/1", 0), "");
+
+    let open = ledger.propose_spaces("alice", &spaces);
+    assert_eq!(refused(&ledger, "people/1", 0), "alice");
+    ledger.approve("bob", &open);
+    ledger.answer("carol", RulebookAnswer::rejection(&open));
+    assert_eq!(refused(&ledger, "people/1", 0), "alice,bob");
+    assert_eq!(refused(&ledger, "notes/1", 0), "");
+    assert_eq!(refused(&ledger, "people/1", open.deadline_us), "");
+
+    // Another company's entry must not switch the check off.
+    assert_eq!(ledger.says("dave", put("people/2", "Eve")), "done");
+    assert_eq!(refused(&ledger, "people/1", 0), "alice,bob");
+
+    // An approval does not pass on to the proposer's next proposal.
+    let mut orders = terms("orders/", "alice", &["bob"]);
+    orders.settings.is_forgettable = true;
+    ledger.propose_spaces("alice", &[orders]);
+    assert_eq!(refused(&ledger, "people/1", 0), "");
+    assert_eq!(refused(&ledger, "orders/1", 0), "alice");
+
+    // Another rulebook makes the proposal outdated.
+    ledger.adopt(&["bob", "carol"], &[terms("other/", "bob", &["carol"])]);
+    assert_eq!(refused(&ledger, "orders/1", 0), "");
+}
+
+#[test]
 fn only_identity_keys_take_part_and_nobody_writes_the_entries_directly() {
     let mut ledger = four();
     let spaces = [terms("a/", "alice", &["alice"])];
