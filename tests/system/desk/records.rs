@@ -317,10 +317,16 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     let office = desk.program("office --write people");
     world.run("alice", r#"submit put people/1 {"name":"Ada"} --as alice"#);
     let people = "/v1/spaces/people/records";
-    office
+    let written = office
         .until(people, "/records/0/fields/name", "Ada".into())
         .await;
     world.run("alice", "forget people/1 --as alice");
+    let erased = office
+        .until(people, "/records/0/state", "forgotten".into())
+        .await;
+    for fact in ["height", "time", "signers"] {
+        assert_eq!(erased["records"][0][fact], written["records"][0][fact]);
+    }
     for existing in ["replace", "update"] {
         let preview = format!("/v1/spaces/people/import-previews?name=a.csv&existing={existing}");
         let is_kept = async || {

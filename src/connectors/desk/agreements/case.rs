@@ -106,7 +106,7 @@ impl Seen {
     /// Returns whether `row` may show an erasure that the desk had not seen. In a later version, a
     /// field that is still erased cannot be told from one that has been erased again.
     fn is_erased_in(&self, row: &Row) -> bool {
-        if row.time_us <= self.time_us {
+        if row.changed_at_us() <= self.time_us {
             row.erasure_count() > self.erasure_count
         } else {
             row.has_erasure()
@@ -253,7 +253,7 @@ impl Desk {
             {
                 seen.push(Seen {
                     key: key.to_vec(),
-                    time_us: row.time_us,
+                    time_us: row.changed_at_us(),
                     erasure_count: row.erasure_count(),
                 });
             }
@@ -277,7 +277,7 @@ impl Desk {
                 case.opened = Err(ERASED.to_owned());
                 break;
             }
-            if present.and_then(|row| row.time_us) == seen.time_us {
+            if present.and_then(|row| row.changed_at_us()) == seen.time_us {
                 continue;
             }
 

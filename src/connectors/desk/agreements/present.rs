@@ -30,7 +30,7 @@ impl Present {
     fn of(row: &Row) -> Self {
         Self {
             height: row.height.unwrap_or_default(),
-            time_us: row.time_us.unwrap_or_default(),
+            time_us: row.changed_at_us().unwrap_or_default(),
             fields: row.fields().map(|fields| fields.to_string().into()),
         }
     }

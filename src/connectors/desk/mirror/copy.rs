@@ -82,9 +82,7 @@ impl Table {
 
     /// Stores `row`, unless a listing has already brought a later version.
     pub(crate) fn insert(&mut self, row: Arc<Row>, bytes_max: usize) {
-        // The time comes first, because heights start again on a successor ledger.
-        let old = self.get(&row.key);
-        if old.is_some_and(|old| (old.time_us, old.height) > (row.time_us, row.height)) {
+        if self.get(&row.key).is_some_and(|old| old.is_after(&row)) {
             return;
         }
 
@@ -99,6 +97,25 @@ impl Table {
 
         self.bytes += row.bytes();
         self.rows.insert(row.key.clone(), row);
+    }
+
+    /// Erases the value of a row. An erasure writes no version, so the row keeps the signers and
+    /// the time of its write.
+    pub(crate) fn forget(&mut self, erasure: &Row, bytes_max: usize) {
+        let old = self.get(&erasure.key);
+        if old.is_some_and(|old| old.is_after(erasure)) {
+            return;
+        }
+
+        let row = Row {
+            height: old.and_then(|old| old.height),
+            time_us: old.and_then(|old| old.time_us),
+            erased_at_us: erasure.time_us,
+            signers: old.map(|old| old.signers.clone()).unwrap_or_default(),
+            people: old.map(|old| old.people.clone()).unwrap_or_default(),
+            ..erasure.clone()
+        };
+        self.insert(Arc::new(row), bytes_max);
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
@@ -166,6 +183,7 @@ mod tests {
                 body: Body::Text(Bytes::new()),
                 height: Some(height),
                 time_us: Some(time_us),
+                erased_at_us: None,
                 signers: Vec::new(),
                 people: Vec::new(),
                 hidden_fields: Vec::new(),

@@ -177,7 +177,11 @@ impl Mirror {
             if let Item::Record { space, row } = item
                 && let Some(table) = copy.tables.get_mut(space)
             {
-                table.insert(Arc::clone(row), bytes_max);
+                if step.is_forget {
+                    table.forget(row, bytes_max);
+                } else {
+                    table.insert(Arc::clone(row), bytes_max);
+                }
             }
         }
 

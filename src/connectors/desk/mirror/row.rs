@@ -16,6 +16,8 @@ pub(crate) struct Row {
     pub(crate) body: Body,
     pub(crate) height: Option<u64>,
     pub(crate) time_us: Option<u64>,
+    /// When the whole record was erased, if the desk was following the ledger then.
+    pub(super) erased_at_us: Option<u64>,
     pub(crate) signers: Vec<String>,
     pub(crate) people: Vec<Option<String>>,
     pub(crate) hidden_fields: Vec<HiddenField>,
@@ -68,6 +70,7 @@ impl Row {
             body,
             height: entry.height.map(|height| height.0),
             time_us: entry.time_us,
+            erased_at_us: None,
             signers: entry.signers,
             people: entry.people,
             hidden_fields: entry.hidden_fields,
@@ -83,6 +86,7 @@ impl Row {
             body: Body::Fields(fields),
             height: None,
             time_us: None,
+            erased_at_us: None,
             signers: Vec::new(),
             people: Vec::new(),
             hidden_fields: Vec::new(),
@@ -109,6 +113,16 @@ impl Row {
         row.hidden_fields
             .sort_by(|one, next| one.name.cmp(&next.name));
         row
+    }
+
+    /// Returns the time of the write, or of the erasure that has followed it.
+    pub(crate) fn changed_at_us(&self) -> Option<u64> {
+        self.erased_at_us.or(self.time_us)
+    }
+
+    pub(super) fn is_after(&self, other: &Self) -> bool {
+        // The time comes first, because heights start again on a successor ledger.
+        (self.time_us, self.height) > (other.time_us, other.height)
     }
 
     pub(crate) fn is_absent(&self) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_application::records::RULEBOOK;
 use consortium_client::entries::{Change, Content, Entries, Error, Follower};
+use consortium_client::feed::Kind;
 
 use super::copy::Item;
 use super::row::Row;
@@ -25,6 +26,8 @@ pub(crate) struct Step {
     pub(crate) erased: Vec<Bytes>,
     pub(crate) may_change_rulebook: bool,
     pub(crate) has_erasure: bool,
+    /// Whether the transaction erases a whole record. Its row then describes the erasure.
+    pub(crate) is_forget: bool,
 }
 
 pub(crate) struct Steps {
@@ -56,6 +59,7 @@ impl Steps {
 
             let step = &mut self.partial;
             step.height = raw.height.0;
+            step.is_forget |= raw.kind == Kind::Forget;
             if raw.agreement.is_some() && !matches!(step.items.first(), Some(Item::Agreement)) {
                 step.items.insert(0, Item::Agreement);
             }
