@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{Operation, digest_in};
+use consortium_application::records::{Operation, digest_in, without_epoch};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use futures_util::future::try_join_all;
@@ -142,7 +142,12 @@ impl Client {
         for salted in values {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
-            if is_done || salted.is_once && self.is_wanted(salted, height).await? {
+            if is_done
+                || salted.is_once
+                    && self
+                        .is_wanted(&salted.key, &salted.stand_in, height)
+                        .await?
+            {
                 uploads.push(self.upload(salted, height, false));
             }
         }
@@ -192,7 +197,9 @@ impl Client {
             let mut backoff = Backoff::new(GRACE, Duration::MAX);
             loop {
                 sleep(backoff.next_delay()).await;
-                if !is_proposed && self.is_wanted(salted, height).await == Ok(false) {
+                if !is_proposed
+                    && self.is_wanted(&salted.key, &salted.stand_in, height).await == Ok(false)
+                {
                     return;
                 }
             }
@@ -213,13 +220,56 @@ impl Client {
         Err(timed_out(limit, last))
     }
 
+    /// Downloads the value behind `held`, which an operation has written at `height`, and uploads
+    /// it to enough members. This completes a write whose salt is lost. Returns false if the ledger
+    /// needs the value, but no member has it.
+    #[doc(hidden)]
+    pub async fn secure_value(
+        &self,
+        key: &Bytes,
+        held: &[u8],
+        height: Height,
+        is_proposed: bool,
+    ) -> Result<bool, ClientError> {
+        let stand_in = Bytes::copy_from_slice(without_epoch(held));
+        let members = self.members()?;
+        let faults = self.shared.rules.faults();
+        let found = members.confirmed_forgettable(key, &stand_in, faults).await;
+
+        let (salt, value) = match found {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(true),
+            Err(AskError::Problem(problem)) if problem.status == 404 => {
+                let is_needed = is_proposed || self.is_wanted(key, &stand_in, height).await?;
+                return Ok(!is_needed);
+            }
+            Err(error) => return Err(self.failed(error)),
+        };
+
+        // The only member that has the value may be faulty.
+        let salted = Salted {
+            key: key.clone(),
+            salt,
+            value,
+            stand_in,
+            is_once: false,
+        };
+        self.upload(&salted, height, is_proposed).await?;
+        Ok(true)
+    }
+
     /// Returns whether the value still has to be uploaded. That is the case if its salted digest is
     /// in the key's history and the owner has not erased the value. Also returns true if we could
     /// read only part of the history.
-    async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
-        let History { versions, is_whole } = self.stored_history(&salted.key, height).await?;
+    async fn is_wanted(
+        &self,
+        key: &Bytes,
+        stand_in: &Bytes,
+        height: Height,
+    ) -> Result<bool, ClientError> {
+        let History { versions, is_whole } = self.stored_history(key, height).await?;
         let mut versions = versions.iter();
-        let found = versions.find(|version| version.value.as_ref() == Some(&salted.stand_in));
+        let found = versions.find(|version| version.value.as_ref() == Some(stand_in));
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 

@@ -44,6 +44,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
     };
+    rig.cli("space create people/ --writers bob --forgettable");
     let member = Withholder::new(&rig.bob_url());
     member.withhold("t/kept", 503, "not_ready");
     rig.outbox_through(&member, "erp");
@@ -53,18 +54,26 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
     rig.pass_a_window();
     rig.outbox(&["--key=erp"]);
     rig.local("SELECT ledger.put('lost', 't/lost', '1')");
-    assert_eq!(rig.settled(), "kept|executed|\nlost|executed|");
+    let salted = "SELECT ledger.put('salted', 'people/1', 'Ada')";
+    rig.local(salted);
+    let executed = "kept|executed|\nlost|executed|\nsalted|executed|";
+    assert_eq!(rig.settled(), executed);
 
-    // The ledger forgets both transactions, and the database forgets that they have executed.
+    // The ledger forgets all transactions, and the database forgets that they have executed.
     rig.pass_a_window();
     rig.copy_database("backup", "bob");
     rig.outbox(&["--key=erp"]);
-    let all = "SELECT id, state FROM ledger.outbox ORDER BY id";
-    rig.shows(all, "kept|executed\n|executed");
+    let all = "SELECT id, state FROM ledger.outbox ORDER BY id, state";
+    rig.shows(all, "kept|executed\n|executed\n|pending");
     assert_says(&member.release(&first), "expired");
     let again = rig.local("SELECT ledger.put('lost', 't/lost', '1')");
     assert_eq!(again, "executed");
     assert_eq!((rig.versions("t/kept"), rig.versions("t/lost")), (1, 1));
+
+    // The repeated request has another salt, but the members have the value of the first one.
+    rig.local(salted);
+    assert_eq!(rig.settled(), executed);
+    assert_eq!(rig.versions("people/1"), 1);
 }
 
 #[test]

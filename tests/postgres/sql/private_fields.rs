@@ -386,6 +386,27 @@ fn the_outbox_writes_whole_records_and_no_mistake_publishes_a_private_field() {
 }
 
 #[test]
+fn an_erasure_that_leaves_versions_of_other_companies_says_so() {
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    let rulebook = RULEBOOK.replace("{ type = 'member', fixed = true }", "'member'");
+    rig.agree_on(&[rulebook.as_str(), PRIVATE].concat());
+    for buyer in ["alice", "bob"] {
+        let value = invoice(buyer, r#","contact":"Ada""#);
+        rig.alice(&format!("submit put invoices/1 {value}"));
+    }
+    rig.apply(&["--outbox"]);
+    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.shows("SELECT buyer FROM ledger.invoices", "bob");
+
+    rig.local("SELECT ledger.forget('a', 'invoices/1')");
+    assert_eq!(rig.settled(), "a|executed|partial");
+    let message = rig.local("SELECT message FROM ledger.outbox WHERE id = 'a'");
+    assert_says(&message, "only alice can erase");
+}
+
+#[test]
 fn a_record_with_private_fields_is_written_once_although_apply_is_killed() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
         return;

@@ -41,7 +41,7 @@ use consortium_client::{Keystore, Page};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use self::request::{empty_operation, needs_upload};
+use self::request::{empty_operation, erased_record, needs_upload};
 pub(super) use self::sender::send;
 pub(super) use self::uploader::upload;
 use self::window::Window;
@@ -101,7 +101,7 @@ struct Outcome {
     code: Option<String>,
     message: Option<String>,
     height: u64,
-    /// The operation, if it has forgettable values that must still be uploaded.
+    /// The operation, if the uploader must still deliver its values or check its erasure.
     executed: Option<Vec<u8>>,
 }
 
@@ -380,6 +380,10 @@ impl Outcome {
         if operation == empty_operation() {
             outcome.code = Some("refused".into());
             outcome.message = Some("apply has refused to send the request".into());
+        } else if code == 0 && erased_record(&operation).is_some() {
+            outcome.state = "pending";
+            outcome.code = Some("erasing".into());
+            outcome.executed = Some(operation);
         } else if code == 0 {
             outcome.executed = (!is_acceptance && needs_upload(&operation)).then_some(operation);
             outcome.state = if outcome.executed.is_some() {

@@ -381,6 +381,14 @@ pub(super) fn needs_upload(operation: &[u8]) -> bool {
     })
 }
 
+/// Returns the key of the record from which `operation` erases private fields, if it does.
+pub(super) fn erased_record(operation: &[u8]) -> Option<Bytes> {
+    let Ok(Operation::Forget(key)) = Operation::from_bytes(operation) else {
+        return None;
+    };
+    record_of_part(&key).map(Bytes::copy_from_slice)
+}
+
 /// Returns the ordinary conditions and changes of any operation, which exclude its sets.
 pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
     let all = Transaction::default();

@@ -41,7 +41,7 @@ CREATE TABLE consortium.requests (
     -- The height up to which the ledger may remember the sequence number.
     expiry bigint,
     settled_at timestamptz,
-    -- The operation that has executed, until its forgettable values are uploaded.
+    -- The operation that has executed, until its values are uploaded or its erasure is checked.
     executed bytea
 );
 CREATE INDEX ON consortium.requests (state, number) WHERE settled_at IS NULL AND id IS NOT NULL;

@@ -2,28 +2,39 @@
 //!
 //! Members accept such a value only after its transaction. The request keeps its content and its
 //! seed until then, so any process can finish the upload after a crash.
+//!
+//! An erasure of private fields is settled here too, because its event does not show whether other
+//! companies must erase further versions.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use consortium_application::records::{AgreementState, Query, record_of_part};
+use bytes::Bytes;
+use consortium_application::records::{AgreementState, Operation, Query, record_of_part};
 use consortium_client::committee::Height;
-use consortium_client::confidential::{Keyring, private_keys};
-use consortium_client::entries::Entries;
+use consortium_client::confidential::{ConfidentialError, Keyring, private_keys};
+use consortium_client::entries::{Entries, StoredForm};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
 use super::entries;
-use super::request::{COLUMNS, Request, Unsent};
+use super::request::{COLUMNS, Request, Unsent, erased_record, transaction_of};
 use crate::apply::Plan;
 use crate::apply::sql::Signals;
 use crate::compare::State;
+use crate::halt::plain;
 use crate::{Halt, LedgerReader};
 
 /// The pause before a failed upload is repeated, and between checks if nothing wakes the task.
 const PAUSE: Duration = Duration::from_secs(5);
+
+/// What an executed request has left undone.
+struct Caveat {
+    code: &'static str,
+    message: String,
+}
 
 pub(in crate::apply::sql) async fn upload(
     plan: &Plan<'_>,
@@ -34,9 +45,11 @@ pub(in crate::apply::sql) async fn upload(
     let keyring = plan.ledger.keyring()?;
     let entries = &entries(plan, keyring);
 
+    // An upload needs the content of its request, but the check of an erasure does not.
     let ask = format!(
         "SELECT {COLUMNS}, executed, height FROM consortium.requests r
-        WHERE executed IS NOT NULL AND id IS NOT NULL ORDER BY number LIMIT 64"
+        WHERE executed IS NOT NULL AND (id IS NOT NULL OR code = 'erasing')
+        ORDER BY number LIMIT 64"
     );
     // The message of a proposal is its agreement's id, which a failed upload must not replace.
     let settle = "WITH done AS (UPDATE consortium.requests SET state = 'executed', code = $2,
@@ -46,21 +59,14 @@ pub(in crate::apply::sql) async fn upload(
 
     loop {
         let rows = client.query_typed(&ask, &[]).await?;
-        let results = join_all(
-            rows.iter()
-                .map(|row| upload_one(ledger, keyring, entries, row)),
-        )
-        .await;
+        let finishing = rows.iter().map(|row| finish(ledger, keyring, entries, row));
+        let results = join_all(finishing).await;
 
         let mut has_settled = false;
         for (row, result) in rows.iter().zip(results) {
-            let message = match result {
-                Ok(()) => None,
-                Err(Unsent::Refused(_) | Unsent::Blocked(_)) => Some(
-                    "the ledger may lack a forgettable value, which could not be uploaded. Check \
-                     the record, and write the value again if it is missing",
-                ),
-                Err(Unsent::Failed(halt)) => {
+            let caveat = match result {
+                Ok(caveat) => caveat,
+                Err(halt) => {
                     let why = halt.into_text();
                     plan.report.note(&why);
                     signals.trouble.replace(Some(why));
@@ -69,7 +75,8 @@ pub(in crate::apply::sql) async fn upload(
             };
 
             let sequence = row.get::<_, i64>(0);
-            let code = message.map(|_| "undelivered");
+            let code = caveat.as_ref().map(|caveat| caveat.code);
+            let message = caveat.map(|caveat| caveat.message);
             let values = [
                 (&sequence as _, Type::INT8),
                 (&code as _, Type::TEXT),
@@ -87,16 +94,95 @@ pub(in crate::apply::sql) async fn upload(
     }
 }
 
-async fn upload_one(
+/// Does what the executed request in `row` still needs. Fails if that should be tried again.
+async fn finish(
     ledger: &LedgerReader,
     keyring: &Keyring,
     entries: &Entries,
     row: &Row,
-) -> Result<(), Unsent> {
-    let request = Request::of(row);
+) -> Result<Option<Caveat>, Halt> {
     let executed: &[u8] = row.get("executed");
     let height = Height(row.get::<_, i64>("height").cast_unsigned());
+    if let Some(key) = erased_record(executed) {
+        entries.include(height);
+        return check_erasure(entries, &key).await;
+    }
 
+    let request = Request::of(row);
+    let uploaded = upload_one(ledger, keyring, entries, &request, executed, height);
+    let is_delivered = match Box::pin(uploaded).await {
+        Ok(()) => Ok(true),
+        // A request that is repeated after a failover has a new seed, from which the values cannot
+        // be computed again. Its first attempt has usually uploaded them.
+        Err(Unsent::Refused(_) | Unsent::Blocked(_)) => {
+            Box::pin(secure_values(keyring, executed, height)).await
+        }
+        Err(Unsent::Failed(halt)) => return Err(halt),
+    };
+
+    match is_delivered {
+        Ok(true) => Ok(None),
+        Ok(false) | Err(Unsent::Refused(_) | Unsent::Blocked(_)) => Ok(Some(Caveat {
+            code: "undelivered",
+            message: "the ledger may lack a forgettable value, which could not be uploaded. Check \
+                      the record, and write the value again if it is missing"
+                .into(),
+        })),
+        Err(Unsent::Failed(halt)) => Err(halt),
+    }
+}
+
+/// Finds out whether the record `key` has versions that our company could not erase.
+async fn check_erasure(entries: &Entries, key: &Bytes) -> Result<Option<Caveat>, Halt> {
+    let parts = Box::pin(entries.parts_to_forget(key)).await;
+    let who = match parts.map_err(Unsent::from) {
+        Ok(parts) => {
+            let mut parts = parts.unwrap_or_default();
+            parts.other_companies.append(&mut parts.unchecked_companies);
+            if parts.other_companies.is_empty() {
+                return Ok(None);
+            }
+            Vec::from_iter(parts.other_companies).join(", ")
+        }
+        Err(Unsent::Refused(_) | Unsent::Blocked(_)) => "other companies".to_owned(),
+        Err(Unsent::Failed(halt)) => return Err(halt),
+    };
+
+    Ok(Some(Caveat {
+        code: "partial",
+        message: plain(&format!(
+            "some versions may still have private fields that only {who} can erase, so ask them \
+             to forget the record too"
+        )),
+    }))
+}
+
+/// Returns whether the members have all forgettable values of `executed` that they still need.
+async fn secure_values(keyring: &Keyring, executed: &[u8], height: Height) -> Result<bool, Unsent> {
+    let client = keyring.client();
+    let is_proposed = Operation::has_agreement_tag(executed);
+
+    for (key, value) in transaction_of(executed).changes {
+        if let Some(value) = value
+            && StoredForm::of(&key, &value) == StoredForm::Digest
+        {
+            let secured = client.secure_value(&key, &value, height, is_proposed);
+            if !secured.await.map_err(ConfidentialError::Client)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+async fn upload_one(
+    ledger: &LedgerReader,
+    keyring: &Keyring,
+    entries: &Entries,
+    request: &Request,
+    executed: &[u8],
+    height: Height,
+) -> Result<(), Unsent> {
     // Members reject the values of a proposal that is no longer open.
     let message = request.message.as_deref();
     if let Some(id) = message.and_then(|text| text.parse().ok()) {
