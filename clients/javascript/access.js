@@ -25,7 +25,8 @@ export class AccessError extends LedgerError {
   name = "AccessError";
 
   /**
-   * @param {string} code `unauthenticated`, `forbidden`, `proof_withheld` or `tls`.
+   * @param {string} code `unauthenticated`, `forbidden`, `proof_withheld`, `proxy_too_large`
+   *   or `tls`.
    * @param {Record<string, string>} causes What went wrong, by the member's URL.
    * @param {string} help
    */
@@ -59,6 +60,11 @@ export function denialIn(member, status, problem) {
     const code = problem.code === "tls_required" ? "tls" : problem.code;
     const isDenial = code === "tls" || STATUSES.has(code);
     return isDenial ? deniedBy(member, code, problem.message, problem.help) : undefined;
+  }
+  if (status === 413) {
+    const cause = "the request is too large for a proxy (HTTP 413)";
+    const help = "Ask the member's operator to allow bodies of 4 MiB.";
+    return deniedBy(member, "proxy_too_large", cause, help);
   }
   if (status !== 401 && status !== 403) return undefined;
   const cause = `a proxy rejected the request with HTTP ${status}`;

@@ -978,7 +978,7 @@ export class LedgerError extends Error {
 
 /** Too few members are left, because the others rejected the credentials or failed TLS. */
 export class AccessError extends LedgerError {
-  /** `code` is `unauthenticated`, `forbidden`, `proof_withheld` or `tls`. */
+  /** `code` is `unauthenticated`, `forbidden`, `proof_withheld`, `proxy_too_large` or `tls`. */
   constructor(code: string, causes: Record<string, string>, help: string);
   /** What went wrong, by the member's URL. */
   causes: Record<string, string>;

@@ -253,6 +253,7 @@ test("a proxy's rejection is final and does not echo the token", async () => {
   for (const [reply, code, message] of [
     [{ status: 401, body: "<h1>No</h1>" }, "unauthenticated", /HTTP 401/],
     [{ status: 403, body: '{"code": "Denied"}' }, "forbidden", /HTTP 403/],
+    [{ status: 413, body: "<h1>No</h1>" }, "proxy_too_large", /HTTP 413/],
     [problem(401, "unauthenticated", `bad ${SECRET}`), "unauthenticated", /bad \[secret]/],
   ]) {
     const { url, seen } = await front(() => reply);

@@ -48,8 +48,9 @@ class AccessError(Error):
 
     `causes` says for each of those members' URLs what went wrong. `code` is the most common cause:
     `unauthenticated` (a missing, unknown, expired or revoked credential), `forbidden` (a missing
-    scope), `proof_withheld` (the proof would show keys outside the scope) or `tls`. After a write,
-    `signed` has the transaction if it was sent to any member.
+    scope), `proof_withheld` (the proof would show keys outside the scope), `proxy_too_large` (the
+    request exceeds a proxy's body limit) or `tls`. After a write, `signed` has the transaction if
+    it was sent to any member.
     """
 
     signed: bytes | None = None

@@ -28,6 +28,7 @@ OCTETS = "application/octet-stream"
 DENIALS = {401: "unauthenticated", 403: "forbidden"}
 """The code of an `AccessError` for each status that a proxy may respond with."""
 ACCESS_CODES = (*DENIALS.values(), "proof_withheld")
+PROXY_TOO_LARGE = "the request is too large for a proxy (HTTP 413), which must allow 4 MiB"
 RETRY_AFTER_MIN, RETRY_AFTER_DEFAULT, RETRY_AFTER_MAX = 0.05, 1.0, 300.0
 """Seconds to wait after a 429. The bounds keep an absurd header from doing lasting harm."""
 
@@ -99,6 +100,8 @@ class Member:
             self._wait_for_rate_limit(deadline)
             try:
                 with self.connections.request(method, path, body, headers, seconds) as got:
+                    if got.status == 413 and "json" not in got.getheader("content-type", ""):
+                        raise AccessError("proxy_too_large", {self.url: PROXY_TOO_LARGE})
                     if got.status not in (*DENIALS, 429):
                         yield got
                         return

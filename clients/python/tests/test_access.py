@@ -186,6 +186,7 @@ class Access(Guarded):
     def test_a_proxys_rejection_is_final_and_does_not_echo_the_token(self) -> None:
         for reply, code, why in (
             ((401, {}, b"<h1>No</h1>"), "unauthenticated", "HTTP 401"),
+            ((413, {}, b"<h1>No</h1>"), "proxy_too_large", "HTTP 413"),
             ((403, {}, b'{"code": "Denied"}'), "forbidden", "HTTP 403"),
             (problem(401, "unauthenticated", f"bad {SECRET}"), "unauthenticated", r"bad \[secret]"),
         ):

@@ -1,6 +1,8 @@
 //! Errors that mean that the client has no access to a member.
 //!
-//! A *denial* is a rejected token or a TLS handshake that failed because of a certificate.
+//! A *denial* is a rejected token, a TLS handshake that failed because of a certificate, or a
+//! request that a proxy does not pass on, for example because it is too large.
+//!
 //! Repeating the request cannot help, so an operation does not ask that member again. But a denial
 //! says nothing about the request or about the other members, and a faulty member can send one at
 //! will. It therefore neither counts as a rejection nor shortens the wait for other members. An
@@ -20,6 +22,7 @@ const UNAUTHENTICATED: &str = "unauthenticated";
 const FORBIDDEN: &str = "forbidden";
 const PROXY_UNAUTHORIZED: &str = "proxy_unauthorized";
 const PROXY_FORBIDDEN: &str = "proxy_forbidden";
+const PROXY_TOO_LARGE: &str = "proxy_too_large";
 const TLS_FAILED: &str = "tls_failed";
 /// The code with which a member that uses TLS answers plain HTTP.
 const TLS_REQUIRED: &str = "tls_required";
@@ -36,7 +39,8 @@ impl AskError {
     /// Returns whether the member rejected the client's credentials, or TLS failed in a way that a
     /// retry cannot fix. The error is then a [`Problem`] that names the member and the cause. Its
     /// code is `unauthenticated`, `forbidden`, `proxy_unauthorized`, `proxy_forbidden` or
-    /// `tls_failed`.
+    /// `tls_failed`. A request that exceeds a proxy's body limit is also denied, with the code
+    /// `proxy_too_large`.
     pub fn is_access_denied(&self) -> bool {
         matches!(self, Self::Problem(problem) if is_denial(problem))
     }
@@ -92,6 +96,7 @@ pub(crate) fn is_denial(problem: &Problem) -> bool {
         FORBIDDEN,
         PROXY_UNAUTHORIZED,
         PROXY_FORBIDDEN,
+        PROXY_TOO_LARGE,
         TLS_FAILED,
     ];
     codes.contains(&&*problem.code)
@@ -225,6 +230,11 @@ pub(crate) fn of_response(
             PROXY_FORBIDDEN,
             "the proxy in front of the member forbids this request (HTTP 403)".into(),
             "ask the member's operator which credentials the proxy requires",
+        ),
+        None if status == 413 => (
+            PROXY_TOO_LARGE,
+            "the request is too large for the proxy in front of the member (HTTP 413)".into(),
+            "ask the member's operator to allow bodies of 4 MiB (client_max_body_size in nginx)",
         ),
         None => return None,
     };

@@ -832,11 +832,6 @@ fn problem(status: u16, body: &[u8]) -> AskError {
         Err(_) if matches!(status, 502..=504) => AskError::Broken(format!(
             "the proxy in front of the member responded with {status}"
         )),
-        // This is no rejection of the request, because other members may have no such proxy.
-        Err(_) if status == 413 => malformed(
-            "status 413 without a JSON error, so the request probably exceeds the body limit of a \
-             proxy in front of the member (client_max_body_size in nginx)",
-        ),
         Err(_) => AskError::Malformed(format!("status {status} without a JSON error")),
     }
 }

@@ -96,7 +96,8 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         // A faulty member can deny access, and still pass the transaction on.
         let is_final = matches!(&error, ClientError::Refused { problem }
-            if matches!(problem.status, 400 | 409 | 413 | 422));
+            if matches!(problem.status, 400 | 409 | 413 | 422))
+            && !error.is_access_denied();
         if error == ClientError::Conflict {
             // An id belongs to one request, so an attempt that was signed differently has used it.
             Code::OutcomeUnknown.because(

@@ -278,6 +278,21 @@ async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[F
         assert!(fronts.iter().all(|it| text.contains(&it.url)), "{text}");
     }
 
+    // A body limit ends a write at once, unless another member has none.
+    let limit = |front: &Front| {
+        front.set(|head| match head.method {
+            Method::POST => page(413, ("server", "proxy")),
+            _ => None,
+        });
+    };
+    fronts.iter().for_each(limit);
+    let large = client.submit(put(b"k"), Wait::Durable).await;
+    let error = large.expect_err("all proxies refuse it");
+    assert!(error.is_access_denied(), "{error}");
+    assert!(error.to_string().contains("too large"), "{error}");
+    fronts[3].set(|_| None);
+    client.put(b"k", b"v").await.expect("one has no limit");
+
     // One member cannot make the client do without a proof.
     fronts[0].set(|_| problem(403, "proof_withheld", "no proof"));
     fronts[1..].iter().for_each(|front| front.set(|_| None));
