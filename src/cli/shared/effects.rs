@@ -192,7 +192,10 @@ fn account_findings(effect: &Effect) -> Vec<String> {
             .into(),
     );
     lines.push(
-        "Records that stay lose any documents and private fields that the account has stored."
+        "Records that stay lose any documents and private fields that the account has stored, \
+         even if they are written again whole. To keep a private field, another of its readers \
+         must first `set` it to its present value, which works only while all its readers are \
+         members. See docs/operate/quotas.md."
             .into(),
     );
     lines

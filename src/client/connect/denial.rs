@@ -255,8 +255,8 @@ pub(crate) fn skipped(base: &str, sequence: u64) -> Problem {
     let message = format!(
         "{base}: the member left out event {sequence}, as it does if the token lacks the scope read"
     );
-    let help = "follow only a prefix that the token may read (--prefix), or ask the member's \
-                operator for a token with the scope read";
+    let help = "ask the member's operator for the scope read, without a prefix. If the command has \
+                the option --prefix, it can instead follow a prefix that the token may read";
     Problem::new(403, FORBIDDEN, message, help)
 }
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use consortium_application::records::Who;
+use consortium_client::entries::{Hidden, HiddenField};
 use consortium_client::feed::{Cause, Change, Feed, Kind};
 
 use crate::event::Event;
@@ -37,6 +38,9 @@ pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) ->
                         Err(error) => outlet.pause(&error).await,
                     }
                 };
+                if let Some(text) = describe_missing(&change.key, &opened.hidden_fields) {
+                    outlet.note(&text);
+                }
                 let event = Event::of_change(plan, &opened);
                 outlet.send(Step::Event(event, change.position)).await;
             }
@@ -44,6 +48,26 @@ pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) ->
             Err(error) => outlet.pause(&error).await,
         }
     }
+}
+
+/// Describes the private fields of `key` that are for our company, but that the event lacks. They
+/// may never open, so waiting for them could stop the delivery for good.
+fn describe_missing(key: &[u8], hidden: &[HiddenField]) -> Option<String> {
+    let mut missing = Vec::new();
+    for field in hidden {
+        if matches!(field.reason, Hidden::NoKey | Hidden::Unavailable) {
+            missing.push(format!("{} ({})", field.name, field.reason.name()));
+        }
+    }
+    if missing.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "delivers {} without the private fields {}. See docs/use/deliver.md",
+        key.escape_ascii(),
+        missing.join(", ")
+    ))
 }
 
 /// Returns whether `change` may be a step of an agreement from or for `party`. Only a proposal and

@@ -57,6 +57,10 @@ impl<'a> Outlet<'a> {
         sent.expect("the source should end together with the sender");
     }
 
+    pub(crate) fn note(&self, text: &str) {
+        self.report.note(text);
+    }
+
     /// Logs `error` unless it repeats the last one, and pauses before the next attempt.
     pub(crate) async fn pause(&mut self, error: &impl Display) {
         let text = format!("cannot read the ledger, and will keep trying: {error}");

@@ -245,6 +245,31 @@ fn erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history
 }
 
 #[test]
+fn an_erasure_after_a_closing_leaves_the_lasting_fields() {
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
+    rig.apply(&["--rulebook", "--history", "--forgettable"]);
+    let value = invoice("bob", r#","total":5,"contact":"Ada""#);
+    rig.alice(&format!("submit put invoices/old/1 {value}"));
+
+    let rows = "SELECT value -> 'total', value ->> 'contact', hidden_fields, breach
+        FROM (SELECT value, hidden_fields, breach FROM ledger.invoices
+            UNION ALL SELECT value, hidden_fields, breach FROM ledger.history) every";
+    rig.shows(rows, "5|Ada|{}|\n5|Ada|{}|");
+
+    // The parts are closed only after their records have been dropped. No member serves the books.
+    for _ in 0..3 {
+        rig.alice("space close invoices/old/ --archive books-alice");
+        rig.cli("space close invoices/old/ --archive books-bob --as bob");
+    }
+    rig.alice("forget invoices/old/1 --archive books-alice");
+    let erased = r#"5||{"contact": "forgotten"}|"#;
+    rig.shows(rows, &format!("{erased}\n{erased}"));
+}
+
+#[test]
 fn an_erasure_marks_no_row_and_a_request_waits_for_a_partners_new_key() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
         return;

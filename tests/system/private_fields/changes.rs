@@ -261,6 +261,30 @@ fn only_records_with_private_values_limit_a_handover(shell: &Shell) {
 }
 
 #[test]
+fn only_a_set_of_a_private_field_stores_it_again_for_another_company() {
+    let shell = Shell::with_invoices();
+    shell.put(1, r#""total":9"#);
+    let parts_of_bob = || {
+        let listed = shell.run("list _private/bob/_fields/lasting/alice,bob/ --as bob", 0);
+        listed.matches("invoices/1/").count()
+    };
+
+    // The second set finds a part that bob has stored already.
+    let set = "submit set invoices/1 total:=9 --as bob";
+    for _ in 0..2 {
+        shell.run(set, 0);
+        assert_eq!(parts_of_bob(), 1);
+    }
+
+    shell.run("submit set invoices/1 total:=9 --as alice", 0);
+    let record = invoice(r#""total":9"#);
+    shell.run(&format!("submit put invoices/1 '{record}' --as bob"), 0);
+    assert_eq!(parts_of_bob(), 1);
+    shell.run(set, 0);
+    assert_eq!(parts_of_bob(), 2);
+}
+
+#[test]
 fn a_new_identity_names_the_agreements_that_it_ends() {
     let shell = Shell::with_invoices();
     let record = invoice(r#""total":9"#);

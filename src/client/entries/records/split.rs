@@ -301,7 +301,25 @@ impl Write<'_> {
             && !self.new_readers(name, parties).is_empty()
     }
 
-    /// Returns whether the write changes the values or the parties of `group`.
+    /// Returns whether the set names a field of `group` that another company has stored. A new part
+    /// then makes the value independent of that company's data, which a vote can remove.
+    ///
+    /// A whole record does not count, because it has to repeat every field. It would use quota each
+    /// time, and would fail once a party has left.
+    fn takes_over(&self, group: &Group) -> bool {
+        let Some(set) = self.set else {
+            return false;
+        };
+
+        group.fields.iter().any(|name| {
+            let source = self.old.sources.get(name).unwrap_or(&group.name);
+            let reference = self.old.references.get(source);
+            has_field(&set.fields, name)
+                && reference.is_some_and(|reference| reference.space.writer != self.writer)
+        })
+    }
+
+    /// Returns whether the write changes the values, the parties or the writer of `group`.
     fn changes(&self, group: &Group) -> bool {
         if self.deletes_from(&group.name) {
             return true;
@@ -324,7 +342,7 @@ impl Write<'_> {
             let is_opened =
                 |name: &String| self.is_stated(name) && self.gains_reader(name, &parties);
             let can_open = parties.contains(self.writer) && !group.fields.iter().any(is_hidden);
-            let opens = can_open && group.fields.iter().any(is_opened);
+            let opens = can_open && (group.fields.iter().any(is_opened) || self.takes_over(group));
             return !keeps_parties || !new.is_same(&old) || opens;
         }
 

@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use consortium_api::{Submitted, Wait};
+use consortium_api::{Problem, Submitted, Wait};
 use consortium_crypto::{Digest, sha256};
+use consortium_membership::register::LimitRefusal;
 use consortium_rulebook::Mismatch;
 use tokio::sync::OwnedMutexGuard;
 
@@ -23,7 +24,7 @@ use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
-use crate::{Keystore, lock};
+use crate::{ClientError, Keystore, lock};
 
 /// The bytes of the shortest envelope.
 const PLACEHOLDER_BYTES: usize = 149;
@@ -130,6 +131,14 @@ impl Entries {
         let has_lost = unmet_index(&result).is_some_and(|index| divided.guards.contains(&index));
         if result.code == 0 || has_lost {
             return Ok(());
+        }
+
+        if result.code == LimitRefusal::Limited.code() {
+            let message = "this key is read-only, or is limited to other prefixes";
+            let help = "use a key that may write the record, or ask its member to change the limit \
+                        with `consortium client allow`";
+            let problem = Problem::new(422, "limited", message, help);
+            return Err(ClientError::Refused { problem }.into());
         }
 
         let why = describe_rejection(result.code, &result.value);

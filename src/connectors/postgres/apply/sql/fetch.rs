@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::private::{Afterwards, Marks, Reference, Whole};
+use super::private::{Afterwards, Marks, Opened, Reference, Whole};
 use super::row::{Content, FORGOTTEN, RowMaker};
 use super::state::{self, Condition};
 use super::table::{Erased, Table, rejection};
@@ -167,7 +167,7 @@ async fn fetch_fields(
     let key = Bytes::copy_from_slice(stored_key);
     match record.open(&plan.ledger.revealing, &key).await {
         Ok(Ok(whole)) => {
-            store_fields(table, stored_key, reference, &whole).await?;
+            store_fields(table, stored_key, reference, record, &whole).await?;
             Ok(!record.awaits_upload(&whole) || attempts >= ATTEMPTS_FOR_FIELDS)
         }
         // If the members no longer serve the parts, we could not notice that one has been erased.
@@ -191,20 +191,28 @@ async fn store_fields(
     table: Table<'_>,
     stored_key: &[u8],
     reference: &str,
+    record: &Reference,
     whole: &Whole,
 ) -> Result<(), Trouble> {
     let Some(marks) = &table.space.marks else {
         return Ok(());
     };
 
-    let raw = &whole.raw[..];
-    let hidden_fields = whole.hidden_fields();
     let in_history = format!("space = {}", table.literal());
     let mut has_changed = false;
     for (target, scope, marks) in [
         ("ledger.history", &in_history[..], &Marks::of_history()),
         (&table.qualified(), "true", marks),
     ] {
+        let mut opened = whole.columns();
+        if record.lacks_lasting_field(whole)
+            && let Some(stored) =
+                read_stored(table, target, scope, marks, stored_key, reference).await?
+            && let Some(merged) = record.merge(&stored, &opened)
+        {
+            opened = merged;
+        }
+
         let columns = format!("raw, {}, {}", marks.hidden_fields(), marks.breach());
         // A row that already has these fields was checked with them. It keeps that result if
         // another record has been closed or erased since.
@@ -224,13 +232,13 @@ async fn store_fields(
             WHERE {condition}"
         );
 
-        let mut problem = json::check(raw).err().map(str::to_owned);
+        let mut problem = json::check(&opened.raw).err().map(str::to_owned);
         // The second attempt leaves out a value that the operator's index or constraint rejects.
         for is_last in [false, true] {
             let values = [
-                (&raw as _, Type::BYTEA),
-                (&hidden_fields as _, Type::TEXT),
-                (&whole.breach as _, Type::TEXT),
+                (&opened.raw as _, Type::BYTEA),
+                (&opened.hidden_fields as _, Type::TEXT),
+                (&opened.breach as _, Type::TEXT),
                 (&problem as _, Type::TEXT),
                 (&stored_key as _, Type::BYTEA),
                 (&reference as _, Type::TEXT),
@@ -251,6 +259,33 @@ async fn store_fields(
         notify(table).await?;
     }
     Ok(())
+}
+
+/// Returns what the rows of `target` that have `reference` know of their record.
+async fn read_stored(
+    table: Table<'_>,
+    target: &str,
+    scope: &str,
+    marks: &Marks,
+    stored_key: &[u8],
+    reference: &str,
+) -> Result<Option<Opened>, Trouble> {
+    let ask = format!(
+        "SELECT raw, coalesce({}::text, '{{}}'), {} FROM {target}
+        WHERE {scope} AND stored_key = $1 AND reference = $2 AND raw IS NOT NULL LIMIT 1",
+        marks.hidden_fields(),
+        marks.breach()
+    );
+    let values = [
+        (&stored_key as _, Type::BYTEA),
+        (&reference as _, Type::TEXT),
+    ];
+    let found = table.client.query_typed_opt(&ask, &values).await?;
+    Ok(found.map(|row| Opened {
+        raw: row.get(0),
+        hidden_fields: row.get(1),
+        breach: row.get(2),
+    }))
 }
 
 async fn store(

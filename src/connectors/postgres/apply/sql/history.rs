@@ -6,7 +6,7 @@
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::private::MARKS;
+use super::private::{MARKS, erasable_fields};
 use super::row::{Row, key_text};
 use super::table::{COLUMNS, HISTORY, ROWS, Table, query};
 use crate::Halt;
@@ -125,8 +125,18 @@ impl Table<'_> {
         } else {
             "0"
         };
+        // That must not cost the lasting fields that the members no longer have.
+        let lost = if self.space.has_private_fields {
+            format!(
+                "sum((SELECT count(*) FROM jsonb_each_text(hidden_fields) f(name, reason)
+                    WHERE reason = 'unavailable' AND name <> ALL ({})))",
+                erasable_fields("reference")
+            )
+        } else {
+            "0".into()
+        };
         let counts = format!(
-            "count(*) AS versions, {unopened} AS unopened,
+            "count(*) AS versions, {unopened} AS unopened, {lost} AS lost,
             count(*) FILTER (WHERE raw IS NOT NULL OR reference IS NOT NULL) AS readable"
         );
         let lacking = format!(
@@ -136,6 +146,7 @@ impl Table<'_> {
             LATERAL (SELECT {counts} FROM ledger.history h WHERE {is_same_block}) recorded
             WHERE recorded.versions < u.versions OR recorded.readable < u.readable
                 OR recorded.readable = u.readable AND recorded.unopened > u.unopened
+                    AND recorded.lost >= u.lost
             ORDER BY 1"
         );
         let places = query(self.client, &lacking, rows).await?;

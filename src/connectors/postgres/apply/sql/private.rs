@@ -14,12 +14,15 @@
 //!   Tested by `erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history`.
 //! - An erasure changes the reference, so a download that was under way cannot undo it.
 //!   Enforced by `withhold_in`.
+//! - A row keeps its lasting fields if the members no longer have them, as after a closing or a
+//!   restore. Enforced by `Reference::merge`, `Table::compare` and `Table::complete_history`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_application::records::raw_fields;
 use consortium_client::committee::Height;
-use consortium_client::entries::{self, Content, Entries, Entry, Hidden, HiddenField};
+use consortium_client::entries::{self, Breach, Content, Entries, Entry, Hidden, HiddenField};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
@@ -64,8 +67,15 @@ pub(super) struct Reference {
 
 /// A record with those of its private fields that have opened.
 pub(super) struct Whole {
-    pub(super) raw: Bytes,
+    raw: Bytes,
     hidden: Vec<HiddenField>,
+    breach: Option<String>,
+}
+
+/// The columns of a row that depend on its private fields.
+pub(super) struct Opened {
+    pub(super) raw: Vec<u8>,
+    pub(super) hidden_fields: String,
     pub(super) breach: Option<String>,
 }
 
@@ -143,11 +153,63 @@ impl Reference {
         let mut hidden = whole.hidden.iter();
         hidden.any(|field| field.reason == Hidden::Unavailable && self.fields.contains(&field.name))
     }
+
+    /// Returns whether `whole` lacks a lasting field that a row may have got earlier.
+    pub(super) fn lacks_lasting_field(&self, whole: &Whole) -> bool {
+        let mut lasting = whole
+            .hidden
+            .iter()
+            .filter(|field| !self.fields.contains(&field.name));
+        lasting.any(|field| field.reason == Hidden::Unavailable)
+    }
+
+    /// Returns the `stored` row with the erasable fields of the `fresh` one, or `None` if either is
+    /// not a record.
+    pub(super) fn merge(&self, stored: &Opened, fresh: &Opened) -> Option<Opened> {
+        let values = self.merge_objects(&stored.raw, &fresh.raw)?;
+        let hidden_fields = self.merge_objects(
+            stored.hidden_fields.as_bytes(),
+            fresh.hidden_fields.as_bytes(),
+        )?;
+
+        // The stored result was found with more fields, so only a proved breach replaces it.
+        let breach = match &fresh.breach {
+            Some(breach) if !breach.starts_with(Breach::NOT_CHECKED) => Some(breach.clone()),
+            Some(_) | None => stored.breach.clone(),
+        };
+        Some(Opened {
+            raw: values.into_bytes(),
+            hidden_fields,
+            breach,
+        })
+    }
+
+    /// Returns a JSON object with the erasable fields of `fresh` and the other fields of `stored`.
+    fn merge_objects(&self, stored: &[u8], fresh: &[u8]) -> Option<String> {
+        let mut fields = raw_fields(stored)?;
+        fields.retain(|(name, _)| !self.fields.contains(name));
+        let erasable = raw_fields(fresh)?.into_iter();
+        fields.extend(erasable.filter(|(name, _)| self.fields.contains(name)));
+
+        let texts = fields.into_iter().map(|(name, value)| {
+            let name = serde_json::Value::from(name);
+            format!("{name}:{value}")
+        });
+        Some(format!("{{{}}}", Vec::from_iter(texts).join(",")))
+    }
 }
 
 impl Whole {
+    pub(super) fn columns(&self) -> Opened {
+        Opened {
+            raw: self.raw.to_vec(),
+            hidden_fields: self.hidden_fields(),
+            breach: self.breach.clone(),
+        }
+    }
+
     /// Returns the text for the column `hidden_fields`.
-    pub(super) fn hidden_fields(&self) -> String {
+    fn hidden_fields(&self) -> String {
         let fields = self.hidden.iter();
         let reasons = BTreeMap::from_iter(fields.map(|field| (&field.name, field.reason.name())));
         serde_json::to_string(&reasons).expect("names must serialise to JSON")

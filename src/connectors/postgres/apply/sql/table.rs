@@ -414,6 +414,10 @@ impl Table<'_> {
             );
         }
 
+        // It also keeps the lasting fields of a version whose part the members no longer have.
+        let keeps_more = "EXISTS (SELECT FROM jsonb_each_text(u.hidden_fields) f(name, reason)
+            WHERE reason = 'unavailable' AND t.value ? name)";
+
         let compare = format!(
             "SELECT place, t.key IS NULL FROM {ROWS} LEFT JOIN LATERAL (
                 SELECT {COLUMNS}, {marks}, {is_outdated} FROM {table} t
@@ -422,7 +426,8 @@ impl Table<'_> {
             WHERE is_outdated
                 OR (t.signers, t.height, t.time, t.stored_key, split_part(t.reference, E'\\n', 1))
                     IS DISTINCT FROM (u.signers, u.height, u.time, u.stored_key, u.reference)
-                OR CASE WHEN u.reference IS NOT NULL THEN {referred_differs}
+                OR CASE WHEN u.hidden_fields <> '{{}}' AND {keeps_more} THEN false
+                    WHEN u.reference IS NOT NULL THEN {referred_differs}
                     ELSE (t.key, t.value, t.raw, t.hidden_fields)
                             IS DISTINCT FROM (u.key, u.value, u.raw, u.hidden_fields)
                         OR {is_checked} AND t.breach IS DISTINCT FROM u.breach

@@ -379,7 +379,10 @@ impl Outcome {
 
         if operation == empty_operation() {
             outcome.code = Some("refused".into());
-            outcome.message = Some("apply has refused to send the request".into());
+            // The random sequence number of `make_block` can look like that of a request.
+            let message = "apply has sent an empty transaction, either in place of a request that \
+                           it refused, or only to advance the ledger";
+            outcome.message = Some(message.into());
         } else if code == 0 && erased_record(&operation).is_some() {
             outcome.state = "pending";
             outcome.code = Some("erasing".into());
