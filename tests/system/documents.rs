@@ -527,6 +527,7 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     let notes = ledger.notes("forget invoices/1 --as bob");
     assert_eq!(notes.matches("file erase --pieces").count(), 2, "{notes}");
     ledger.fails("file get invoices/1 --field scan", 1, "forgotten");
+    ledger.fails("file get invoices/1", 1, "were erased");
     let at = found["at"].as_str().expect("a prefix");
     let erased = ledger.json(&format!("file erase --pieces {at}"));
     assert_eq!(erased["erased_pieces"], 3);

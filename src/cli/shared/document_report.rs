@@ -182,6 +182,9 @@ impl From<Error> for Failure {
                 format!("the field {field} was forgotten"),
                 "ask a party that has saved the file",
             ),
+            Error::ErasedFields { .. } => {
+                Self::refused(what, "ask a party that has saved the file")
+            }
             Error::HiddenField { .. } | Error::NoVisibleDocument => Self::refused(
                 what,
                 "name a reader of a party with --as MEMBER or --key NAME. `consortium get KEY` \

@@ -45,6 +45,13 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             "check the spelling of the key. A value can be erased only if its field was erasable \
              when it was written",
         ),
+        Error::Erased { field, .. } => Failure::refused(
+            what,
+            format!(
+                "read the record again. To fill the field on purpose, use `consortium submit set` \
+                 with --if {field}:=null"
+            ),
+        ),
         Error::NeverWritten { .. } => Failure::refused(
             what,
             next!["check the spelling with ", on_ledger("list PREFIX")],

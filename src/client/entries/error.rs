@@ -67,6 +67,17 @@ pub enum Error {
         /// The key.
         key: Bytes,
     },
+    /// A write that requires a record's version would fill a private field that is erased in that
+    /// version, so nothing was sent. An erasure does not change the version, so the value may have
+    /// been read before it. To fill the field on purpose, use a set that expects it to be `null`.
+    #[error("the field {field} of '{}' has been erased, so nothing was sent", key.escape_ascii())]
+    #[non_exhaustive]
+    Erased {
+        /// The record's key.
+        key: Bytes,
+        /// The erased field.
+        field: String,
+    },
     /// A value cannot be converted from or to JSON.
     #[error("the value of '{}' is not the expected JSON: {source}", key.escape_ascii())]
     #[non_exhaustive]

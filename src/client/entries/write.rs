@@ -24,6 +24,7 @@ use crate::ClientError;
 /// - [`Error::Client`] if it would publish a secret (see `docs/use/safeguards.md`), or if its
 ///   outcome is unknown. In that case, only a write with an id is safe to repeat.
 /// - [`Error::Record`] if a record breaks a rule or a field's type that the ledger cannot check.
+/// - [`Error::Erased`] if it requires a version, and would fill a field that is erased in it.
 /// - [`Error::Confidential`] if a key under `_private/` is in no space that the client may read.
 #[must_use = "a write does nothing until it is awaited"]
 pub struct PendingWrite {

@@ -53,9 +53,10 @@ const READER: Failure = (
     "reader",
     "the desk's key cannot read all that the company may read",
 );
+/// [`Health::explain`] adds the companies.
 const PARTNER: Failure = (
     "partner",
-    "a company has a new identity key, so no private fields can be written for it",
+    "some private fields cannot be written until the desk's operator accepts the new key of",
 );
 const CLOCK: Failure = ("clock", "the desk's clock is behind the ledger's");
 const CHECKS: [Failure; 11] = [
@@ -82,7 +83,8 @@ pub(crate) struct Readings {
     lag_transactions: u64,
     has_name: bool,
     is_reader: bool,
-    knows_partners: bool,
+    /// The companies whose new identity keys have not been accepted.
+    unknown_partners: Vec<String>,
     pub(crate) is_provider_down: bool,
     pub(crate) certificate_renewal: Option<SystemTime>,
     /// The count and the total time of the responses, by their status.
@@ -98,7 +100,7 @@ impl Health {
             lag_transactions: 0,
             has_name: true,
             is_reader: true,
-            knows_partners: true,
+            unknown_partners: Vec::new(),
             is_provider_down: false,
             certificate_renewal: None,
             responses: BTreeMap::new(),
@@ -154,9 +156,9 @@ impl Health {
                 self.readings().is_reader = unreadable.is_empty();
                 findings.append(&mut unreadable);
             }
-            if let Ok(mut replaced) = Box::pin(replaced_identities(desk, &book)).await {
-                self.readings().knows_partners = replaced.is_empty();
-                findings.append(&mut replaced);
+            if let Ok(replaced) = Box::pin(replaced_identities(desk, &book)).await {
+                self.readings().unknown_partners = replaced.keys().cloned().collect();
+                findings.extend(replaced.into_values());
             }
 
             // A failure has been logged, and shows in the check of the disk.
@@ -187,7 +189,7 @@ impl Health {
                 unknown_in_two_people(&desk.config, &book).is_some(),
             ),
             (READER, !readings.is_reader),
-            (PARTNER, !readings.knows_partners),
+            (PARTNER, !readings.unknown_partners.is_empty()),
             (CLOCK, desk.store.clock_lag() > CLOCK_LAG_MAX),
             (PROVIDER, readings.is_provider_down),
             (
@@ -197,6 +199,16 @@ impl Health {
         ];
         let failing = checks.into_iter().filter(|(_, is_failing)| *is_failing);
         failing.map(|(check, _)| check).collect()
+    }
+
+    /// Returns the explanation of `failure` for a person who has signed in.
+    pub(crate) fn explain(&self, failure: Failure) -> String {
+        let (_, explanation) = failure;
+        if failure != PARTNER {
+            return explanation.to_owned();
+        }
+        let companies = self.readings().unknown_partners.join(", ");
+        format!("{explanation} {companies}")
     }
 
     /// Returns the metrics in the text format of Prometheus.

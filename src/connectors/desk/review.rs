@@ -1,7 +1,7 @@
 //! Compares the desk's settings and its key with the rulebook, which the partners can change while
 //! the desk runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_application::records::Who;
 use consortium_client::confidential::{ConfidentialError, Keyring};
@@ -83,12 +83,12 @@ pub(crate) async fn unreadable(
     Ok(found)
 }
 
-/// Returns a sentence for each company whose new identity key the desk has not been told to accept.
+/// Returns each company whose new identity key the desk has not accepted, with a line for the log.
 pub(crate) async fn replaced_identities(
     desk: &Desk,
     book: &Book,
-) -> Result<BTreeSet<String>, Problem> {
-    let mut found = BTreeSet::new();
+) -> Result<BTreeMap<String, String>, Problem> {
+    let mut found = BTreeMap::new();
     if !book.spaces().iter().any(|space| space.has_private_fields()) {
         return Ok(found);
     }
@@ -100,12 +100,13 @@ pub(crate) async fn replaced_identities(
         if let Some(key) = names.key_of(company)
             && known.is_some_and(|known| known != key)
         {
-            found.insert(format!(
+            let advice = format!(
                 "{company} has the new identity key {key}. Confirm it with them. Then run \
                  `consortium client accept {company} {key} --key NAME --api URL --genesis FILE` \
                  with the desk's own options, user and CONSORTIUM_HOME, as in \
                  docs/operate/desk.md#run-as-a-service"
-            ));
+            );
+            found.insert(company.clone(), advice);
         }
     }
     Ok(found)

@@ -305,6 +305,17 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     let preview = "/v1/spaces/visits/import-previews?name=a.csv&existing=replace";
     let file = "key,host,guest\n1,alice,Inspector 2\n";
     assert_eq!(erp.upload(preview, file).await.unwrap()["kept"], 1);
+
+    // Nor does a program that has read the record before, unless it expects the erasure.
+    let fields = json!({"host": "alice", "guest": "Inspector 2"});
+    let mut refill = set("visits", &["1"], fields.clone());
+    refill["version"] = 2.into();
+    for stale in [put("visits", "1", 2, fields), refill.clone()] {
+        assert_eq!(problem(erp.write(&[stale]).await), "changed");
+    }
+    refill["expected"] = json!({"guest": null});
+    erp.write(&[refill]).await.unwrap();
+
     world.run("alice", "submit del visits/1 --as alice");
     erp.until(list, "/records", json!([])).await;
     assert_eq!(erp.upload(preview, file).await.unwrap()["kept"], 1);
@@ -327,6 +338,8 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     for fact in ["height", "time", "signers"] {
         assert_eq!(erased["records"][0][fact], written["records"][0][fact]);
     }
+    let stale = put("people", "1", 1, json!({"name": "Ada"}));
+    assert_eq!(problem(office.write(&[stale]).await), "changed");
     for existing in ["replace", "update"] {
         let preview = format!("/v1/spaces/people/import-previews?name=a.csv&existing={existing}");
         let is_kept = async || {

@@ -35,6 +35,10 @@ cost = { type = "integer", readers = ["alice"] }
 
 [spaces.prices.rules]
 "a price is positive" = "new == null || new.price > 0"
+
+[spaces.offers]
+owner = "alice"
+fields = { buyer = "member", status = "text", price = "integer" }
 "#;
 
 /// Starts a ledger of alice and bob whose spaces `invoices/` and `prices/` have private fields.
@@ -176,6 +180,10 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
     }
     ledger.done("import invoices.csv --prefix bills/ --allow-near-miss --dry-run");
 
+    // A space may declare a public field that is private in another one.
+    ledger.write("offers.csv", "key,buyer,status,price\n1,bob,offered,5");
+    ledger.done("import offers.csv --prefix offers/ --dry-run");
+
     let options = "invoices.csv --prefix invoices/ --existing replace";
     assert_eq!(ledger.import(options), [2, 0, 0, 0]);
     assert_eq!(ledger.import(options), [0, 0, 2, 0]);
@@ -193,7 +201,17 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
         "line 2*would delete",
     );
 
+    // The erasure does not change the version that a reader's export names.
+    let list = "list invoices/ -o csv --fields --dir ledger --as alice";
+    let export = ledger.place.done(&Vec::from_iter(list.split(' ')));
+    assert!(export.contains("Ada"), "{export}");
+    ledger.write("export.csv", &export);
     ledger.done("forget invoices/1");
+    for existing in ["replace", "update"] {
+        let options = format!("export.csv --existing {existing}");
+        assert_eq!(ledger.import(&options), [0, 0, 1, 1]);
+    }
+
     assert_eq!(ledger.import(options), [0, 0, 1, 1]);
     let note = "skips 1 of 2 rows*erased*submit put";
     ledger.fails(&format!("import {options}"), 0, note);

@@ -187,7 +187,8 @@ fn a_field_with_new_readers_survives_writes_and_agreements(shell: &Shell) {
 
     shell.adopt(&rulebook(r#""seller""#));
     let accept = format!("agreement accept {} --as bob", id.as_str().expect("an id"));
-    shell.says(&accept, 1, &["changed the readers of terms"]);
+    let said = shell.says(&accept, 1, &["changed the readers of terms"]);
+    assert_lacks(&said, &["client restore", "readers --add"]);
 
     // Bob cannot move the terms to the part that has the cost, and must not drop them.
     let set = "submit set invoices/2 --if buyer=bob total:=8";

@@ -109,9 +109,12 @@ export function hiddenMark({ reason }) {
   return privateMark(word, explanation);
 }
 
+/** Joins names as in "a, b and c". @param {string[]} names */
+export const joined = (names) => new Intl.ListFormat("en-GB").format(names);
+
 /** Shows a field's label, with a lock if it is private. @param {Field} field */
 export function fieldLabel({ name, readers }) {
-  const title = `Private: only ${readers.join(" and ")} can read it`;
+  const title = `Private: only ${joined(readers)} can read it`;
   const lock = el("span", { class: "lock", role: "img", "aria-label": title, title }, icon("lock"));
   return el("span", {}, labelOf(name), readers.length > 0 && lock);
 }

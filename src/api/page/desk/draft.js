@@ -11,7 +11,7 @@ import { el, nodes } from "../dom.js";
 import { icon } from "../icons.js";
 import { count, words } from "../shown.js";
 import { ApiError, readRecord } from "./api.js";
-import { isSame, labelOf, shownField, valueIn } from "./cells.js";
+import { isSame, joined, labelOf, shownField, valueIn } from "./cells.js";
 import { choice, uniqueId } from "./controls.js";
 import { inputFor, longText, newKeyInput } from "./inputs.js";
 import { inTurns } from "./waiting.js";
@@ -42,7 +42,7 @@ function readersInWords({ fields }, name) {
   const names = readers.map((reader) =>
     fields.some((field) => field.name === reader) ? `the company in “${labelOf(reader)}”` : reader,
   );
-  return names.length > 0 ? `Only ${names.join(" and ")} can read this.` : "";
+  return names.length > 0 ? `Only ${joined(names)} can read this.` : "";
 }
 
 /** One labelled control, with room for a problem. */
@@ -160,6 +160,18 @@ class Handover extends FormField {
 /** @param {Row} row @param {string} name */
 const hasHiddenValue = (row, name) =>
   row.hidden_fields.some((hidden) => hidden.name === name && hidden.reason !== "forgotten");
+
+/**
+ * Returns what a change must expect in order to fill fields that the person saw as erased. Without
+ * that, the desk assumes that the values were read before the erasure.
+ * @param {Row | undefined} row @param {Values} values @returns {Values | undefined}
+ */
+function erasedAmong(row, values) {
+  const erased = (row?.hidden_fields ?? []).filter(
+    ({ name, reason }) => reason === "forgotten" && Object.hasOwn(values, name),
+  );
+  return erased.length > 0 ? Object.fromEntries(erased.map(({ name }) => [name, null])) : undefined;
+}
 
 /** @param {Row} row @param {string} name */
 const hasVisibleValue = (row, name) => !isSame(valueIn(row.fields, name), null);
@@ -429,6 +441,7 @@ export class Draft {
         key: row.key,
         version: await this.#versionOf(row),
         fields: { ...fields, ...own.get(row) },
+        expected: erasedAmong(row, fields),
       };
       return { change, rows: [row] };
     });
@@ -447,7 +460,8 @@ export class Draft {
     if (this.space.fields.length === 0) {
       return { action: "put", space, key, version, text: String(fields[TEXT] ?? row?.text ?? "") };
     }
-    return { action: row ? "set" : "put", space, key, version, fields };
+    const expected = erasedAmong(row, fields);
+    return { action: row ? "set" : "put", space, key, version, fields, expected };
   }
 }
 

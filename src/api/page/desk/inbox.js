@@ -6,7 +6,7 @@ import { clipped } from "../grid.js";
 import { to } from "../places.js";
 import { listed, number, words } from "../shown.js";
 import { duration } from "../units.js";
-import { avatar, labelOf } from "./cells.js";
+import { avatar, joined, labelOf } from "./cells.js";
 import { action, toast, warning } from "./controls.js";
 import { emptyState, topBar } from "./layout.js";
 import { onChange, readInbox, session } from "./session.js";
@@ -36,7 +36,7 @@ function standing(it) {
 
 /** @param {AgreementSummary} it */
 function agreementItem(it) {
-  const untitled = `Changes in ${it.spaces.map(labelOf).join(" and ") || "the ledger"}`;
+  const untitled = `Changes in ${joined(it.spaces.map(labelOf)) || "the ledger"}`;
   const from = it.proposer.name.split("/")[0];
   const lines = it.summary.length > 0 && [" · ", clipped(it.summary.join(" · "), LINE_CHARACTERS)];
   const item = el(

@@ -249,25 +249,51 @@ async fn accept(
         ));
     }
 
-    note_obstacle(&reader, &agreement).await;
     let client = client_of(common, &reader, &args.signing).await?;
     let writer = Writer::new(&reader.targets, &client, &args.signing);
-    let plain = opened(&writer, &page, &agreement).await?;
+    let plain = match opened(&writer, &page, &agreement).await {
+        Ok(plain) => plain,
+        Err(failure) => {
+            note_obstacle(&reader, &agreement).await;
+            return Err(failure);
+        }
+    };
     let prepared = writer
         .entries
-        .prepare_acceptance(&agreement, plain.ordinary_terms());
-    prepared.await.map_err(|error| {
-        let is_about_record = matches!(error, Error::Record { .. });
+        .prepare_acceptance(&agreement, plain.ordinary_terms())
+        .await;
+
+    // An error that shows what is wrong with a record needs no second explanation.
+    let is_unchecked = if let Err(Error::Record { is_unchecked, .. }) = &prepared {
+        Some(*is_unchecked)
+    } else {
+        None
+    };
+    if is_unchecked != Some(false) {
+        note_obstacle(&reader, &agreement).await;
+    }
+    prepared.map_err(|error| {
         let mut failure = writer.failure(error);
-        if is_about_record {
-            failure.next = next![
-                "if a value has not arrived yet, try again. If this key does not read for its \
-                 company, its operator can add it with ",
-                on_member("client readers --add NAME"),
-                ". Otherwise end the agreement with ",
-                on_ledger(format!("agreement reject {}", agreement.id)),
-                " and ask for a new proposal",
-            ];
+        let reject = on_ledger(format!("agreement reject {}", agreement.id));
+        match is_unchecked {
+            Some(true) => {
+                failure.next = next![
+                    "if a value has not arrived yet, try again. If this key does not read for its \
+                     company, its operator can add it with ",
+                    on_member("client readers --add NAME"),
+                    ". Otherwise end the agreement with ",
+                    reject,
+                    " and ask for a new proposal",
+                ];
+            }
+            Some(false) => {
+                failure.next = next![
+                    "end the agreement with ",
+                    reject,
+                    " and ask for a new proposal"
+                ];
+            }
+            None => {}
         }
         failure
     })?;

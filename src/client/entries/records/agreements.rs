@@ -222,10 +222,12 @@ fn require_readable(key: &Bytes, new: &Record, old: &Record) -> Result<(), Error
         let was_erased = *reason == Hidden::Forgotten && old.hidden.get(name) == Some(reason);
         if *reason != Hidden::NotParty && !was_erased {
             let message = format!("{name} cannot be checked, because {reason}");
-            return Err(Error::record(
-                key,
-                Mismatch::new(Some(name.clone()), message),
-            ));
+            return Err(Error::Record {
+                key: key.clone(),
+                field: Some(name.clone()),
+                message,
+                is_unchecked: true,
+            });
         }
     }
     Ok(())

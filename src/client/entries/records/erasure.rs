@@ -1,16 +1,19 @@
-//! Erases the erasable private fields of a record, in all its versions.
+//! Erases the erasable private fields of a record, in all its versions, and keeps them erased.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    FieldSpace, LIMIT_MAX, Query, Range, record_of_part, references_in,
+    Condition, FieldSet, FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part,
+    references_in,
 };
 use consortium_crypto::sha256;
 use consortium_rulebook::Space;
 
+use super::object::Object;
 use super::open::{Opening, block_of, stored_value};
+use super::pending::Current;
 use super::rulebooks::FUTURE;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
@@ -302,4 +305,40 @@ impl Entries {
         }
         Ok(written)
     }
+}
+
+/// Fails if `all` requires the `current` version of a record, and gives a value to a field that is
+/// erased in it. An erasure leaves the version as it is, so the ledger would accept a value that
+/// was read before. A set that expects the field is exempt, because only `null` matches there.
+pub(super) fn refuse_refills(
+    all: &Transaction,
+    sets: &BTreeMap<Bytes, FieldSet>,
+    current: &BTreeMap<Bytes, Current>,
+) -> Result<(), Error> {
+    for (key, value) in &all.changes {
+        let (Some(value), Some(now)) = (value, current.get(key)) else {
+            continue;
+        };
+        let hidden = now.record.hidden.keys();
+        let erased = Vec::from_iter(hidden.filter(|name| now.is_erased(name)));
+        let pin = (key.clone(), Condition::Version(now.version));
+        if erased.is_empty() || !all.conditions.contains(&pin) {
+            continue;
+        }
+
+        let set = sets.get(key);
+        let stated = set.map_or(&value[..], |set| set.fields.as_bytes());
+        let stated = Object::parse(stated).unwrap_or_default();
+        let expected = set.and_then(|set| Object::parse(set.expected.as_bytes()));
+        let expected = expected.unwrap_or_default();
+        for name in erased {
+            if stated.filled(name).is_some() && !expected.has(name) {
+                return Err(Error::Erased {
+                    key: key.clone(),
+                    field: name.clone(),
+                });
+            }
+        }
+    }
+    Ok(())
 }

@@ -20,6 +20,7 @@ use consortium_rulebook::{Group, Mismatch, Rulebook, Space};
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::erasure::refuse_refills;
 use super::object::Object;
 use super::open::{Opening, Record, read_boxed};
 use super::pending::Current;
@@ -173,6 +174,9 @@ impl Splitter<'_> {
         }
 
         let current = self.read_records(&all).await?;
+        if self.earlier.is_none() {
+            refuse_refills(&all, &own_sets, &current)?;
+        }
         self.hide_compared_values(&mut all, &current);
 
         let pinned = pinned_keys(&all);
@@ -399,9 +403,11 @@ impl Splitter<'_> {
             Error::record(key, Mismatch::new(field.cloned(), message))
         };
 
-        // The answer would be wrong, because a hidden field looks like an absent one.
+        // The answer would be wrong, because a hidden field looks like an absent one. An erased
+        // field is absent for everybody.
         let expected = set.and_then(|set| Object::parse(set.expected.as_bytes()));
-        let mut hidden = current.record.hidden.keys();
+        let hidden = current.record.hidden.keys();
+        let mut hidden = hidden.filter(|name| !current.is_erased(name));
         if let Some(name) =
             hidden.find(|name| expected.as_ref().is_some_and(|expected| expected.has(name)))
         {

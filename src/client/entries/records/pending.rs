@@ -14,8 +14,8 @@ use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::rulebooks::{Block, FUTURE};
 use super::rules::{Finding, Seen, State, Write};
 use super::split::{is_deletion, is_private_in, undeletable};
-use crate::entries::Error;
 use crate::entries::listing::FETCHES_MAX;
+use crate::entries::{Error, Hidden};
 use crate::write::first_attempt::id_in_use;
 
 /// A key's current record.
@@ -48,6 +48,10 @@ impl Current {
     /// Returns whether the record has the field, or may have it without the writer seeing it.
     pub(super) fn may_have(&self, name: &str) -> bool {
         self.record.fields.has(name) || self.former_fields.has(name) || self.is_unread_former(name)
+    }
+
+    pub(super) fn is_erased(&self, name: &str) -> bool {
+        self.record.hidden.get(name) == Some(&Hidden::Forgotten)
     }
 
     pub(super) fn is_unread_former(&self, name: &str) -> bool {

@@ -201,7 +201,7 @@ pub(crate) async fn me(State(app): State<Arc<App>>, Known(caller, session): Know
     let ledger = without_nulls(json!({
         "chain": desk.chain,
         "height": height.max(*desk.mirror.subscribe().borrow()),
-        "problem": failures.next().map(|(_, explanation)| explanation),
+        "problem": failures.next().map(|failure| app.health.explain(*failure)),
     }));
 
     Json(without_nulls(json!({

@@ -88,6 +88,13 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             let field = field.or_else(|| field_of(&message, space?));
             book.locate(Code::Rule.because(message).at_field(field), &key)
         }
+        Error::Erased { key, field, .. } => {
+            let message = format!(
+                "{field} has been erased, so nothing was written. To fill it on purpose, use a \
+                 set that expects it to be null"
+            );
+            book.locate(Code::Changed.because(message).at_field(Some(field)), &key)
+        }
         Error::Fields { key, .. } => book.locate(changed_meanwhile(), &key),
         other => other.into(),
     }

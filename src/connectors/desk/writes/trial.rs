@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use bytes::Bytes;
 use consortium_application::records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
+use consortium_client::entries::Content;
 use consortium_client::failed_key_of;
 use consortium_rulebook::Space;
 
@@ -44,7 +46,36 @@ impl Desk {
             Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
         }
         Box::pin(self.check_places(&plan.terms, book)).await?;
+        Box::pin(self.refuse_forgotten(&plan.terms, book)).await?;
         Ok(plan)
+    }
+
+    /// Fails if `terms` replace a version that has been forgotten as a whole, which does not change
+    /// its number. The client checks that only for private fields, because programs of release
+    /// 0.4.0 may write a forgotten key on the condition of its version.
+    async fn refuse_forgotten(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+        let all = &terms.transaction;
+        for (key, condition) in &all.conditions {
+            let Condition::Version(number @ 1..) = condition else {
+                continue;
+            };
+            let space = book.space_of(key);
+            let is_forgettable = space.is_some_and(|space| space.settings.is_forgettable);
+            let is_put = |change: &(Bytes, Option<Bytes>)| change.0 == *key && change.1.is_some();
+            if !is_forgettable || !all.changes.iter().any(is_put) {
+                continue;
+            }
+
+            if let Some(newest) = self.versions(key, None, 1).await?.pop()
+                && newest.version == Some(*number)
+                && newest.content == Content::Forgotten
+            {
+                let message = "the record has been erased, so nothing was written. To write it \
+                               again on purpose, delete it first";
+                return Err(book.locate(Code::Changed.because(message), key));
+            }
+        }
+        Ok(())
     }
 
     /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would

@@ -226,7 +226,14 @@ pub fn document_of(entry: &Entry, field: Option<&str>) -> Result<fields::Found, 
             reason: hidden.reason,
         }),
         (Err(Error::NotDocument), None) if field.is_none() && !entry.hidden_fields.is_empty() => {
-            Err(Error::NoVisibleDocument)
+            let mut fields = Vec::new();
+            for hidden in &entry.hidden_fields {
+                if hidden.reason != entries::Hidden::Forgotten {
+                    return Err(Error::NoVisibleDocument);
+                }
+                fields.push(hidden.name.clone());
+            }
+            Err(Error::ErasedFields { fields })
         }
         (found, _) => found,
     }

@@ -155,6 +155,8 @@ pub enum Error {
     },
     #[error("the fields that this reader can see have no document")]
     NoVisibleDocument,
+    #[error("the record has no document now, and these fields were erased: {}", fields.join(", "))]
+    ErasedFields { fields: Vec<String> },
     #[error("the field {field} is private, so a proof of it would disclose a secret")]
     PrivateProof { field: String },
     #[error("cannot attach a file to the field {field}: {reason}")]

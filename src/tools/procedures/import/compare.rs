@@ -206,8 +206,8 @@ impl Judge {
         let is_current = entry.exported_version == Some(now.number);
         if found == Found::Other
             && existing != Existing::Keep
-            && !is_current
-            && self.was_ever_forgotten(stored_key, now).await?
+            && (private::fills_erased_field(entry, records.get(stored_key))
+                || !is_current && self.was_ever_forgotten(stored_key, now).await?)
         {
             found = Found::Forgotten;
         }

@@ -195,6 +195,17 @@ impl Judge {
     }
 }
 
+/// Returns whether `row` has a value for a field that is erased in `record`. Even an export of the
+/// current version can have one, because an erasure does not change the version.
+pub(super) fn fills_erased_field(row: &Entry, record: Option<&entries::Entry>) -> bool {
+    let stated = fields_of(&row.value).unwrap_or_default();
+    let mut hidden = record.into_iter().flat_map(|record| &record.hidden_fields);
+    hidden.any(|field| {
+        let value = stated.get(&field.name);
+        field.reason == Hidden::Forgotten && value.is_some_and(|value| value.get() != "null")
+    })
+}
+
 pub(super) fn fields_of(value: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_slice(value).ok()
 }

@@ -74,12 +74,12 @@ impl<'a> Slips<'a> {
     ) -> Option<&'a Field> {
         let is_in_row =
             |field: &Field| has_column(columns, field) || has_column(&self.key_columns, field);
-        let stays_private = |field: &Field| {
-            let mut private = own.into_iter().flat_map(private_fields);
-            private.any(|other| means(&other.name, &field.name))
+        // The own space decides who reads a field that it declares, such as a vessel's name.
+        let is_declared = |field: &Field| {
+            let mut declared = own.into_iter().flat_map(|own| &own.fields);
+            declared.any(|other| means(&other.name, &field.name))
         };
-        let field =
-            private_fields(space).find(|field| is_in_row(field) && !stays_private(field))?;
+        let field = private_fields(space).find(|field| is_in_row(field) && !is_declared(field))?;
 
         let is_required = |field: &&Field| !field.is_private() && !field.is_optional;
         let required = Vec::from_iter(space.fields.iter().filter(is_required));

@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 
 use super::decision::{Decision, filled_fields, readers};
 use super::plan::{Found, Plan};
-use super::private::{Records, fields_of, has_erasable_fields};
+use super::private::{Records, fields_of, fills_erased_field, has_erasable_fields};
 use super::{Error, Existing, Judge};
 
 /// Why a row cannot update its record. The message includes the next step.
@@ -105,7 +105,9 @@ impl Judge {
         // An export of the current version cannot have anything that was forgotten before it.
         let changed = &merged.changed_fields;
         let is_current = row.exported_version == Some(now.number);
-        if !is_current && self.may_restore(stored_key, now, changed).await? {
+        if fills_erased_field(row, record)
+            || !is_current && self.may_restore(stored_key, now, changed).await?
+        {
             return skip(Plan::Keep);
         }
 

@@ -106,6 +106,7 @@ impl From<entries::Error> for Unsent {
                 "invalid_record",
                 format!("{message} (key {})", key.escape_ascii()),
             ),
+            entries::Error::Erased { .. } => refused("unmet", error),
             entries::Error::Fields { source, .. } => source.into(),
             entries::Error::Confidential(error) => error.into(),
             entries::Error::Client(error) => ConfidentialError::Client(error).into(),
