@@ -292,7 +292,11 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 .map(|stamping| stamping.advance(&archiver, &monitor.job)),
         };
 
-        let problems = [archiver.problem(), archiver.erasure_problem()];
+        let problems = [
+            archiver.problem(),
+            archiver.loss_problem(),
+            archiver.erasure_problem(),
+        ];
         let problems = Vec::from_iter(problems.into_iter().flatten());
         monitor.report(&done, &problems);
 

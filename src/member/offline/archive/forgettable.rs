@@ -71,6 +71,11 @@ impl Mirror {
         self.files.0.exists()
     }
 
+    /// Makes the next round compare all keys, because the archive has changed.
+    pub(super) fn reset(&mut self) {
+        self.count = None;
+    }
+
     /// Deletes erased values from the archive and uploads new values. Returns the number of bytes
     /// written.
     pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {

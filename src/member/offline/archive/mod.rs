@@ -18,6 +18,7 @@ mod erasures;
 mod extent;
 pub(super) mod forgettable;
 mod manifest;
+mod marks;
 mod names;
 mod proof;
 pub(super) mod proposed;

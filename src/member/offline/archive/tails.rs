@@ -18,6 +18,7 @@ use consortium_storage::{Objects, ObjectsError, ReadAhead, in_parallel};
 
 use super::ArchiveError;
 use super::extent::{EXTENT_BLOCKS_MAX, Opening};
+use super::marks::Mark;
 use super::names::{self, Kind};
 use super::proof::{TAIL_OPENING_BYTES, decode_tail, split_tail, tail_opening};
 use super::upload::create;
@@ -36,7 +37,7 @@ fn next_name(chain: &Digest, first: Height, last: Height) -> Option<String> {
         .then(|| names::piece_name(chain, count))
 }
 
-fn optional(read: Result<Bytes, ObjectsError>) -> Result<Option<Bytes>, ObjectsError> {
+pub(super) fn optional(read: Result<Bytes, ObjectsError>) -> Result<Option<Bytes>, ObjectsError> {
     match read {
         Err(ObjectsError::Missing { .. }) => Ok(None),
         other => other.map(Some),
@@ -114,6 +115,20 @@ pub(super) struct Span {
     pub(super) last: Height,
     /// The time of the last block.
     pub(super) time_us: u64,
+    /// The first height in the last piece.
+    piece_first: Height,
+}
+
+impl Span {
+    /// Returns the mark for the last piece of a tail.
+    pub(super) fn mark(self, chain: &Digest) -> Mark {
+        let name = match self.piece_first.0 - self.first.0 {
+            0 => names::tail(chain),
+            count => names::piece_name(chain, count),
+        };
+        let last = self.last;
+        Mark::Piece { name, last }
+    }
 }
 
 /// A writer's knowledge of the tail, with which it downloads each piece at most once.
@@ -139,13 +154,6 @@ impl Tails {
         self.span
     }
 
-    /// Returns whether the tail has disappeared. Writers never delete it, so the archive has
-    /// probably been emptied or replaced.
-    pub(super) fn is_lost(&self, objects: &Objects) -> Result<bool, ObjectsError> {
-        let name = names::tail(&self.chain);
-        Ok(self.opening.is_some() && optional(objects.beginning(&name, 0))?.is_none())
-    }
-
     /// Returns the blocks in a piece if it is valid. Only `verify` checks the signatures.
     fn check(&self, bytes: &Bytes) -> Option<Span> {
         let (extent, proof) = decode_tail(bytes).ok()?;
@@ -158,6 +166,7 @@ impl Tails {
             first: extent.opening.first,
             last: header.height,
             time_us: header.timestamp_us,
+            piece_first: extent.opening.first,
         })
     }
 
@@ -275,7 +284,7 @@ impl Tails {
     }
 }
 
-fn opening_of(objects: &Objects, name: &str) -> Result<Option<Opening>, ObjectsError> {
+pub(super) fn opening_of(objects: &Objects, name: &str) -> Result<Option<Opening>, ObjectsError> {
     let bytes = optional(objects.beginning(name, TAIL_OPENING_BYTES))?;
     Ok(bytes.as_ref().and_then(tail_opening))
 }

@@ -676,17 +676,68 @@ fn the_newer_kinds_of_objects_are_outside_the_folder_that_earlier_releases_list(
     }
 }
 
-#[test]
-fn a_follower_fills_an_archive_again_that_was_emptied() {
-    let world = World::new();
-    world.write_log(&world.story(40));
-    let mut stores = Objects::in_memory(2);
-    let mut follower = open(&world.member(), &world, stores.remove(1)).expect("opened");
-    follower.round(&mut |_, _| {}).expect("archived");
-    let before = objects(&stores[0]);
-    for (name, _) in &before {
-        stores[0].remove(name).expect("removed");
+/// Replaces all objects in `store` with those of `copy`.
+fn put_back(store: &Objects, copy: &[(String, Bytes)]) {
+    for (name, _) in objects(store) {
+        store.remove(&name).expect("removed");
     }
-    follower.round(&mut |_, _| {}).expect("archived");
-    assert_eq!(objects(&stores[0]), before);
+    for (name, bytes) in copy {
+        store.replace(name, bytes.clone()).expect("replaced");
+    }
+}
+
+#[test]
+fn a_follower_fills_an_archive_again_that_has_gone_back_to_an_older_copy() {
+    // Each step adds an extent, a piece of the tail, or both.
+    let world = World::new();
+    let story = world.story(40);
+    let chain = world.genesis.chain();
+    let mut stores = Objects::in_memory(2);
+    world.write_log(&story[..up_to(&story, 4)]);
+    let mut follower = open(&world.member(), &world, stores.remove(1)).expect("opened");
+    let mut follow = || follower.round(&mut |_, _| {}).expect("archived");
+    let store = &stores[0];
+
+    let mut copies = vec![Vec::new()];
+    for height in (8..=40).step_by(4) {
+        world.write_log(&story[up_to(&story, height - 4)..up_to(&story, height)]);
+        follow();
+        let newest = objects(store);
+        for copy in &copies {
+            put_back(store, copy);
+            assert_eq!(follow().height, Height(height));
+
+            let listing = Listing::read(store, &chain).expect("listed");
+            assert_eq!(listing.missing(), []);
+            assert_eq!(listing.head(), Height(height / 7 * 7));
+            let pieces = read_tails(store, &chain, 1 << 30).expect("read");
+            let end = pieces.last().and_then(|(_, bytes)| tail_opening(bytes));
+            let end = end.map(|opening| opening.last).max(Some(listing.head()));
+            assert_eq!(end, Some(Height(height)));
+            assert_eq!(follow().bytes, 0);
+        }
+        copies.push(newest);
+    }
+}
+
+#[test]
+fn lost_blocks_are_a_problem_until_a_member_replaces_them() {
+    let world = World::new();
+    let story = world.story(40);
+    world.write_log(&story);
+    let mut stores = Objects::in_memory(4);
+    let mut store = || stores.pop().expect("a store");
+    archive(&world.member(), &world, store()).expect("archived");
+    let lost = name(&world.genesis.chain(), Kind::Extent, Height(8), Height(14));
+    store().remove(&lost).expect("removed");
+
+    let mut pruned = story.clone();
+    pruned.retain(|record| !matches!(record, Record::Block(block) if block.header.height.0 <= 10));
+    for (dir, is_lost) in [(world.observe(&pruned), true), (world.member(), false)] {
+        let mut archiver = open(&dir, &world, store()).expect("opened");
+        archiver.round(&mut |_, _| {}).expect("archived");
+        let problem = archiver.loss_problem();
+        let names_them = problem.map(|problem| problem.contains("lost the blocks 8 to 14"));
+        assert_eq!(names_them, is_lost.then_some(true));
+    }
 }

@@ -36,6 +36,7 @@ use super::cut::{Cut, Cutter, Stretch};
 use super::erasures::Erasures;
 use super::extent::{Extent, extent_bytes_max};
 use super::forgettable::Mirror;
+use super::marks::{Mark, Marks};
 use super::names::{self, Kind, Known, Listing};
 use super::proof::{self, PROOF_BYTES_MAX, Proof};
 use super::proposed::ProposedMirror;
@@ -75,6 +76,7 @@ pub struct Archiver {
     /// The time of the newest archived block.
     time_us: Option<u64>,
     tails: Tails,
+    marks: Marks,
     schedule: Schedule,
     mirror: Mirror,
     proposed: ProposedMirror,
@@ -183,6 +185,7 @@ impl Archiver {
             height: Height(0),
             time_us: None,
             tails: Tails::new(chain, extent_bytes_max),
+            marks: Marks::default(),
             mirror: Mirror::new(Files(data.join(FOLDER)), Journal::of(dir)),
             proposed: ProposedMirror::new(Files(data.join(PROPOSED_FOLDER))),
             erasures: Erasures::default(),
@@ -199,6 +202,7 @@ impl Archiver {
         let chain = &self.chain;
         let mut bytes = 0;
 
+        self.tails = Tails::new(self.chain, self.extent_bytes_max);
         self.listing = Listing::read(objects, chain)?;
         if self.listing.is_resumed()
             && let Some(tail) = self.tails.refresh(objects)?
@@ -216,6 +220,12 @@ impl Archiver {
             height: header.height,
             digest: header.digest(),
         });
+
+        self.marks = Marks::default();
+        if let Some((first, last)) = self.listing.end() {
+            let name = names::name(chain, Kind::Extent, first, last);
+            self.marks.add(Mark::Extent { name });
+        }
 
         self.height = self.listing.head();
         self.schedule.reset();
@@ -267,6 +277,19 @@ impl Archiver {
         ))
     }
 
+    /// Names blocks that the archive has lost and that this member could not replace. Unlike a gap
+    /// that a writer has recorded, they make the archive fail its verification.
+    #[doc(hidden)]
+    pub fn loss_problem(&self) -> Option<String> {
+        let mut missing = self.listing.missing().into_iter();
+        let (first, last) = missing.find(|&(first, last)| !self.listing.is_gap(first, last))?;
+        Some(format!(
+            "the archive has lost the blocks {first} to {last}, and this member cannot replace \
+             them. Put back their objects or run `archive` on a member that has them, and then \
+             restart this job. Otherwise, begin a new archive"
+        ))
+    }
+
     /// Says why the archive still has forgotten values among its blocks, if it does.
     #[doc(hidden)]
     pub fn erasure_problem(&self) -> Option<String> {
@@ -297,9 +320,12 @@ impl Archiver {
         // the chain has a gap. Blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror_values();
 
-        if self.tails.is_lost(&self.objects)?
-            || self.listing.has_outdated_gaps(&self.objects, &self.chain)?
-        {
+        let has_lost_objects = self.marks.has_lost_any(&self.objects)?;
+        if has_lost_objects {
+            // An older copy also lacks new values, and has those that were erased since.
+            self.mirror.reset();
+        }
+        if has_lost_objects || self.listing.has_outdated_gaps(&self.objects, &self.chain)? {
             round.bytes += self.restart()?;
         }
 
@@ -474,7 +500,13 @@ impl Archiver {
         if self.listing.is_resumed() && self.listing.has_block(first) {
             round.present += 1;
         } else {
+            let is_listed = self.listing.has_block(first);
             self.upload_extent(stretch, proof, round)?;
+            if !is_listed {
+                let name = names::name(&self.chain, Kind::Extent, first, last);
+                self.marks.add(Mark::Extent { name });
+            }
+
             let known = Known {
                 last,
                 extent: Some(stretch.bytes()),
@@ -637,6 +669,10 @@ impl Archiver {
             .tails
             .span()
             .filter(|span| span.first <= next && next <= span.last);
+        if let Some(span) = span {
+            self.marks.add(span.mark(&self.chain));
+        }
+
         round.tail = span.map(|span| {
             let was_written = round
                 .tail
