@@ -358,6 +358,27 @@ async fn sessions_resist_forgery_and_framing_and_end_when_they_should() {
     world.run("alice", "desk sign-out Pharmacist");
     assert_eq!(problem(pharmacist.get("/v1/me").await), "unauthenticated");
 
+    // Erasing a person signs them out for good, and their name on the ledger stays theirs.
+    let leaver = "Leaver --group clerks --public-name staff-9";
+    let erased = desk.person(leaver).await;
+    let unused = [desk.link_code(leaver), desk.link_code(leaver)];
+    fs::remove_file(world.place.path("alice/desk/people/staff-9.json")).unwrap();
+    for line in [
+        "link Newcomer --group clerks --public-name staff-9",
+        "token add staff-9",
+    ] {
+        let output = world.command("alice", &format!("desk {line}")).output();
+        assert!(err(&output.unwrap()).contains("has had the name"), "{line}");
+    }
+    for link in &unused {
+        assert_eq!(problem(erased.get("/v1/me").await), "unauthenticated");
+        let refused = stranger.post("/v1/session", link).await;
+        assert_eq!(problem(refused), "unauthenticated");
+
+        let returned = desk.person(leaver).await;
+        assert_eq!(returned.get("/v1/me").await.unwrap()["person"], "staff-9");
+    }
+
     // A second process would keep a second journal, and a member's key must not be online here.
     let start = |company, key| {
         let output = world

@@ -4,6 +4,9 @@
 //! grants no access to somebody who can only read it. The desk looks at the file for every request,
 //! so a removal takes effect at once. A pseudonym is a keyed digest of the person's identity, and a
 //! file with the person's name resolves it.
+//!
+//! The operator erases a person by deleting that file, which counts as a sign-out. The name on the
+//! ledger stays reserved by a second file, which has only a keyed digest of its holder.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -34,6 +37,8 @@ pub(crate) const PEOPLE_JOINT: &str = "+";
 const LINKS: &str = "links";
 const TOKENS: &str = "tokens";
 const PEOPLE: &str = "people";
+/// This is inside [`PEOPLE`], so that a backup of the people includes it.
+const RESERVED: &str = "people/reserved";
 const SIGN_OUTS: &str = "sign-outs";
 const PSEUDONYM_KEY: &str = "pseudonyms.key";
 const ADDRESS: &str = "address";
@@ -91,7 +96,7 @@ impl Files {
             return Err(io::Error::other(reason));
         }
 
-        for name in [LINKS, TOKENS, PEOPLE, SIGN_OUTS] {
+        for name in [LINKS, TOKENS, PEOPLE, RESERVED, SIGN_OUTS] {
             let mut builder = DirBuilder::new();
             builder.recursive(true).mode(0o700).create(dir.join(name))?;
         }
@@ -169,7 +174,7 @@ impl Files {
             subject: token_subject(&token.name),
         };
         self.require_free(&holder.name, &holder.subject)?;
-        write(&self.person_path(&holder.name), &holder)?;
+        self.save_person(&holder.name, &holder)?;
 
         let secret = format!("{TOKEN_START}{}", hex::encode(random::<32>()));
         write(&self.path_of(TOKENS, &secret), token)?;
@@ -231,18 +236,26 @@ impl Files {
             }
         }
 
+        for subject in &subjects {
+            self.sign_out_subject(subject)?;
+        }
+        Ok(subjects.len())
+    }
+
+    fn sign_out_subject(&self, subject: &str) -> io::Result<()> {
         for (path, link) in self.all::<Link>(LINKS)? {
-            if subjects.contains(&link.identity.subject) {
+            if link.identity.subject == subject {
                 fs::remove_file(path)?;
             }
         }
-        for subject in &subjects {
-            write(
-                &self.path_of(SIGN_OUTS, subject),
-                &(self.sign_outs(subject)? + 1),
-            )?;
-        }
-        Ok(subjects.len())
+
+        let count = self.sign_outs(subject)? + 1;
+        write(&self.path_of(SIGN_OUTS, subject), &count)
+    }
+
+    /// Returns whether the operator has deleted the person's file.
+    pub(crate) fn is_erased(&self, identity: &Identity) -> io::Result<bool> {
+        Ok(!self.person_path(&identity.person).try_exists()?)
     }
 
     /// Returns how often the operator has signed a person out. A session ends when that changes.
@@ -266,7 +279,7 @@ impl Files {
         // A name that another person has had would put the blame on them.
         let mut chosen = public_name.filter(|name| check_public_name(name).is_ok());
         if let Some(name) = chosen
-            && read::<Person>(&self.person_path(name))?.is_some_and(|old| old.subject != subject)
+            && self.is_taken(name, &subject)?
         {
             chosen = None;
         }
@@ -279,10 +292,7 @@ impl Files {
             name: name.to_owned(),
             subject: subject.clone(),
         };
-        let path = self.person_path(&person);
-        if read::<Person>(&path)?.as_ref() != Some(&known) {
-            write(&path, &known)?;
-        }
+        self.save_person(&person, &known)?;
 
         Ok(Identity {
             subject,
@@ -321,7 +331,9 @@ impl Files {
             removed => removed?,
         }
         sync_parent(&path)?;
-        Ok((now_s() < link.expires_s).then_some(link.identity))
+
+        let is_valid = now_s() < link.expires_s && !self.is_erased(&link.identity)?;
+        Ok(is_valid.then_some(link.identity))
     }
 
     pub(crate) fn caller_with(&self, secret: &str) -> io::Result<Option<Caller>> {
@@ -341,9 +353,52 @@ impl Files {
         Ok(Some(Caller::program(&token.name, grant)))
     }
 
-    /// Fails if the ledger may have recorded `name` for somebody other than `subject`.
+    /// Saves who is behind the name `person` on the ledger, and reserves that name.
+    fn save_person(&self, person: &str, known: &Person) -> io::Result<()> {
+        let path = self.person_path(person);
+        let saved = read::<Person>(&path)?;
+        let reservation = self.reservation_path(person);
+        let is_reserved = reservation.try_exists()?;
+
+        // If an erased person returns, their earlier sessions, links and approvals must not.
+        if is_reserved && saved.is_none() {
+            self.sign_out_subject(&known.subject)?;
+        }
+
+        if saved.as_ref() != Some(known) {
+            write(&path, known)?;
+        }
+        if !is_reserved {
+            write(&reservation, &self.holder(person, &known.subject)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the ledger may have recorded `name` for somebody other than `subject`.
+    fn is_taken(&self, name: &str, subject: &str) -> io::Result<bool> {
+        if let Some(known) = read::<Person>(&self.person_path(name))? {
+            return Ok(known.subject != subject);
+        }
+
+        match read::<String>(&self.reservation_path(name))? {
+            Some(holder) => Ok(holder != self.holder(name, subject)?),
+            None => Ok(false),
+        }
+    }
+
+    /// Returns what the reservation of `name` says about its holder.
+    fn holder(&self, name: &str, subject: &str) -> io::Result<String> {
+        // A program has no personal data, and can get a token before the desk has created its key.
+        if subject == token_subject(name) {
+            return Ok(subject.to_owned());
+        }
+
+        let digest = self.keyed_digest(&format!("holder {name} {subject}"))?;
+        Ok(hex::encode(digest.as_ref()))
+    }
+
     fn require_free(&self, name: &str, subject: &str) -> io::Result<()> {
-        if read::<Person>(&self.person_path(name))?.is_some_and(|old| old.subject != subject) {
+        if self.is_taken(name, subject)? {
             let reason = format!("another person or program has had the name '{name}'");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
         }
@@ -351,10 +406,19 @@ impl Files {
     }
 
     fn pseudonym(&self, subject: &str) -> io::Result<String> {
-        let key = fs::read(self.dir.join(PSEUDONYM_KEY))?;
-        let digest = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), subject.as_bytes());
+        let digest = self.keyed_digest(subject)?;
         let digits = hex::encode(&digest.as_ref()[..PSEUDONYM_BYTES]);
         Ok(format!("{PSEUDONYM_START}{digits}"))
+    }
+
+    fn keyed_digest(&self, text: &str) -> io::Result<hmac::Tag> {
+        let key = fs::read(self.dir.join(PSEUDONYM_KEY))?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+        Ok(hmac::sign(&key, text.as_bytes()))
+    }
+
+    fn reservation_path(&self, person: &str) -> PathBuf {
+        self.dir.join(RESERVED).join(format!("{person}.json"))
     }
 
     fn person_path(&self, person: &str) -> PathBuf {

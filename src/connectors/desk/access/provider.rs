@@ -23,13 +23,13 @@ use hyper_util::rt::TokioExecutor;
 use openidconnect::core::{
     CoreAuthPrompt, CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod,
     CoreErrorResponseType, CoreGenderClaim, CoreJsonWebKey, CoreJweContentEncryptionAlgorithm,
-    CoreJwsSigningAlgorithm, CoreProviderMetadata,
+    CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreTokenResponse,
 };
 use openidconnect::{
-    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
-    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IdToken,
-    IdTokenClaims, IssuerUrl, Nonce, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier,
-    RedirectUrl, RequestTokenError, Scope, TokenResponse, UserInfoClaims,
+    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClaimsVerificationError,
+    ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest,
+    HttpResponse, IdToken, IdTokenClaims, IssuerUrl, Nonce, OAuth2TokenResponse, PkceCodeChallenge,
+    PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope, TokenResponse, UserInfoClaims,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -84,12 +84,25 @@ pub(crate) struct Claims {
     pub(crate) groups: Vec<String>,
 }
 
+/// Why the provider has not exchanged a code for tokens.
+struct ExchangeError {
+    reason: String,
+    /// Whether it has rejected the desk's client id or secret.
+    is_client_refused: bool,
+    /// Whether the error suggests that it would exchange no other code either.
+    is_general: bool,
+}
+
 pub(crate) struct Provider {
     config: ProviderConfig,
     callback: String,
     http: Client<HttpsConnector<ProxyConnector>, Full<Bytes>>,
     metadata: Mutex<Option<(Instant, CoreProviderMetadata)>>,
     is_client_refused: AtomicBool,
+    /// Whether an exchange has failed in a way that [`Self::check`] must look into.
+    is_exchange_in_doubt: AtomicBool,
+    /// Whether the last ID token had already expired when the provider sent it.
+    was_token_expired: AtomicBool,
 }
 
 impl Provider {
@@ -110,6 +123,8 @@ impl Provider {
             http: builder.pool_max_idle_per_host(0).build(connector),
             metadata: Mutex::default(),
             is_client_refused: AtomicBool::new(false),
+            is_exchange_in_doubt: AtomicBool::new(false),
+            was_token_expired: AtomicBool::new(false),
         };
         provider.secret()?;
         Ok(provider)
@@ -120,7 +135,28 @@ impl Provider {
         if self.is_client_refused.load(Ordering::Relaxed) {
             return Err("it refused the desk's client id or secret at the last sign-in".into());
         }
-        self.begin(false).await.map(drop)
+        if self.was_token_expired.load(Ordering::Relaxed) {
+            return Err(
+                "its last ID token had expired, so its clock or the desk's is wrong".into(),
+            );
+        }
+        self.begin(false).await?;
+        if !self.is_exchange_in_doubt.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        // A stranger can cause a failure with a malformed code, so only a failure with a code of
+        // our own counts. A provider that works rejects it as an invalid grant.
+        let party = self.relying_party(METADATA_AGE_MAX).await?;
+        let code = CsrfToken::new_random().into_secret();
+        let (_, verifier) = PkceCodeChallenge::new_random_sha256();
+        if let Err(error) = self.exchange(&party, code, verifier).await
+            && error.is_general
+        {
+            return Err(format!("it issues no tokens: {}", error.reason));
+        }
+        self.is_exchange_in_doubt.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Returns the address to which the browser must go. With `asks_again`, the provider does not
@@ -155,14 +191,16 @@ impl Provider {
     pub(crate) async fn finish(&self, attempt: Attempt, code: String) -> Result<Claims, String> {
         let party = self.relying_party(METADATA_AGE_MAX).await?;
 
-        let exchange = party.exchange_code(AuthorizationCode::new(code));
-        let exchange = exchange.map_err(|error| causes(&error))?;
-        let exchange = exchange.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
-        let tokens = exchange.request_async(self).await;
-        let is_refused = matches!(&tokens, Err(RequestTokenError::ServerResponse(response))
-            if *response.error() == CoreErrorResponseType::InvalidClient);
+        let verifier = PkceCodeVerifier::new(attempt.verifier);
+        let tokens = self.exchange(&party, code, verifier).await;
+        let is_refused = tokens.as_ref().is_err_and(|error| error.is_client_refused);
         self.is_client_refused.store(is_refused, Ordering::Relaxed);
-        let tokens = tokens.map_err(|error| causes(&error))?;
+        if tokens.is_ok() {
+            self.is_exchange_in_doubt.store(false, Ordering::Relaxed);
+        } else if tokens.as_ref().is_err_and(|error| error.is_general) {
+            self.is_exchange_in_doubt.store(true, Ordering::Relaxed);
+        }
+        let tokens = tokens.map_err(|error| error.reason)?;
 
         let token = tokens.id_token().ok_or("it has sent no ID token")?;
         let token = token.to_string().parse::<TokenWithAllClaims>();
@@ -197,6 +235,14 @@ impl Provider {
             claims.extend(as_object(&details.map_err(|error| causes(&error))?));
         }
 
+        let elsewhere = claims.get("_claim_names");
+        if elsewhere.is_some_and(|names| names.get(self.config.groups_claim.as_str()).is_some()) {
+            tracing::warn!(
+                "the provider has left out the person's groups, as Entra ID does if there are too \
+                 many (group overage). Assign application roles, and set groups_claim = \"roles\""
+            );
+        }
+
         let text = |name: &str| text_of(claim(&claims, name)?);
         let name = ["name", "preferred_username", "email"]
             .into_iter()
@@ -209,6 +255,35 @@ impl Provider {
         })
     }
 
+    async fn exchange(
+        &self,
+        party: &RelyingParty,
+        code: String,
+        verifier: PkceCodeVerifier,
+    ) -> Result<CoreTokenResponse, ExchangeError> {
+        let request = party.exchange_code(AuthorizationCode::new(code));
+        let request = request.map_err(|error| ExchangeError {
+            reason: causes(&error),
+            is_client_refused: false,
+            is_general: true,
+        })?;
+
+        let request = request.set_pkce_verifier(verifier);
+        request.request_async(self).await.map_err(|error| {
+            let has_code = |code: CoreErrorResponseType| {
+                matches!(&error, RequestTokenError::ServerResponse(response)
+                    if *response.error() == code)
+            };
+            ExchangeError {
+                reason: causes(&error),
+                is_client_refused: has_code(CoreErrorResponseType::InvalidClient),
+                is_general: matches!(&error, RequestTokenError::Request(_))
+                    || has_code(CoreErrorResponseType::InvalidClient)
+                    || has_code(CoreErrorResponseType::UnauthorizedClient),
+            }
+        })
+    }
+
     fn verify<'t>(
         &self,
         party: &RelyingParty,
@@ -218,6 +293,8 @@ impl Provider {
         let verifier = party.id_token_verifier();
         let verifier = verifier.set_other_audience_verifier_fn(|_| true);
         let claims = token.claims::<CoreJsonWebKey, _>(&verifier, nonce);
+        let is_expired = matches!(&claims, Err(ClaimsVerificationError::Expired(_)));
+        self.was_token_expired.store(is_expired, Ordering::Relaxed);
         let claims = claims.map_err(|error| causes(&error))?;
 
         // A token may have further audiences, as those of ZITADEL do, if it was issued to us.
@@ -290,6 +367,11 @@ impl Provider {
             let (head, body) = response.into_parts();
             let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(io::Error::other)?.to_bytes();
+            if head.status.is_server_error() {
+                let text = String::from_utf8_lossy(&body);
+                let reason = format!("it has responded with {}: {text:.300}", head.status);
+                return Err(io::Error::other(reason));
+            }
             Ok(HttpResponse::from_parts(head, without_lifetime(&body)))
         };
         timeout(RESPONSE_TIME_MAX, exchange).await?

@@ -64,6 +64,14 @@ impl Session {
         let Some(saved) = store.get::<Saved>(Shelf::Session, &self.id())? else {
             return Ok(None);
         };
+        // This comes first, because an erased person who returns is signed out before their file
+        // is written.
+        if files
+            .is_erased(&saved.identity)
+            .map_err(Problem::internal)?
+        {
+            return Ok(None);
+        }
         let sign_outs = files.sign_outs(&saved.identity.subject);
         if sign_outs.map_err(Problem::internal)? != saved.sign_outs {
             return Ok(None);

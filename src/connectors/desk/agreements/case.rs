@@ -323,9 +323,14 @@ impl Desk {
         store.remove(Shelf::Draft, &draft.id).await
     }
 
-    /// Returns the approvals, without those of people whom the operator has signed out since.
+    /// Returns the approvals, without those of people who have been erased or signed out since.
     pub(crate) fn approvals(&self, id: &Digest) -> Result<Approvals, Problem> {
         let mut all: Approvals = self.store.get(Shelf::Approvals, id)?.unwrap_or_default();
+        for identity in std::mem::take(&mut all.by) {
+            if !self.files.is_erased(&identity).map_err(Problem::internal)? {
+                all.by.push(identity);
+            }
+        }
         for (subject, before) in &all.sign_outs {
             if self.files.sign_outs(subject).map_err(Problem::internal)? != *before {
                 all.by.retain(|identity| identity.subject != *subject);
