@@ -7,6 +7,14 @@ use crate::Rig;
 use crate::postgres::run;
 
 const GAPS: &str = "SELECT space, key, reason FROM ledger.history_gaps ORDER BY 1, 2";
+const PRIVATE_RULEBOOK: &str = "
+members = ['bob']
+
+[spaces.p]
+owner = 'bob'
+fields.total = { type = 'integer', readers = ['bob'] }
+fields.contact = { type = 'text', readers = ['bob'], erasable = true }
+";
 
 /// Returns a query for the versions in `space`, with `-` for a deletion and `!` for a lost one.
 fn versions(space: &str) -> String {
@@ -70,7 +78,15 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;
     };
-    let options = ["--spaces=t/", "--history", "--outbox", "--again"];
+    let options = [
+        "--spaces=t/,p/",
+        "--history",
+        "--outbox",
+        "--forgettable",
+        "--again",
+    ];
+    fs::write(rig.path("rulebook.toml"), PRIVATE_RULEBOOK).expect("written");
+    rig.cli("rulebook propose rulebook.toml --as=bob");
     rig.submit_all(&["put t/a 1", "put t/a 2"]);
     rig.kill("bob");
     let founder = rig.done(&["key", "generate", "--dir=next", "--name=bob"]);
@@ -82,9 +98,12 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
         "--founder=founder.json",
     ]);
 
-    // The old ledger goes on, so the successor lacks this version.
+    // The old ledger goes on, so the successor lacks these versions.
     rig.start_bob();
-    rig.apply(&options[..3]);
+    rig.cli(r#"submit put p/1 {"total":5,"contact":"Ada"}"#);
+    rig.apply(&options[..4]);
+    let private = "SELECT value, hidden_fields, is_lost FROM ledger.history WHERE space = 'p'";
+    rig.shows(private, r#"{"total": 5, "contact": "Ada"}|{}|f"#);
     rig.shows(&versions("t"), "t/a|12");
     let request = "SELECT ledger.put('lost', 't/a', '3')";
     rig.local(request);
@@ -100,6 +119,8 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     rig.submit_all(&["put t/a 4", "put t/a 5"]);
     rig.apply(&options);
     rig.shows(&versions("t"), "t/a|123!45");
+    // The erasable field must go, because the successor cannot erase it.
+    rig.shows(private, r#"{"total": 5}|{"contact": "unavailable"}|t"#);
     rig.shows(GAPS, "");
     rig.passes_check();
 

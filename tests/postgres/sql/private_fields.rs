@@ -245,7 +245,7 @@ fn erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history
 }
 
 #[test]
-fn an_erasure_after_a_closing_leaves_the_lasting_fields() {
+fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
         return;
     };
@@ -255,9 +255,19 @@ fn an_erasure_after_a_closing_leaves_the_lasting_fields() {
     rig.alice(&format!("submit put invoices/old/1 {value}"));
 
     let rows = "SELECT value -> 'total', value ->> 'contact', hidden_fields, breach
-        FROM (SELECT value, hidden_fields, breach FROM ledger.invoices
-            UNION ALL SELECT value, hidden_fields, breach FROM ledger.history) every";
+        FROM (SELECT key, value, hidden_fields, breach FROM ledger.invoices
+            UNION ALL SELECT key, value, hidden_fields, breach FROM ledger.history) every
+        WHERE key = 'invoices/old/1'";
     rig.shows(rows, "5|Ada|{}|\n5|Ada|{}|");
+
+    // A row that a constraint rejects has its fields only in `raw`.
+    rig.local("ALTER TABLE ledger.invoices ADD CHECK (total <> 6)");
+    let refused = invoice("bob", r#","total":6,"contact":"Grace""#);
+    rig.alice(&format!("submit put invoices/old/2 {refused}"));
+    let rejected = "SELECT value, fields -> 'total', fields ->> 'contact'
+        FROM ledger.invoices, LATERAL (SELECT convert_from(raw, 'UTF8')::jsonb) f(fields)
+        WHERE key = 'invoices/old/2'";
+    rig.shows(rejected, "|6|Grace");
 
     // The parts are closed only after their records have been dropped. No member serves the books.
     for _ in 0..3 {
@@ -267,6 +277,19 @@ fn an_erasure_after_a_closing_leaves_the_lasting_fields() {
     rig.alice("forget invoices/old/1 --archive books-alice");
     let erased = r#"5||{"contact": "forgotten"}|"#;
     rig.shows(rows, &format!("{erased}\n{erased}"));
+
+    // This mark goes when the reload has opened the version again.
+    rig.local(
+        r#"SET consortium.applies = on; UPDATE ledger.history
+        SET hidden_fields = '{"contact": "withheld"}' WHERE key = 'invoices/old/2'"#,
+    );
+    rig.apply(&["--rulebook", "--history", "--forgettable", "--again"]);
+    let reopened = "SELECT value -> 'total', hidden_fields
+        FROM ledger.history WHERE key = 'invoices/old/2'";
+    rig.shows(reopened, "6|{}");
+    rig.shows(rejected, "|6|");
+    let withheld = r#"5||{"contact": "withheld"}|"#;
+    rig.shows(rows, &format!("{withheld}\n{erased}"));
 }
 
 #[test]

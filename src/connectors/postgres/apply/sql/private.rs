@@ -15,7 +15,8 @@
 //! - An erasure changes the reference, so a download that was under way cannot undo it.
 //!   Enforced by `withhold_in`.
 //! - A row keeps its lasting fields if the members no longer have them, as after a closing or a
-//!   restore. Enforced by `Reference::merge`, `Table::compare` and `Table::complete_history`.
+//!   restore. Enforced by `Reference::merge`, `Table::keep_lasting_fields` and
+//!   `Table::complete_history`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ use tokio_postgres::types::Type;
 
 use super::names::candidates;
 use super::row::{Row, RowMaker};
-use super::table::{HISTORY, Table};
+use super::table::{HISTORY, ROWS, Table, query};
 use super::{json, problem_of_read};
 use crate::Halt;
 use crate::apply::fault::Trouble;
@@ -37,8 +38,11 @@ use crate::apply::skipped;
 use crate::connect::quoted;
 use crate::halt::plain;
 
-/// The marks in [`ROWS`](super::table::ROWS) and in the history.
+/// The marks in [`ROWS`] and in the history.
 pub(super) const MARKS: &str = "hidden_fields, breach";
+/// For how many rows without `value` one statement keeps `raw`, which passes through our memory.
+/// Further rows get it back only if the members still have their parts.
+const RAW_ROWS_MAX: usize = 1000;
 
 /// The names of a table's marks. They differ from [`MARKS`] if the application has added columns
 /// with those names.
@@ -172,15 +176,10 @@ impl Reference {
             fresh.hidden_fields.as_bytes(),
         )?;
 
-        // The stored result was found with more fields, so only a proved breach replaces it.
-        let breach = match &fresh.breach {
-            Some(breach) if !breach.starts_with(Breach::NOT_CHECKED) => Some(breach.clone()),
-            Some(_) | None => stored.breach.clone(),
-        };
         Some(Opened {
             raw: values.into_bytes(),
             hidden_fields,
-            breach,
+            breach: merged_breach(stored, fresh.breach.as_deref()),
         })
     }
 
@@ -190,13 +189,58 @@ impl Reference {
         fields.retain(|(name, _)| !self.fields.contains(name));
         let erasable = raw_fields(fresh)?.into_iter();
         fields.extend(erasable.filter(|(name, _)| self.fields.contains(name)));
-
-        let texts = fields.into_iter().map(|(name, value)| {
-            let name = serde_json::Value::from(name);
-            format!("{name}:{value}")
-        });
-        Some(format!("{{{}}}", Vec::from_iter(texts).join(",")))
+        Some(object_of(fields))
     }
+}
+
+/// Returns the JSON object with these names and JSON values.
+fn object_of(fields: Vec<(String, String)>) -> String {
+    let texts = fields.into_iter().map(|(name, value)| {
+        let name = serde_json::Value::from(name);
+        format!("{name}:{value}")
+    });
+    format!("{{{}}}", Vec::from_iter(texts).join(","))
+}
+
+/// The stored result was found with more fields, so only a proved breach replaces it.
+fn merged_breach(stored: &Opened, fresh: Option<&str>) -> Option<String> {
+    match fresh {
+        Some(breach) if !breach.starts_with(Breach::NOT_CHECKED) => Some(breach.to_owned()),
+        Some(_) | None => stored.breach.clone(),
+    }
+}
+
+/// Returns `row` with those of its unavailable fields that `stored` knows, or `None` if there are
+/// none. They are all lasting, because a new row has its erasable fields withheld.
+fn with_stored_fields(row: &Row, stored: &Opened) -> Option<Row> {
+    let mut hidden: BTreeMap<String, String> =
+        serde_json::from_str(row.hidden_fields.as_deref()?).ok()?;
+    let stored_hidden: BTreeMap<String, String> =
+        serde_json::from_str(&stored.hidden_fields).ok()?;
+
+    let mut known = BTreeSet::new();
+    for (name, reason) in &hidden {
+        if reason == Hidden::Unavailable.name() && !stored_hidden.contains_key(name) {
+            known.insert(name.clone());
+        }
+    }
+    if known.is_empty() {
+        return None;
+    }
+    hidden.retain(|name, _| !known.contains(name));
+
+    let mut fields = raw_fields(row.raw.as_deref()?)?;
+    let stored_fields = raw_fields(&stored.raw)?.into_iter();
+    fields.extend(stored_fields.filter(|(name, _)| known.contains(name)));
+    let raw = Bytes::from(object_of(fields));
+
+    Some(Row {
+        problem: json::check(&raw).err().map(Into::into),
+        raw: Some(raw),
+        hidden_fields: serde_json::to_string(&hidden).ok(),
+        breach: merged_breach(stored, row.breach.as_deref()),
+        ..row.clone()
+    })
 }
 
 impl Whole {
@@ -312,6 +356,40 @@ impl Table<'_> {
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
+    /// Returns `rows` with the lasting fields that the members no longer have, as far as the table
+    /// has them for the same version. A reload writes a version again for many reasons, for example
+    /// to give it a reference, or because a constraint has rejected its value.
+    pub(super) async fn keep_lasting_fields(self, rows: &[&Row]) -> Result<Vec<Row>, Trouble> {
+        let mut kept = Vec::from_iter(rows.iter().copied().cloned());
+        let Some(marks) = &self.space.marks else {
+            return Ok(kept);
+        };
+
+        let table = self.qualified();
+        let hidden_fields = marks.hidden_fields();
+        let breach = marks.breach();
+        let ask = format!(
+            "SELECT u.place, t.raw, t.{hidden_fields}::text, t.{breach}
+            FROM {ROWS} JOIN {table} t ON t.key = u.key
+            WHERE (t.signers, t.height, t.time) = (u.signers, u.height, u.time)
+                AND t.raw IS NOT NULL AND t.{hidden_fields} IS NOT NULL
+                AND EXISTS (SELECT FROM jsonb_each_text(u.hidden_fields) f(name, reason)
+                    WHERE f.reason = 'unavailable')"
+        );
+        for found in query(self.client, &ask, rows).await? {
+            let index = found.get::<_, i64>(0) as usize - 1;
+            let stored = Opened {
+                raw: found.get(1),
+                hidden_fields: found.get(2),
+                breach: found.get(3),
+            };
+            if let Some(row) = with_stored_fields(rows[index], &stored) {
+                kept[index] = row;
+            }
+        }
+        Ok(kept)
+    }
+
     /// Removes the erasable fields from the rows of `keys`, or else from all rows.
     pub(super) async fn withhold(
         self,
@@ -362,10 +440,31 @@ impl Table<'_> {
                 AND (stored_key = ANY ($1) OR $1 IS NULL AND stored_key IS NOT NULL)"
         );
 
+        // A row whose value was rejected has its fields only in `raw`, which PostgreSQL may be
+        // unable to parse. If such a row changes in the meantime, it loses all of `raw`.
+        let digest = "sha256(raw || convert_to(reference, 'UTF8'))";
+        let ask = format!(
+            "SELECT {digest}, raw, {fields} FROM {target}
+            WHERE {condition} AND value IS NULL AND raw IS NOT NULL LIMIT {RAW_ROWS_MAX}"
+        );
+        let only_keys = [(&keys as _, Type::BYTEA_ARRAY)];
+        let mut digests: Vec<Vec<u8>> = Vec::new();
+        let mut raws: Vec<Vec<u8>> = Vec::new();
+        for found in self.client.query_typed(&ask, &only_keys).await? {
+            let erasable: Vec<String> = found.get(2);
+            if let Some(mut lasting) = raw_fields(found.get::<_, &[u8]>(1)) {
+                lasting.retain(|(name, _)| !erasable.contains(name));
+                digests.push(found.get(0));
+                raws.push(object_of(lasting).into_bytes());
+            }
+        }
+
         let space = self.literal();
         let update = format!(
             "WITH changed AS (
-                UPDATE {target} SET value = {value}, raw = convert_to(({value})::text, 'UTF8'),
+                UPDATE {target} SET value = {value},
+                    raw = coalesce(convert_to(({value})::text, 'UTF8'),
+                        ($3)[array_position($2, {digest})]),
                     {hidden_fields} = {hidden_fields}
                         || (SELECT jsonb_object_agg(name, '{withheld}') FROM unnest({fields}) name),
                     reference = {reference}
@@ -373,10 +472,49 @@ impl Table<'_> {
             INSERT INTO consortium.wanted (space, stored_key, reference)
             SELECT DISTINCT {space}, stored_key, reference FROM changed WHERE reference IS NOT NULL"
         );
-        let values = [(&keys as _, Type::BYTEA_ARRAY)];
+        let values = [
+            (&keys as _, Type::BYTEA_ARRAY),
+            (&digests as _, Type::BYTEA_ARRAY),
+            (&raws as _, Type::BYTEA_ARRAY),
+        ];
         self.client.execute_typed(&update, &values).await?;
 
         let remains = format!("{condition} AND reference IS DISTINCT FROM {reference}");
-        skipped::require_none(self.client, target, &remains, &values).await
+        skipped::require_none(self.client, target, &remains, &only_keys).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reloaded_row_takes_only_its_unavailable_fields_from_the_table() {
+        let hidden = r#"{"contact":"withheld","fee":"unavailable","total":"unavailable"}"#;
+        let row = Row {
+            key: "invoices/1".into(),
+            stored_key: Bytes::from_static(b"invoices/1"),
+            has_stored_key: true,
+            raw: Some(Bytes::from_static(br#"{"status":"due"}"#)),
+            problem: None,
+            reference: None,
+            hidden_fields: Some(hidden.into()),
+            breach: Some(Breach::NOT_CHECKED.into()),
+            signers: "alice".into(),
+            height: 1,
+            time_us: 1,
+            is_deleted: false,
+        };
+        let stored = Opened {
+            raw: br#"{"status":"edited","contact":"Ada","total":5}"#.to_vec(),
+            hidden_fields: r#"{"fee": "no_key"}"#.into(),
+            breach: None,
+        };
+
+        let kept = with_stored_fields(&row, &stored).expect("a known field");
+        assert_eq!(kept.raw.expect("a value"), r#"{"status":"due","total":5}"#);
+        let hidden = r#"{"contact":"withheld","fee":"unavailable"}"#;
+        assert_eq!(kept.hidden_fields.as_deref(), Some(hidden));
+        assert_eq!(kept.breach, None);
     }
 }

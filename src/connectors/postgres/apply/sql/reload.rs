@@ -263,6 +263,8 @@ impl Merge<'_> {
         } else if table.space.is_followed() {
             let differing = table.compare(&rows, true).await?;
             let differing = Vec::from_iter(differing.iter().map(|row| rows[row.index]));
+            let kept = table.keep_lasting_fields(&differing).await?;
+            let differing = Vec::from_iter(&kept);
             table.write(&differing, false, &mut self.written).await?;
         } else {
             let differing = table.compare(&rows, false).await?;

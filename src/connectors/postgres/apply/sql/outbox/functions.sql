@@ -40,8 +40,9 @@ BEGIN
     END LOOP;
 END $$;
 
--- Fails if `value` lacks a field that the table withholds from the record `key`. Such a value was
--- probably made from the column `value`, and writing it would silently drop the field.
+-- Fails if `value` lacks a field of the record `key` that the table withholds, or whose upload it
+-- has not seen. Such a value was probably made from the column `value`, and writing it would
+-- silently drop the field.
 CREATE OR REPLACE FUNCTION consortium.check_withheld(key text, value bytea) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -65,7 +66,8 @@ BEGIN
     END IF;
 
     EXECUTE format('SELECT array_agg(h.key) FROM ledger.%I t, jsonb_each_text(t.%I) h '
-            'WHERE t.key = $1 AND h.value = ''withheld''', space.name, space.mark)
+            'WHERE t.key = $1 AND h.value IN (''withheld'', ''unavailable'')',
+            space.name, space.mark)
         INTO withheld USING key;
     IF withheld IS NULL THEN
         RETURN;
@@ -79,7 +81,7 @@ BEGIN
     END;
     FOREACH field IN ARRAY withheld LOOP
         CONTINUE WHEN fields ? field;
-        RAISE 'the value for % lacks the field %, which this database withholds',
+        RAISE 'the value for % lacks the field %, which is hidden in this database',
             quote_literal(key), quote_literal(field) USING ERRCODE = 'check_violation',
             HINT = 'Use ledger.set, which keeps that field. To remove the field, set it to null.';
     END LOOP;
