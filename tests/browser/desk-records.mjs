@@ -210,6 +210,22 @@ test("a short year and a skipped hour are refused", async () => {
   await user.click("Cancel");
 });
 
+test("an edited time stays in its occurrence of a repeated hour", async () => {
+  const edit = async (value, typed) => {
+    const { inputFor } = await import("/page/desk/inputs.js");
+    const input = inputFor({ type: "time" }, value);
+    input.control.value = typed;
+    return input.read();
+  };
+  for (const [value, typed, want] of [
+    ["2026-10-25T00:30:00Z", "2026-10-25T02:45", "2026-10-25T00:45:00.000Z"],
+    ["2026-10-25T01:30:00Z", "2026-10-25T02:45", "2026-10-25T01:45:00.000Z"],
+    ["2026-10-25T01:30:00Z", "2026-10-25T01:45", "2026-10-24T23:45:00.000Z"],
+  ]) {
+    assert.equal(await user.run(edit, value, typed), want);
+  }
+});
+
 test("an edit of one cell keeps the other cells and the key exactly", async () => {
   const name = "Jose\u0301 ";
   // Berlin's clocks show 02:30 twice on this day, and this is the second time.
@@ -497,6 +513,28 @@ test("a reader sees only their spaces, and nothing that would change them", asyn
   assert.doesNotMatch(await user.visit("space/orders", /1 record/), /New record|Import/);
   assert.doesNotMatch(await user.visit("record/orders/1", /History/), /Edit|Delete/);
   await user.visit("space/notes", /you may not read it/);
+});
+
+test("a review closes when another person signs in from another tab", async () => {
+  await signIn("Dispatcher", "managers");
+  await user.visit("record/orders/1", /History/);
+  await user.click("Edit");
+  await user.fill({ Status: "open" });
+  await user.click("Review");
+  await user.seesInDialog(/Dispatcher/);
+
+  const link = await ledger.run("desk", "link", "Pharmacist", "--group", "managers");
+  const replaceCookie = async (code) => {
+    const { request } = await import("/page/desk/api.js");
+    await request("POST", "v1/session", { body: { code } });
+  };
+  await user.run(replaceCookie, /sign-in=(\S+)/.exec(link)[1]);
+  await runAs("alice", "submit", "put", "notes/wake", "the feed");
+
+  // A script fails if it runs while the page reloads.
+  const person = () => user.texts(".person").catch(() => []);
+  await until("the other person", async () => /Pharmacist/.test(await person()));
+  assert.deepEqual(await user.texts("dialog"), []);
 });
 
 test("a table of 100,000 rows has its first rows and its total", async (t) => {

@@ -68,7 +68,7 @@ impl Desk {
         let space = caller.space(Right::Write, &book, &import.space)?;
 
         let Sheet {
-            rows,
+            mut rows,
             mut notes,
             mut problems,
         } = read(&import, space, &book)?;
@@ -83,6 +83,10 @@ impl Desk {
             book.rulebook.clone(),
             options,
         );
+        for row in &mut rows {
+            let matched = Box::pin(judge.match_spelling(row)).await;
+            matched.map_err(problem_of)?;
+        }
 
         // Reading every key is slow, so we first assume that a key which our copy lacks is new.
         // If it was deleted, or if the copy lags, the condition of its write fails.
@@ -223,12 +227,7 @@ impl Desk {
             }
         }
 
-        match Box::pin(judge.decide(row)).await {
-            Ok(decision) => Ok(decision),
-            Err(procedure::Error::Client(error)) => Err(error.into()),
-            Err(procedure::Error::Entries(error)) => Err(error.into()),
-            Err(other) => Err(Code::Invalid.because(other)),
-        }
+        Box::pin(judge.decide(row)).await.map_err(problem_of)
     }
 
     async fn write_batches(
@@ -249,6 +248,16 @@ impl Desk {
             written += batch.transaction.changes.len();
         }
         Ok(())
+    }
+}
+
+fn problem_of(error: procedure::Error) -> Problem {
+    if let procedure::Error::Client(error) = error {
+        error.into()
+    } else if let procedure::Error::Entries(error) = error {
+        error.into()
+    } else {
+        Code::Invalid.because(error)
     }
 }
 
@@ -350,7 +359,7 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
     let reader = Reader::open(Cursor::new(&import.file[..]), options);
     let reader = reader
         .map_err(|error| Code::Invalid.because(with_advice(&error.to_string(), &error.problem)))?;
-    let notes = reader.notes().to_vec();
+    let mut notes = reader.notes().to_vec();
 
     let mut problems = Vec::new();
     let mut rows = Vec::new();
@@ -388,11 +397,31 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
             break;
         }
     }
+
+    notes.extend(
+        rows.iter()
+            .find_map(|row| foreign_key_note(row, space, book)),
+    );
     Ok(Sheet {
         rows,
         notes,
         problems,
     })
+}
+
+/// Returns a warning if `row` seems to come from the export of another space, whose whole keys
+/// would get a second prefix.
+fn foreign_key_note(row: &Entry, space: &Space, book: &Book) -> Option<String> {
+    let key = short_key(space, &row.key);
+    let other = book.space_of(key.as_bytes())?;
+    if other.name == space.name {
+        return None;
+    }
+    Some(format!(
+        "the key '{key}' on line {} begins like those of '{}', so check that this file is meant \
+         for '{}'",
+        row.line, other.name, space.name
+    ))
 }
 
 fn batches(rows: &[Entry], decisions: &[Decision]) -> Vec<Update> {

@@ -285,7 +285,8 @@ fn contains(text: &str, word: &str) -> bool {
 /// Returns `text` in lower case, with each accent joined to its letter.
 fn folded(text: &str) -> Cow<'_, str> {
     if !text.is_ascii() {
-        let lower = text.to_lowercase();
+        // The lower case of the Turkish İ has a second dot, which nobody types.
+        let lower = text.to_lowercase().replace("i\u{307}", "i");
         return Cow::Owned(lower.as_str().nfc().collect());
     }
     if text.bytes().any(|byte| byte.is_ascii_uppercase()) {

@@ -26,6 +26,7 @@ const CELL_UNITS_MAX: usize = 32_000;
 /// No language has a longer word for a truth value or an error.
 const WORD_BYTES_MAX: usize = 24;
 const BINARY: &str = "hex:";
+pub(crate) const JSON: &str = "json:";
 pub(crate) const TRUNCATED: &str = "… (truncated)";
 
 /// Collects rows of CSV as RFC 4180 describes it, with every cell in quotes.
@@ -164,16 +165,44 @@ pub(crate) fn recover(cell: &str, separator: u8) -> Vec<u8> {
     binary.unwrap_or_else(|| unmarked(cell, separator).into_owned().into_bytes())
 }
 
-/// Removes the apostrophes that a [`Writer`] has added to text.
+/// Removes the apostrophes that a [`Writer`] may have added to text. Any other one was typed by a
+/// person, as in `'s-Hertogenbosch`.
 pub(crate) fn unmarked(cell: &str, separator: u8) -> Cow<'_, str> {
     if !cell.contains('\'') {
         return cell.into();
     }
 
+    let is_first_marked = cell.strip_prefix('\'').is_some_and(may_be_converted);
+    let mut text = String::with_capacity(cell.len());
     let pieces = cell.split_inclusive(|c| is_foreign_break(c, separator));
-    pieces
-        .map(|piece| piece.strip_prefix('\'').unwrap_or(piece))
-        .collect()
+    for (index, piece) in pieces.enumerate() {
+        if let Some(rest) = piece.strip_prefix('\'')
+            && ((index == 0 && is_first_marked) || rest.starts_with('\'') || may_be_formula(rest))
+        {
+            text.push_str(rest);
+        } else {
+            text.push_str(piece);
+        }
+    }
+    text.into()
+}
+
+/// Returns whether any writer may mark a cell with `text` as not being a number, a date or a truth
+/// value. A file does not name its writer's release or locale, so this must cover all of them, and
+/// also `src/api/page/csv.js`.
+fn may_be_converted(text: &str) -> bool {
+    !text.starts_with(char::is_alphabetic)
+        || text.contains(char::is_numeric)
+        || text.starts_with(BINARY)
+        || text.starts_with(JSON)
+        || words::local_boolean(text.trim()).is_some()
+}
+
+/// Like [`Writer::is_formula`], whichever characters the writer takes to be invisible.
+fn may_be_formula(text: &str) -> bool {
+    let is_stripped = |c: char| !c.is_ascii_alphanumeric() && !FORMULA_STARTS.contains(&c);
+    let rest = text.trim_start_matches(is_stripped);
+    rest.starts_with(FORMULA_STARTS)
 }
 
 /// Returns whether a program that expects another separator would start a cell after `c`.
@@ -320,6 +349,7 @@ mod tests {
             ("2026-12-26T21:00:00.000001Z", "2026-12-26T21:00:00.000001Z"),
         ] {
             assert_eq!(cell(given.as_bytes(), Locale::COMMAS), want);
+            assert_eq!(recover(want, b','), given.as_bytes());
         }
         assert_eq!(cell(b"\xff", Locale::COMMAS), "hex:ff");
         for (given, want) in [("12,5", "12,5"), ("12.5", "'12.5"), ("a,=1;=2", "a,'=1;=2")] {
@@ -348,12 +378,22 @@ mod tests {
             let locale = tag.parse().expect(tag);
             for text in marked.split('|') {
                 assert_eq!(cell(text.as_bytes(), locale), format!("'{text}"), "{tag}");
+                assert_eq!(unmarked(&format!("'{text}"), locale.separator), text);
             }
             for text in bare.split('|') {
                 assert_eq!(cell(text.as_bytes(), locale), text, "{tag}");
             }
         }
         assert_eq!(cell(b"Okt 26", Locale::SEMICOLONS), "'Okt 26");
+    }
+
+    #[test]
+    fn an_apostrophe_that_no_writer_adds_is_kept() {
+        for typed in ["'s-Hertogenbosch", "'t Zandt", "Halle 1\n's-Gravenhage"] {
+            assert_eq!(unmarked(typed, b','), typed);
+            let exported = cell(typed.as_bytes(), Locale::COMMAS);
+            assert_eq!(unmarked(&exported, b','), typed);
+        }
     }
 
     #[test]

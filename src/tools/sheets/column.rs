@@ -273,6 +273,11 @@ impl Column {
         if self.needs_time == Some(false) && date.time.as_ref().is_some_and(is_midnight) {
             return Ok(date.day);
         }
+
+        let is_local = date.time.as_ref().is_some_and(|time| time.offset.is_none());
+        if is_local && self.offset_changes.skips(&date.day, clock, offset) {
+            return Err(self.wrong(cell, "a time that exists, because the clocks go forward"));
+        }
         Ok(date.to_text(offset))
     }
 

@@ -301,6 +301,25 @@ impl Columns {
         Ok(parts)
     }
 
+    /// Returns the row's `key` with its parts as the file spells them, if [`tidy`] has changed more
+    /// than the spaces around them.
+    pub(crate) fn written_key(&self, row: &Row, key: &[u8], prefix: &str) -> Option<Vec<u8>> {
+        let mut written: Option<String> = None;
+        for index in &self.keys {
+            let cell = row.cell(*index).trim();
+            let tidied = tidy(cell);
+            if tidied == cell {
+                continue;
+            }
+
+            let whole = written.as_deref().or(str::from_utf8(key).ok())?;
+            let (before, after) = whole.rsplit_once(&*tidied)?;
+            written = Some(format!("{before}{cell}{after}"));
+        }
+        let written = written.filter(|written| written.starts_with(prefix));
+        written.map(String::into_bytes)
+    }
+
     /// Returns `row` as an object. An empty cell has no field.
     pub(crate) fn value(&self, row: &Row) -> Result<Vec<u8>, Problem> {
         self.object(row, |column, cell, out| {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::DateTime;
 use consortium_rulebook::{self as rulebook, Field};
 
-use crate::cells::{TRUNCATED, Writer, recover, unmarked};
+use crate::cells::{JSON, TRUNCATED, Writer, recover, unmarked};
 use crate::column::{Column, Kind};
 use crate::declared::column_kind;
 use crate::error::{Error, Problem};
@@ -41,7 +41,6 @@ pub const RECORD_HEADINGS: [&str; 10] = [
 ];
 /// The start of the heading of a field, which keeps a field from posing as the `signer` column.
 pub(crate) const FIELD: &str = "value.";
-const JSON: &str = "json:";
 /// Any writer can invent fields, and must not be able to make every row arbitrarily wide.
 const FIELDS_MAX: usize = 256;
 

@@ -21,6 +21,9 @@ pub struct Entry {
     pub line: u64,
     /// The key, with its prefix.
     pub key: Vec<u8>,
+    /// The key as the file spells it, if that looks like `key` but differs from it, for example
+    /// because an accent is stored apart from its letter. A [`Spool`](crate::Spool) drops it.
+    pub written_key: Option<Vec<u8>>,
     /// A JSON object, or whatever value an export contains.
     pub value: Vec<u8>,
     /// What release 0.4.0 wrote for this row, if that differs. It kept times and amounts with a
@@ -274,6 +277,7 @@ impl Table {
                 check_width(&columns.numbered)?;
                 let name = columns.key_parts(row).and_then(joined_name);
                 let mut entry = Entry::of(row.line, name, columns.value(row), options)?;
+                entry.written_key = columns.written_key(row, &entry.key, &options.prefix);
                 let former_value = columns.former_value(row);
                 entry.former_value = former_value.filter(|former| *former != entry.value);
                 Ok(Some(entry))
@@ -332,6 +336,7 @@ impl Entry {
         Self {
             line,
             key,
+            written_key: None,
             value,
             former_value: None,
             exported_version: None,

@@ -143,6 +143,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
         entry: Entry {
             line,
             key,
+            written_key: None,
             value,
             former_value,
             exported_version,

@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use chrono::NaiveDateTime;
+
 use crate::number::is_digits;
 
 /// The names of time zones that have only one meaning, with their hours ahead of UTC.
@@ -86,14 +88,32 @@ pub struct OffsetChanges(Arc<[(String, UtcOffset)]>);
 impl OffsetChanges {
     /// Returns the offset at the local time `clock` on `day`, unless that is before every change.
     pub(crate) fn at(&self, day: &str, clock: &str) -> Option<UtcOffset> {
-        let digits = day
-            .chars()
-            .chain(clock.chars())
-            .filter(char::is_ascii_digit);
-        let minute = String::from_iter(digits.take(MINUTE_DIGITS));
+        let minute = minute_of(day, clock);
         let earlier = self.0.partition_point(|(start, _)| *start <= minute);
         self.0[..earlier].last().map(|(_, offset)| *offset)
     }
+
+    /// Returns whether the next change moves the clocks forward over `clock` on `day`, where
+    /// `offset` would apply.
+    pub(crate) fn skips(&self, day: &str, clock: &str, offset: UtcOffset) -> bool {
+        let minute = minute_of(day, clock);
+        let earlier = self.0.partition_point(|(start, _)| *start <= minute);
+        let Some((start, next)) = self.0.get(earlier) else {
+            return false;
+        };
+
+        let parse = |digits: &str| NaiveDateTime::parse_from_str(digits, "%Y%m%d%H%M");
+        let (Ok(time), Ok(start)) = (parse(&minute), parse(start)) else {
+            return false;
+        };
+        (start - time).num_minutes() <= i64::from(next.minutes - offset.minutes)
+    }
+}
+
+/// Writes a local time in the form `202603290300`.
+fn minute_of(day: &str, clock: &str) -> String {
+    let characters = day.chars().chain(clock.chars());
+    String::from_iter(characters.filter(char::is_ascii_digit).take(MINUTE_DIGITS))
 }
 
 impl FromStr for OffsetChanges {

@@ -253,6 +253,20 @@ async fn an_import_writes_what_its_preview_has_shown() {
     let notes = json!(["the header is on line 3, so the text above it is skipped"]);
     assert_eq!(titled.unwrap()["notes"], notes);
 
+    let foreign = erp.upload(preview, "key,text\npacks/1,a\n").await.unwrap();
+    assert!(text(&foreign["notes"][0]).contains("'packs'"), "{foreign}");
+
+    // A row finds a record whose key has its accent apart from the letter, as the file does.
+    let apart = put("notes", "Ko\u{308}ln", 0, json!({"text": "İzmir"}));
+    erp.write(&[apart]).await.unwrap();
+    let search = "/v1/spaces/notes/records?search=izmir";
+    erp.until(search, "/records/0/key", "Ko\u{308}ln".into())
+        .await;
+    let cities = "key,text\nKo\u{308}ln,a\nZu\u{308}rich,b\n";
+    let shown = erp.upload(&replacing, cities).await.unwrap();
+    assert_eq!([&shown["created"], &shown["replaced"]], [1, 1]);
+    assert_eq!(shown["sample"][1]["key"], "Z\u{fc}rich");
+
     let extra = erp.upload(preview, "key,text,remark\nn1,a,b\n").await;
     let extra = extra.unwrap_err().to_string();
     assert!(extra.contains("delete the column"), "{extra}");
@@ -313,6 +327,15 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     for stale in [put("visits", "1", 2, fields), refill.clone()] {
         assert_eq!(problem(erp.write(&[stale]).await), "changed");
     }
+
+    // A form that was open during the erasure cannot pass the value on to a new reader.
+    let mut passed_on = refill.clone();
+    passed_on["fields"]["host"] = "bob".into();
+    let tried = erp.try_out(std::slice::from_ref(&passed_on)).await.unwrap();
+    assert_eq!(tried["problem"]["code"], "changed", "{tried}");
+    assert_eq!(tried["problem"]["field"], "guest", "{tried}");
+    assert_eq!(problem(erp.write(&[passed_on]).await), "changed");
+
     refill["expected"] = json!({"guest": null});
     erp.write(&[refill]).await.unwrap();
 

@@ -79,6 +79,19 @@ async function overNetwork(step, signal) {
   }
 }
 
+/**
+ * A browser refuses to read a file that was saved again or removed after it was chosen, and `fetch`
+ * reports that as a failure of the network.
+ * @param {File} file
+ */
+async function requireUnchanged(file) {
+  try {
+    await file.slice(0, 1).arrayBuffer();
+  } catch {
+    throw new Error(`The file ${file.name} has changed since you chose it. Choose it again.`);
+  }
+}
+
 /** @param {string} method @param {string} path @param {Options} options */
 async function send(method, path, { query, body, idempotencyKey, signal }) {
   const headers = new Headers();
@@ -88,6 +101,7 @@ async function send(method, path, { query, body, idempotencyKey, signal }) {
   const isFile = body instanceof Blob;
   if (body) headers.set("Content-Type", isFile ? "application/octet-stream" : "application/json");
   const content = isFile ? body : JSON.stringify(body);
+  if (body instanceof File) await requireUnchanged(body);
 
   const sent = fetch(addressOf(path, query), { method, headers, body: content, signal });
   const response = await overNetwork(sent, signal);

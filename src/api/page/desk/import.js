@@ -125,7 +125,7 @@ function timeZone() {
 
     let minute = start;
     for (const step of [24 * 60, 60, 1]) while (offsetAt(minute + step) === before) minute += step;
-    // A browser gives the earlier offset to a local time that is skipped or repeated.
+    // A repeated local time gets the earlier offset, as in a form. The desk refuses a skipped one.
     changes.push(digitsOf(minute + 1 + Math.max(before, after)) + written(after));
   }
   return { utc_offset: written(offsetAt(0)), offset_changes: changes.join("_") || undefined };

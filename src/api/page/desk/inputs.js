@@ -128,7 +128,14 @@ function localTime(value) {
   );
   control.defaultValue = control.value;
 
-  const read = () => (control.value ? new Date(control.value).toISOString() : undefined);
+  const offset = new Date(value).getTimezoneOffset();
+  const read = () => {
+    if (!control.value) return undefined;
+
+    // An hour occurs twice when the clocks go back, and an edit must stay in the same one.
+    const kept = new Date(Date.parse(`${control.value}Z`) + offset * 60_000);
+    return (kept.getTimezoneOffset() === offset ? kept : new Date(control.value)).toISOString();
+  };
   const doubt = () => {
     const aboutDate = doubtAboutDate(control);
     if (aboutDate || !control.value) return aboutDate;
@@ -172,10 +179,7 @@ function attachment(field, /** @type {unknown} */ initial) {
     draw();
     element.dispatchEvent(new Event("input", { bubbles: true }));
   };
-  const remove = () => {
-    control.value = "";
-    take(undefined);
-  };
+  const remove = () => take(undefined);
   const draw = () => {
     const options = /** @type {const} */ ({
       look: "quiet",
@@ -189,7 +193,11 @@ function attachment(field, /** @type {unknown} */ initial) {
     element.classList.toggle("filled", value !== undefined);
   };
 
-  control.onchange = () => control.files?.[0] && take(standInFor(control.files[0]));
+  control.onchange = () => {
+    if (control.files?.[0]) take(standInFor(control.files[0]));
+    // Otherwise a browser would not report that the same file is chosen again after an edit.
+    control.value = "";
+  };
   draw();
   return { element, control, read: () => value };
 }

@@ -59,12 +59,25 @@ function onActivity() {
   missed.clear();
 }
 
+/**
+ * All tabs share the session's cookie, so another person can sign in while this page is open. The
+ * page then starts again. It never takes that person's token, without which it cannot write.
+ */
 export async function readSession() {
-  [session.me, session.rulebook] = await Promise.all([
+  /** @type {[Me, Rulebook]} */
+  const [me, rulebook] = await Promise.all([
     request("GET", "v1/me"),
     request("GET", "v1/rulebook"),
   ]);
-  useCsrfToken(session.me.csrf_token ?? "");
+  const { person, name } = session.me;
+  if (person !== undefined && (person !== me.person || name !== me.name)) {
+    location.reload();
+    throw new Error("Somebody else has signed in from another tab.");
+  }
+
+  session.me = me;
+  session.rulebook = rulebook;
+  useCsrfToken(me.csrf_token ?? "");
   session.trouble = "";
   announce("session");
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
 use consortium_client::entries::{Content, StoredForm, Unreadable};
 use consortium_sheets::{Entry, Spool, is_same_value};
@@ -159,6 +160,27 @@ impl Importer<'_> {
 }
 
 impl Judge {
+    /// Gives the row its key as the file spells it, if a record has exactly that key. Otherwise the
+    /// row would create a second record whose key looks the same.
+    pub async fn match_spelling(&self, entry: &mut Entry) -> Result<(), Error> {
+        let Some(written) = entry.written_key.take() else {
+            return Ok(());
+        };
+        if written.len() > KEY_BYTES_MAX {
+            return Ok(());
+        }
+
+        let stored_key = self.entries.placement(&written).await?.stored_key;
+        let query = Query::Get(stored_key, None);
+        let mut page = self.client.query_contents(query).await?;
+        let newest = page.answer.entries.pop().and_then(|found| found.version);
+        // An erased record counts too, because its row must be skipped.
+        if newest.is_some_and(|version| version.value.is_some() || version.is_forgotten) {
+            entry.key = written;
+        }
+        Ok(())
+    }
+
     /// Returns the decision for a row whose key was never written. A caller may assume that of a
     /// key that a listing lacks, provided that it calls [`Judge::decide`] if the write is rejected.
     pub fn assume_new(&self, entry: &Entry) -> Decision {

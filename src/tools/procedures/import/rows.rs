@@ -71,7 +71,7 @@ impl Importer<'_> {
             self.judge.options.allows_near_misses,
         );
         for entry in reader {
-            let entry = match entry {
+            let mut entry = match entry {
                 Ok(entry) => entry,
                 Err(error) => {
                     report(Event::Problem(Problem::Unreadable(error)));
@@ -83,6 +83,7 @@ impl Importer<'_> {
                 continue;
             }
 
+            self.judge.match_spelling(&mut entry).await?;
             self.judge.refuse_if_proposed(&entry, &proposals)?;
             slips.check(&entry)?;
 

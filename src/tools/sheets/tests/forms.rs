@@ -102,9 +102,9 @@ fn a_time_gets_the_form_that_rules_accept() {
         ("2026-03-14 09:30", "", "09:30:00Z"),
         ("14.03.2026, 9:30 Uhr", "offset=+01:00", "09:30:00+01:00"),
         (
-            "14.03.2026 02:59",
+            "14.03.2026 01:59",
             "offset=+1 changes=202603140300+2",
-            "02:59:00+01:00",
+            "01:59:00+01:00",
         ),
         (
             "14.03.2026 03:00",
@@ -126,6 +126,12 @@ fn a_time_gets_the_form_that_rules_accept() {
         ("20260314T093000Z", "x:date", "09:30:00Z"),
     ] {
         assert_eq!(column(cell, words), [format!("2026-03-14T{want}")]);
+    }
+
+    for skipped in ["02:00", "02:59"] {
+        let file = format!("id,x\nk,2026-03-14 {skipped}");
+        let lines = read(file, "offset=+1 changes=202603140300+2");
+        assert_fails(&lines, "clocks go forward");
     }
 
     let file = "id,x\nk,2026-03-14 09:30";

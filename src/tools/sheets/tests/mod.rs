@@ -369,6 +369,7 @@ fn a_spool_returns_its_entries_with_their_marks() {
     let entry = |line: u64| Entry {
         line,
         key: line.to_string().into(),
+        written_key: None,
         value: vec![7; 400 * line as usize],
         former_value: (line == 1).then(|| vec![8; 3]),
         exported_version: line.checked_sub(1),
