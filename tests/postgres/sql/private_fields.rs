@@ -245,6 +245,34 @@ fn erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history
 }
 
 #[test]
+fn an_erasable_field_stays_in_its_row_after_the_rulebook_has_renamed_it() {
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    let rulebook = [RULEBOOK, PRIVATE].concat();
+    rig.agree_on(&rulebook);
+    let value = invoice("bob", r#","total":5,"contact":"Ada""#);
+    rig.alice(&format!("submit put invoices/1 {value}"));
+
+    // The first rulebook keeps the field's group, and the second no longer has it.
+    let renamed = rulebook.replace("contact", "person");
+    let lasting = renamed.replace(", erasable = true", "");
+    for (rulebook, status) in [(renamed, "sent"), (lasting, "paid")] {
+        rig.agree_on(&rulebook);
+        rig.alice(&format!("submit set invoices/1 status={status}"));
+    }
+
+    let history = "SELECT value ->> 'contact', hidden_fields FROM ledger.history";
+    rig.apply(&["--rulebook", "--history"]);
+    rig.shows(history, &[r#"|{"contact": "withheld"}"#; 3].join("\n"));
+
+    rig.apply(&["--rulebook", "--history", "--forgettable"]);
+    rig.shows(history, &["Ada|{}"; 3].join("\n"));
+    rig.shows("SELECT value ->> 'contact' FROM ledger.invoices", "Ada");
+    rig.passes_check();
+}
+
+#[test]
 fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
     let Some(mut rig) = destination_of(&["alice", "bob"]) else {
         return;

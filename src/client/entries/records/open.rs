@@ -5,6 +5,8 @@
 //!   Enforced by `add`.
 //! - A part that does not open fails no call, because one hostile writer could otherwise stop every
 //!   listing of the space. Enforced by `state_of`.
+//! - A withheld part hides the fields of its group in the rulebook under which it was written.
+//!   Tested by `an_erasable_field_stays_in_its_row_after_the_rulebook_has_renamed_it`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -208,17 +210,41 @@ impl Opening {
             let mut parts = Vec::new();
             for (name, reference) in &record.references {
                 let (part, mut written) = self.part(key, reference).await?;
-                if needs_times && written.is_none() {
+
+                // A withheld part must hide exactly the fields that fetching it can show, because
+                // a copy relies on those names to fetch and to erase them.
+                let is_withheld = matches!(part, Err(Hidden::Withheld));
+                if written.is_none()
+                    && (needs_times || is_withheld && self.has_changed(key, name, block).await?)
+                {
                     written = block_of(&self.entry_of(reference.key(key)).await?);
                 }
 
+                let is_exact = part.is_ok() || is_withheld && written.is_some();
                 let written = written.unwrap_or(block);
-                for (adopted, group) in self.groups(key, name, written, part.is_err()).await? {
+                for (adopted, group) in self.groups(key, name, written, !is_exact).await? {
                     parts.push((adopted, group, part.clone()));
                 }
             }
             Ok(parts)
         })
+    }
+
+    /// Returns whether an earlier rulebook gave the group `name` other fields than it has in
+    /// `block`. Otherwise its part's fields are known without a request for the time of that part.
+    async fn has_changed(&self, key: &[u8], name: &str, block: Block) -> Result<bool, Error> {
+        let Some((mut before, newest)) = self.ledger.groups_before(key, block).await? else {
+            return Ok(false);
+        };
+
+        while let Some((adopted, groups)) = self.ledger.groups_before(key, before).await? {
+            let fields = fields_of_group(&groups, name);
+            if !fields.is_empty() && fields != fields_of_group(&newest, name) {
+                return Ok(true);
+            }
+            before = adopted;
+        }
+        Ok(false)
     }
 
     /// Returns the fields that `space` no longer keeps private, and that may have a value in a part
