@@ -29,6 +29,8 @@ fn tail_prints_changes_and_says_where_to_continue() {
     assert_eq!(sheet.lines().count(), 2, "{sheet}");
     assert!(sheet.contains(",delete,a,"), "{sheet}");
     assert!(err(&run(&["tail", "--from", position])).contains("add --changes"));
+    let beyond = err(&run(&["tail", "--changes", "--from", "999999"]));
+    assert!(beyond.contains("skips its next changes"), "{beyond}");
 }
 
 #[test]

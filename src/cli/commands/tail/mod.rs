@@ -262,7 +262,13 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
     let genesis = targets.need_genesis()?;
 
     let (from, end) = match (args.from, args.follow) {
-        (Some(from), true) => (from, None),
+        (Some(from), true) => {
+            // If no member responds, the command still waits for one to start.
+            if let Ok(reached) = reach(&targets).await {
+                warn_of_skipping(from.sequence(), reached.kept.end);
+            }
+            (from, None)
+        }
         (None, true) => (reach(&targets).await?.kept.end.into(), None),
         (from, false) => {
             let kept = reach(&targets).await?.kept;
@@ -271,6 +277,9 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
                     "note: the first {} transactions are pruned",
                     kept.start
                 ));
+            }
+            if let Some(from) = from {
+                warn_of_skipping(from.sequence(), kept.end);
             }
             (from.unwrap_or(kept.start.into()), Some(kept.end))
         }
@@ -433,6 +442,17 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
         "note: the ledger has {end} transactions, so the transaction with sequence number {from} \
          does not exist yet. {what}"
     )
+}
+
+/// Warns if the feed starts after the ledger's next transaction. That is not an error, because the
+/// position may come from a member that is ahead, and release 0.4 has waited for it.
+fn warn_of_skipping(from: u64, end: u64) {
+    if from > end {
+        say(format!(
+            "warning: the ledger has only {end} transactions, so --from skips its next changes \
+             until sequence number {from}. Check that position"
+        ));
+    }
 }
 
 /// Returns the last [`LAST`] matching events in the sequence range `kept`, reading no event twice.
