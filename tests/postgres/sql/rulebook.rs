@@ -265,6 +265,14 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
     let sums = format!("SELECT {}", sums.join(", "));
     rig.shows(&sums, "3|3|3|4|5");
     rig.shows("SELECT count(*) FROM ledger.history", "7");
+    let problems = "SELECT name, problem FROM ledger.spaces WHERE problem IS NOT NULL";
+    rig.shows(
+        problems,
+        "history_|the rulebook no longer declares history/",
+    );
+    let put = "SELECT ledger.put(3, 'history/7', '{}')";
+    let refused = rig.bob.try_sql("bob", put).expect_err("it is undeclared");
+    assert_says(&refused, "outside the spaces");
 
     // A later release may write a rulebook that this one cannot parse.
     rig.declare_unchecked(2, "future = true");
@@ -274,6 +282,32 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
     rig.local(r#"SELECT ledger.put(2, 'a/6', '{"n": 6}')"#);
     rig.shows("SELECT sum(n) FROM ledger.a", "9");
     rig.shows("SELECT count(*) FROM ledger.spaces", "4");
+    rig.shows(
+        problems,
+        "history_|the rulebook no longer declares history/",
+    );
+}
+
+#[test]
+fn the_outbox_leaves_the_prefix_of_a_space_that_has_become_confidential() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.declare(&[space("a", "", "time = 'text'")]);
+    rig.apply(&["--outbox"]);
+    rig.shows(STATES, "a|current");
+    rig.declare(&[space("a", "readers = ['bob']", "time = 'text'")]);
+
+    let problem = "SELECT problem FROM ledger.spaces WHERE name = 'a'";
+    let successor = "the rulebook has replaced a/ with _private/bob/a/, whose table is ledger.a_";
+    rig.shows(problem, successor);
+    let prefixes = "SELECT prefixes FROM consortium.outbox";
+    rig.shows(prefixes, "{_private/bob/a/}");
+    let note = "the field time into the column time_ of ledger.a_";
+    assert!(rig.log("apply").contains(note));
+
+    rig.apply(&["--outbox", "--rulebook", "--writes-under=a/"]);
+    rig.arrives("(SELECT 'a/' = ANY (prefixes) FROM consortium.outbox)");
 }
 
 #[test]

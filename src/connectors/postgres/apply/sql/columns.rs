@@ -32,7 +32,7 @@ pub(in crate::apply) const COLUMNS_TRIGGER: &str = "consortium_columns";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Column {
     pub(super) name: String,
-    field: String,
+    pub(super) field: String,
     presence: Presence,
     #[serde(flatten)]
     form: Form,

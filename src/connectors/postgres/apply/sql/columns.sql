@@ -114,7 +114,8 @@ CREATE OR REPLACE VIEW ledger.spaces AS
         greatest((s.state ->> 'height')::bigint, (it ->> 'height')::bigint) AS height,
         ARRAY(SELECT jsonb_array_elements_text(it -> 'closed')) AS closed,
         coalesce(it ->> 'fault', it ->> 'left_out', it ->> 'columns_fault', unstored,
-            it -> 'backfill' ->> 'fault', it ->> 'closed_problem') AS problem
+            it -> 'backfill' ->> 'fault', it ->> 'closed_problem', it ->> 'undeclared_problem')
+            AS problem
     FROM consortium.spaces s, jsonb_each(s.state -> 'tables') t(name, it),
         LATERAL (SELECT min(fault) FROM consortium.wanted
             WHERE space = name AND fault IS NOT NULL) w(unstored);

@@ -201,9 +201,9 @@ impl<'a> Sql<'a> {
 
     /// Writes all changes and both positions in the open transaction.
     pub(super) async fn write(&mut self, client: &Client) -> Result<(), Halt> {
-        let followed = self.copies.saved.followed().count();
+        let writable = self.copies.saved.writable();
         self.changed = self.copies.write(client).await?;
-        if self.plan.sql.has_outbox && self.copies.saved.followed().count() > followed {
+        if self.plan.sql.has_outbox && self.copies.saved.writable() != writable {
             outbox::set_prefixes(self.plan, client, &self.copies.saved, false).await?;
         }
 

@@ -2,8 +2,9 @@
 //!
 //! The partners change the rulebook without asking the applications that read these tables, so a
 //! new version only ever adds to them. If it renames a space or leaves one out, the earlier table
-//! is still updated until the operator drops it. If columns cannot be changed, the table continues
-//! with those that it has, and the change is tried again.
+//! is still updated until the operator drops it, but the outbox no longer writes under a prefix
+//! that has been left out. If columns cannot be changed, the table continues with those that it
+//! has, and the change is tried again.
 //!
 //! Invariants:
 //! - A table never moves to another prefix, whatever a later version calls by its name.
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use super::columns::Column;
 use super::names::candidates;
 use super::orphans;
 use super::row::as_text;
@@ -164,7 +166,74 @@ impl<'a> Declarations<'a> {
                 space.columns_due_at = space.is_typed.then(Instant::now);
             }
         }
+
+        self.mark_undeclared(saved);
         Ok(())
+    }
+
+    /// Gives a problem to each table whose prefix the rulebook no longer declares.
+    fn mark_undeclared(&self, saved: &mut Saved) {
+        let mut problems = Vec::new();
+        for (name, space) in &saved.tables {
+            problems.push(self.undeclared_problem(saved, name, space));
+        }
+
+        for ((name, space), problem) in saved.tables.iter_mut().zip(problems) {
+            if let Some(why) = &problem
+                && problem != space.undeclared_problem
+            {
+                let warning = plain(&format!("ledger.{name} is outdated, because {why}"));
+                self.plan.report.warning(&warning);
+            }
+            space.undeclared_problem = problem;
+        }
+    }
+
+    fn undeclared_problem(&self, saved: &Saved, name: &str, space: &Space) -> Option<String> {
+        let declared_as = space.declared_as.as_ref()?;
+        if space.condition == Condition::Excluded || self.plan.sql.spaces.contains_key(name) {
+            return None;
+        }
+        // A rulebook that cannot be parsed changes nothing.
+        if self.rulebook.is_none() {
+            return space.undeclared_problem.clone();
+        }
+
+        let prefix = &space.prefix;
+        let spaces = self.spaces();
+        if spaces
+            .iter()
+            .any(|declared| declared.prefix == prefix.as_bytes())
+        {
+            return None;
+        }
+
+        let namesake = spaces.iter().find(|declared| declared.name == *declared_as);
+        let successor = namesake.and_then(|declared| {
+            let mut tables = saved.tables.iter();
+            tables.find(|(table, other)| is_table_of(declared, table, other))
+        });
+        Some(plain(&match successor {
+            Some((table, other)) => format!(
+                "the rulebook has replaced {prefix} with {}, whose table is ledger.{table}",
+                other.prefix
+            ),
+            None => format!("the rulebook no longer declares {prefix}"),
+        }))
+    }
+
+    /// Logs each new column of the table `name` that could not be named after its field, because
+    /// another database may have given it another name.
+    fn note_column_names(&self, name: &str, before: &[Column], after: &[Column]) {
+        for column in after {
+            let is_new = before.iter().all(|earlier| earlier.name != column.name);
+            if is_new && column.name != column.field.to_lowercase() {
+                self.plan.report.note(&plain(&format!(
+                    "puts the field {} into the column {} of ledger.{name}",
+                    column.field, column.name
+                )));
+            }
+        }
     }
 
     /// Creates the table for `declared`, or returns why it cannot have one.
@@ -227,6 +296,7 @@ impl<'a> Declarations<'a> {
 
         let note = format!("keeps the space {prefix} in the new table ledger.{name}");
         self.plan.report.note(&plain(&note));
+        self.note_column_names(&name, &[], &space.columns);
         saved.tables.insert(name, space);
         Ok(None)
     }
@@ -263,6 +333,7 @@ impl<'a> Declarations<'a> {
                     if columns != space.columns {
                         changed.insert(name.clone());
                     }
+                    self.note_column_names(name, &space.columns, &columns);
                     space.columns = columns;
                     space.columns_fault = None;
                 }

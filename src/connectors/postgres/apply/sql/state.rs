@@ -93,6 +93,9 @@ pub(super) struct Space {
     pub(super) backfill: Option<Backfill>,
     /// The name under which a rulebook has declared the space, if one has.
     pub(super) declared_as: Option<String>,
+    /// Says that the rulebook no longer declares the prefix, and which table has taken over. The
+    /// partners may have chosen that, so it is no reason for a health warning.
+    pub(super) undeclared_problem: Option<String>,
     /// Whether the table gets a column for each field that the rulebook declares.
     pub(super) is_typed: bool,
     pub(super) columns: Vec<Column>,
@@ -242,7 +245,8 @@ pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
             THEN 'has an incomplete history' ELSE 'is ' || state END, problem)
         FROM ledger.spaces WHERE problem IS NOT NULL AND state <> 'excluded'
             AND problem IS DISTINCT FROM (
-                SELECT s.state -> 'tables' -> name ->> 'closed_problem' FROM consortium.spaces s)
+                SELECT coalesce(t ->> 'closed_problem', t ->> 'undeclared_problem')
+                FROM consortium.spaces s, LATERAL (SELECT s.state -> 'tables' -> name) f(t))
         ORDER BY name";
     let rows = client.query_typed(ask, &[]).await?;
     Ok(rows.iter().map(|row| plain(row.get(0))).collect())
@@ -297,11 +301,20 @@ pub(super) async fn upgrade(client: &Client) -> Result<(), Halt> {
 }
 
 impl Saved {
-    /// Returns the prefixes of the tables that are not excluded.
-    pub(super) fn followed(&self) -> impl Iterator<Item = &String> {
+    /// Returns the prefixes of the tables under which the outbox may write.
+    pub(super) fn writable(&self) -> Vec<String> {
         let spaces = self.tables.values();
-        let followed = spaces.filter(|space| space.condition != Condition::Excluded);
-        followed.map(|space| &space.prefix)
+        let writable = spaces.filter(|space| {
+            space.condition != Condition::Excluded && space.undeclared_problem.is_none()
+        });
+        writable.map(|space| space.prefix.clone()).collect()
+    }
+
+    /// Returns the prefixes of the tables that the rulebook no longer declares.
+    pub(super) fn undeclared(&self) -> Vec<String> {
+        let spaces = self.tables.values();
+        let undeclared = spaces.filter(|space| space.undeclared_problem.is_some());
+        undeclared.map(|space| space.prefix.clone()).collect()
     }
 
     /// Notes that all tables may lack changes from the time `time_us` on.

@@ -477,7 +477,8 @@ async fn create(
 
 /// Tells the functions under which prefixes they may write, and returns whether they refuse others.
 /// An outbox that has accepted any key only warns of the others, until the operator names prefixes
-/// with `--writes-under`. If the options name none at all, the earlier prefixes remain.
+/// with `--writes-under`. If the options name none at all, the earlier prefixes remain, except
+/// those that the rulebook no longer declares, because their records may be confidential now.
 pub(super) async fn set_prefixes(
     plan: &Plan<'_>,
     client: &Client,
@@ -485,19 +486,28 @@ pub(super) async fn set_prefixes(
     is_new: bool,
 ) -> Result<bool, Halt> {
     let options = &plan.sql;
-    let prefixes = Vec::from_iter(saved.followed().chain(&options.writes_under));
+    let mut prefixes = saved.writable();
+    prefixes.extend_from_slice(&options.writes_under);
     let becomes_strict = is_new && (options.has_rulebook || !prefixes.is_empty())
         || !options.writes_under.is_empty();
     let keeps_earlier = !options.has_rulebook && !options.names_prefixes() || prefixes.is_empty();
 
+    // The last prefixes must stay, because an outbox without any accepts every key.
+    let mut dropped = saved.undeclared();
+    if prefixes.is_empty() {
+        dropped.clear();
+    }
+
     let update = "UPDATE consortium.outbox SET is_strict = is_strict OR $2,
-            prefixes = ARRAY(
-                SELECT DISTINCT unnest($1 || CASE WHEN $3 THEN prefixes END) ORDER BY 1)
+            prefixes = ARRAY(SELECT unnest($1)
+                UNION SELECT earlier FROM unnest(prefixes) earlier WHERE $3 AND earlier <> ALL ($4)
+                ORDER BY 1)
         RETURNING is_strict";
     let values = [
         (&prefixes as _, Type::TEXT_ARRAY),
         (&becomes_strict as _, Type::BOOL),
         (&keeps_earlier as _, Type::BOOL),
+        (&dropped as _, Type::TEXT_ARRAY),
     ];
     Ok(client.query_typed_one(update, &values).await?.get(0))
 }
