@@ -431,3 +431,22 @@ pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Fai
     }
     Ok(())
 }
+
+impl Cli {
+    /// Returns whether the command only prints data of unbounded length, so that it should end
+    /// successfully when a reader such as `head` has seen enough. Any other command must finish,
+    /// because it has work to do or a verdict to give.
+    pub(crate) fn is_listing(&self) -> bool {
+        let lists = match &self.command {
+            Command::Tail(_)
+            | Command::Records(
+                RecordsCommand::List { .. }
+                | RecordsCommand::History { .. }
+                | RecordsCommand::Diff { .. },
+            ) => true,
+            Command::Overlay(command) => command.lists_events(),
+            _ => false,
+        };
+        lists && !self.files.has_outputs()
+    }
+}

@@ -15,8 +15,9 @@
 //!   `version_names_the_commit_on_standard_error_only`.
 //! - Text from other parties is escaped before it is printed (see `terminal`), except for raw
 //!   output such as a value that goes to a file or a pipe. Enforced by `Output`.
-//! - A closed standard output ends a command quietly and successfully, except that `status --check`
-//!   keeps its exit code. Tested by `a_closed_standard_output_is_no_error`.
+//! - A closed standard output or error changes neither a command's work nor its exit code, except
+//!   that a listing ends early. Tested by `only_a_listing_ends_when_its_output_is_closed` and
+//!   `a_closed_output_does_not_change_the_exit_code`.
 
 mod args;
 mod commands;
@@ -70,9 +71,11 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
 
     cli.notes.iter().for_each(output::say);
+    let is_listing = cli.is_listing();
+    output::set_fails_when_closed(is_listing);
     match run(&cli) {
         Ok(code) => code,
-        Err(failure) if failure.is_output_closed => ExitCode::SUCCESS,
+        Err(failure) if is_listing && failure.is_output_closed => ExitCode::SUCCESS,
         Err(failure) => failure.report(&cli.common),
     }
 }

@@ -199,6 +199,9 @@ test("a changed or unknown file proves nothing", async () => {
     value: [changed(whole, whole.indexOf(total) + 1), /proves nothing.*the disclosed value/],
     layout: [`${whole}\n`, /proves nothing.*formatting/],
     mailed: [whole.replaceAll("\n", "\r\n"), /proves nothing.*line ends/],
+    marked: [`\ufeff${whole}`, /proves nothing.*its encoding/],
+    wide: [Buffer.from(`\ufeff${whole}`, "utf16le"), /proves nothing.*its encoding/],
+    packed: ["PK\x03\x04", /ZIP archive, unpack it/],
     later: [whole.replace("record 1", "record 2"), /cannot check this file.*consortium verify/],
   };
   for (const [name, [content, pattern]] of Object.entries(cases)) {
@@ -207,9 +210,16 @@ test("a changed or unknown file proves nothing", async () => {
   }
   assert.equal(await browser.run(() => document.getElementById("document").hidden), true);
 
-  write("marked", `\ufeff${whole}`);
+  write("trimmed", whole.trimEnd());
   write("half", whole.slice(0, whole.length / 2));
-  const reasons = { mailed: /rewrote/, marked: /rewrote/, half: /truncated/ };
+  const reasons = {
+    mailed: /rewrote/,
+    marked: /rewrote/,
+    layout: /rewrote/,
+    trimmed: /rewrote/,
+    half: /truncated/,
+    packed: /ZIP archive/,
+  };
   for (const [name, reason] of Object.entries(reasons)) {
     assert.match((await report(name)).faults[0].what, reason, name);
   }

@@ -341,6 +341,36 @@ fn a_proof_file_that_is_none_is_4_and_named() {
 }
 
 #[test]
+fn a_closed_output_does_not_change_the_exit_code() {
+    let home = tempfile::tempdir().expect("a directory");
+    run(home.path(), &["init", "--members", "1", "--dir", "ledger"]);
+    fs::write(home.path().join("x.proof"), "{}").expect("written");
+
+    for (line, expected) in [
+        ("verify --genesis ledger/genesis.json --proof x.proof", 4),
+        ("completions bash", 0),
+    ] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = program(home.path());
+        command.args(line.split(' '));
+        command.stdout(writer.try_clone().expect("a second handle"));
+        let status = command.stderr(writer).status().expect("it runs");
+        assert_eq!(status.code(), Some(expected), "{line}");
+    }
+}
+
+#[test]
+fn a_write_is_not_sent_if_its_proof_has_no_directory() {
+    let home = tempfile::tempdir().expect("a directory");
+    let words = ["submit", "--proof", "missing/x.proof", "put", "k", "v"];
+    let output = run(home.path(), &words);
+    assert_eq!(code(&output), 1);
+    let said = err(&output);
+    assert!(said.contains("not a directory, so nothing was"), "{said}");
+}
+
+#[test]
 fn a_closed_standard_output_ends_quietly() {
     let home = tempfile::tempdir().expect("a folder");
     let mut command = program(home.path());

@@ -44,7 +44,7 @@ pub(crate) enum FirstAttempt {
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    /// Whether the reader of standard output, such as `head`, closed it. The program exits quietly.
+    /// Whether the reader of standard output, such as `head`, closed it.
     pub(crate) is_output_closed: bool,
     /// Whether a read failed only because its credential may not get the proof.
     pub(crate) is_proof_withheld: bool,

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,14 @@ use crate::api::Encoding;
 use crate::cli::shell::failure::{Exit, Failure};
 use crate::cli::shell::options::{Common, Format, Progress};
 use crate::cli::shell::terminal;
+
+static FAILS_WHEN_CLOSED: AtomicBool = AtomicBool::new(false);
+
+/// Chooses whether printing fails once the reader has closed standard output. By default the output
+/// is discarded instead, so that the command finishes its work and reports its own result.
+pub(crate) fn set_fails_when_closed(fails: bool) {
+    FAILS_WHEN_CLOSED.store(fails, Ordering::Relaxed);
+}
 
 /// Standard output, in the format that the user chose.
 #[derive(Clone, Copy, Debug)]
@@ -79,8 +88,15 @@ impl Output {
     /// Prints bytes without escaping them, and flushes.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
-        out.write_all(bytes)?;
-        Ok(out.flush()?)
+        let Err(error) = out.write_all(bytes).and_then(|()| out.flush()) else {
+            return Ok(());
+        };
+
+        let failure = Failure::from(error);
+        if failure.is_output_closed && !FAILS_WHEN_CLOSED.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(failure)
     }
 }
 

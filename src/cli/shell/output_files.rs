@@ -110,10 +110,14 @@ impl NamedFiles {
         files
     }
 
+    pub(crate) fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// Fails if an output is the same file as another output, or as anything that the command may
     /// read.
     pub(crate) fn check(&self, common: &Common) -> Result<(), Failure> {
-        if self.outputs.is_empty() {
+        if !self.has_outputs() {
             return Ok(());
         }
 

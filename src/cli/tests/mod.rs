@@ -231,9 +231,23 @@ fn exit_codes_tell_refused_late_and_false_apart() {
 }
 
 #[test]
-fn a_closed_standard_output_is_no_error() {
+fn only_a_listing_ends_when_its_output_is_closed() {
     let closed = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
     assert!(Failure::from(closed).is_output_closed);
+
+    for (line, is_listing) in [
+        ("list", true),
+        ("history k", true),
+        ("tail --follow", true),
+        ("event list --follow", true),
+        ("history --prefix p/ --proof h.proof", false),
+        ("event send deploy", false),
+        ("get k", false),
+        ("submit -", false),
+        ("archive copy --follow", false),
+    ] {
+        assert_eq!(parsed(line).is_listing(), is_listing, "{line}");
+    }
 }
 
 #[test]

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
+
 use super::*;
+use crate::write::ids::IN_FLIGHT_MAX;
 use crate::write::missing_proofs::AnswersWithProofs;
 use crate::write::result_quorum::ResultQuorum;
 
@@ -31,6 +34,32 @@ fn after_attempt(acts: [Acts; 4], expiry: u64) -> Arc<World> {
         let chain = world.genesis.chain();
         world.earlier = Some(SignedGroup::sign(&chain, &secret, &[attempt]));
     })
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_writes_with_ids_take_turns_without_timing_out() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let keystore = Keystore::at(folder.path().join("home"));
+    let world = World::new([Acts::After(4_000); 4]);
+    let client = world.client(Options {
+        limit: Duration::from_secs(10),
+        ..Options::default()
+    });
+
+    // Three rounds take longer than the timeout.
+    let ids = Vec::from_iter((0..=2 * IN_FLIGHT_MAX).map(|number| number.to_string()));
+    let writes = ids
+        .iter()
+        .map(|id| client.submit_named(&keystore, id, OPERATION, Wait::Durable));
+    for result in join_all(writes).await {
+        result.expect("answered");
+    }
+
+    let sent = world.sent();
+    let first_answer_at = sent[0].2 + Duration::from_secs(4);
+    let early = sent.iter().filter(|(_, _, at)| *at < first_answer_at);
+    let groups = BTreeSet::from_iter(early.map(|(_, bytes, _)| bytes.to_vec()));
+    assert_eq!(groups.len(), IN_FLIGHT_MAX);
 }
 
 #[tokio::test(start_paused = true)]

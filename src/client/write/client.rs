@@ -73,6 +73,7 @@ pub(crate) struct Shared {
     pub(crate) secret: SecretKey,
     /// One permit for each forgettable value that is being uploaded.
     pub(super) uploads: Semaphore,
+    pub(super) id_turns: ids::Turns,
     pub(super) bounds: Bounds,
     pub(crate) options: Options,
     pub(crate) height: AtomicU64,
@@ -128,6 +129,7 @@ impl Client {
             rules,
             secret,
             uploads: Semaphore::new(forgettable::UPLOADS_MAX),
+            id_turns: ids::Turns::new(),
             bounds: parameters.bounds(),
             options,
             height: AtomicU64::new(0),
@@ -225,6 +227,9 @@ impl Client {
     /// uses the same key and `keystore`, where the signed transaction is saved, but may otherwise
     /// execute again. `docs/use/clients.md` has the details, and the guarantee of earlier formats.
     ///
+    /// Each call needs its own connection, so a client and its clones send at most 64 at once.
+    /// Further calls wait, and do not time out while the members answer the earlier ones.
+    ///
     /// # Errors
     ///
     /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
@@ -245,9 +250,13 @@ impl Client {
 
         let write = async {
             self.check(&operation).await?;
-            shared
+            let turns = &shared.id_turns;
+            let (_permit, start) = turns.wait(start, shared.options.limit).await?;
+            let result = shared
                 .send_with_id(keystore, id, operation, wait, start)
-                .await
+                .await;
+            turns.note(&result);
+            result
         };
         self.preparing(true, Box::pin(write)).await
     }

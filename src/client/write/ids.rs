@@ -19,7 +19,9 @@
 //! can hold back the first attempt until it has the second. `docs/use/clients.md` states the
 //! guarantee and its limits.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
@@ -27,13 +29,15 @@ use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, sha256};
 use futures_util::future::try_join;
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
 
 use super::first_attempt::{ID_IN_USE, Recalled};
 use super::preparation::height_needed_since;
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
-use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
+use crate::error::timed_out;
+use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, lock, sequence_of};
 
 /// The number of blocks to which an expiry is rounded up. It makes members remember a transaction
 /// for a tenth longer on average.
@@ -44,6 +48,68 @@ const GRACE_BLOCKS: u64 = 10_000;
 
 /// How often a confidential write is sealed if new epochs keep overtaking it.
 pub(crate) const ATTEMPTS_MAX: u32 = 3;
+
+/// The most writes with an id that a client has in flight. Each is signed alone and occupies a
+/// connection until it commits, and a member serves 256 connections for all of its clients.
+pub(crate) const IN_FLIGHT_MAX: usize = 64;
+
+/// Makes writes with an id wait, in the order of their arrival, while too many are in flight.
+pub(crate) struct Turns {
+    permits: Semaphore,
+    /// When the members last answered such a write.
+    answered_at: Mutex<Instant>,
+}
+
+impl Turns {
+    pub(super) fn new() -> Self {
+        Self {
+            permits: Semaphore::new(IN_FLIGHT_MAX),
+            answered_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Waits for a turn, and returns it with the time from which the write's timeout counts.
+    ///
+    /// The timeout restarts whenever an earlier write is answered. A long queue is therefore no
+    /// error, but all of it fails within one `limit` if the members stop answering.
+    pub(super) async fn wait(
+        &self,
+        start: Instant,
+        limit: Duration,
+    ) -> Result<(SemaphorePermit<'_>, Instant), ClientError> {
+        if let Ok(permit) = self.permits.try_acquire() {
+            return Ok((permit, start));
+        }
+
+        let mut acquire = pin!(self.permits.acquire());
+        loop {
+            let left = limit.saturating_sub(self.restarted(start).elapsed());
+            if left.is_zero() {
+                let reason = "earlier writes with an id got no response, so this one was not sent";
+                return Err(timed_out(limit, reason));
+            }
+            if let Ok(permit) = timeout(left, acquire.as_mut()).await {
+                let permit = permit.map_err(|_| ClientError::Closed)?;
+                return Ok((permit, self.restarted(start)));
+            }
+        }
+    }
+
+    /// Records how a write has ended. Call it before the write gives up its turn.
+    pub(super) fn note(&self, result: &Result<Submitted, ClientError>) {
+        let is_unanswered = matches!(
+            result,
+            Err(ClientError::TimedOut { .. } | ClientError::Unreachable { .. })
+        );
+        if !is_unanswered {
+            *lock(&self.answered_at) = Instant::now();
+        }
+    }
+
+    fn restarted(&self, start: Instant) -> Instant {
+        start.max(*lock(&self.answered_at))
+    }
+}
 
 /// Returns the step of expiries on a ledger. It takes at most half of the margin of 10% that a
 /// transaction's lifetime leaves below the ledger's maximum. The ledger computes the same step.

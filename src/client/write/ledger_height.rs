@@ -238,7 +238,7 @@ impl Shared {
     }
 
     /// Asks `member` for its status. The request has a short timeout of its own, so it is repeated
-    /// here if a rate limit lasts longer than that but ends within the client's timeout.
+    /// here if the member limits the rate or has no free connection, until the client's timeout.
     async fn status_within_rate(
         &self,
         link: &Link,
@@ -251,8 +251,9 @@ impl Shared {
                 return status;
             };
 
+            let is_busy = problem.code == RATE_LIMITED || problem.code == "too_many_connections";
             match problem.retry_after_ms.map(Duration::from_millis) {
-                Some(pause) if problem.code == RATE_LIMITED && pause < self.time_left(start) => {
+                Some(pause) if is_busy && pause < self.time_left(start) => {
                     sleep(pause).await;
                 }
                 Some(_) | None => return status,

@@ -59,6 +59,9 @@ async fn two_companies_hand_over_with_a_private_price_and_a_document() {
     let form = dispatcher.request(Method::POST, upload).body(LOG);
     let form = form.header("content-type", "multipart/form-data; boundary=x");
     assert_eq!(form.send().await.unwrap().status().as_u16(), 415);
+    let compressed = dispatcher.request(Method::POST, upload).body(LOG);
+    let compressed = compressed.header("content-encoding", "gzip");
+    assert_eq!(compressed.send().await.unwrap().status().as_u16(), 415);
 
     let terms = |price| {
         let delivery = json!({"sender": "alice", "receiver": "bob", "price": price, "log": log});

@@ -4,7 +4,7 @@
 import { parse } from "smol-toml";
 
 import { ATTACHMENT_BYTES_MAX } from "../attachment.js";
-import { same } from "../bytes.js";
+import { same, savedText } from "../bytes.js";
 import { el, note, remark, table } from "../dom.js";
 import { ProofError } from "../errors.js";
 import { clipped } from "../grid.js";
@@ -40,11 +40,12 @@ const command = (option = "--proof") =>
 
 /** @param {File} file @param {Verifier} verifier @returns {Promise<Outcome<CheckedProof>>} */
 export async function checkProof(file, verifier) {
-  const [, firstField] = BEGINNING.exec(await file.slice(0, BEGINNING_BYTES).text()) ?? [];
+  const beginning = new Uint8Array(await file.slice(0, BEGINNING_BYTES).arrayBuffer());
+  const [, firstField] = BEGINNING.exec(savedText(beginning)) ?? [];
   if (!firstField) {
     const help = [
-      "If it is a document, choose its proof here first. To check the evidence of a fork or a " +
-        "fault, use ",
+      "If it is a ZIP archive, unpack it. If it is a document, choose its proof here first. To " +
+        "check the evidence of a fork or a fault, use ",
       command("--evidence"),
       ".",
     ];
@@ -81,6 +82,9 @@ export async function checkProof(file, verifier) {
  */
 function verify(verifier, text, hasAttachment) {
   // Mail programs and editors on Windows do this, and the verifier's reason would not explain it.
+  if (text.startsWith("\ufeff") || !BEGINNING.test(text)) {
+    throw new ProofError("another program has changed its encoding");
+  }
   if (text.includes("\r\n")) throw new ProofError("another program has changed its line ends");
 
   const [, kind] = KIND.exec(text) ?? [];
@@ -103,7 +107,7 @@ function refusal(error) {
   }
   const help =
     "Do not rely on it. Check that the genesis file belongs to its ledger, and ask the sender " +
-    "for an unmodified copy, for example in a ZIP archive.";
+    "for an unmodified copy, for example in a ZIP archive that you then unpack.";
   return note("bad", "This file proves nothing:", reason, ". ", help);
 }
 

@@ -35,6 +35,12 @@ pub(crate) enum OverlayCommand {
     Tags(TagsArgs),
 }
 
+impl OverlayCommand {
+    pub(crate) fn lists_events(&self) -> bool {
+        matches!(self, Self::Event(EventCommand::List { .. }))
+    }
+}
+
 const KEYRING_HELP: &str = "\
 If --dir is a `dev` directory, the keyring of every member is changed.
 

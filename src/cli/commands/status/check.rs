@@ -52,11 +52,8 @@ pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     };
 
     let verdict = Verdict::of(answers);
-    match Output::new(common).document(&verdict, Verdict::line) {
-        // A closed output normally ends a command with 0, which would mean that all is well.
-        Err(failure) if !failure.is_output_closed => Err(failure),
-        Ok(()) | Err(_) => Ok(ExitCode::from(verdict.level.exit_code())),
-    }
+    Output::new(common).document(&verdict, Verdict::line)?;
+    Ok(ExitCode::from(verdict.level.exit_code()))
 }
 
 async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Health, NoReport> {

@@ -88,6 +88,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         ));
     }
 
+    if let Some(path) = &args.proof {
+        check_proof_directory(path)?;
+    }
+
     let value = value_in_file(args)?;
     let requested_set = args
         .set
@@ -222,7 +226,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         if genesis.is_none() {
             say("note: the proof was not verified, because --genesis was not given");
         }
-        error_probability::write_proof(path, &proof, &targets).await?;
+        let saved = error_probability::write_proof(path, &proof, &targets).await;
+        saved.map_err(|failure| proof_not_saved(failure, &submitted))?;
     }
 
     error_probability::print(common, &submitted, chance, || {
@@ -234,6 +239,33 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         quota::finish(&targets, &client).await?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Finds the most common reason why a proof cannot be saved, before anything is sent.
+fn check_proof_directory(path: &Path) -> Result<(), Failure> {
+    match path.parent() {
+        Some(dir) if !dir.as_os_str().is_empty() && !dir.is_dir() => Err(Failure::refused(
+            format!(
+                "'{}' is not a directory, so nothing was sent",
+                dir.display()
+            ),
+            "give --proof a file in an existing directory",
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Adds what became of the transaction to `failure`, so that nobody repeats it by mistake.
+fn proof_not_saved(failure: Failure, submitted: &Submitted) -> Failure {
+    let outcome = match &submitted.result {
+        Some(result) if result.code != 0 => "was rejected",
+        Some(_) | None => "has committed",
+    };
+    let what = format!(
+        "the transaction {outcome} in block {}, but its proof was not saved: {}",
+        submitted.height, failure.what
+    );
+    Failure { what, ..failure }
 }
 
 /// Reads the file in `--value-file`, if that option was given.

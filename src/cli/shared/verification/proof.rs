@@ -115,11 +115,14 @@ pub(crate) fn of_opened_proof(
     let attachment = attachment.map_err(|error| Failure::file(path, &error))?;
 
     let mut report = check(path, &bytes, rest, genesis);
-    if let Some(fault) = report.faults.first_mut()
-        && let Some(what) = damage_in_transit(path, &bytes, genesis)
-    {
-        fault.what = what.into();
-        fault.next = AS_WRITTEN.into();
+    if let Some(fault) = report.faults.first_mut() {
+        if bytes.starts_with(ZIP_SIGNATURE) {
+            fault.what = "the file is a ZIP archive and not a proof".into();
+            fault.next = "unpack it, and verify the proof file that it contains".into();
+        } else if let Some(what) = damage_in_transit(path, &bytes, genesis) {
+            fault.what = what.into();
+            fault.next = AS_WRITTEN.into();
+        }
     }
     if let Some(attachment) = attachment
         && report.ok
@@ -184,6 +187,8 @@ fn check(path: &Path, bytes: &[u8], rest: impl BufRead, genesis: &Genesis) -> Re
     report
 }
 
+const ZIP_SIGNATURE: &[u8] = b"PK\x03\x04";
+
 pub(crate) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
 const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
                           not save it from an editor";
@@ -192,7 +197,7 @@ const REWRITTEN: &str = "another program rewrote the file: its content is valid,
                          space, line ends, encoding or field order changed";
 
 /// Recognizes a proof of any kind that is invalid because it was truncated, or because its encoding
-/// or line ends were converted. Returns the reason.
+/// or line ends were changed. Returns the reason.
 fn damage_in_transit(path: &Path, bytes: &[u8], genesis: &Genesis) -> Option<&'static str> {
     // Of a longer file, `bytes` is only the start.
     if bytes.len() > PROOF_BYTES_MAX {
@@ -207,6 +212,8 @@ fn damage_in_transit(path: &Path, bytes: &[u8], genesis: &Genesis) -> Option<&'s
         return Some("the file is truncated: it ends in the middle of the proof");
     }
 
+    // A proof ends with exactly one line break, which editors and shells add or remove.
+    let text = format!("{}\n", text.trim_end());
     let restored = text.as_bytes();
     (restored != bytes && check(path, restored, io::empty(), genesis).ok).then_some(REWRITTEN)
 }

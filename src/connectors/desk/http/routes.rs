@@ -355,6 +355,14 @@ async fn receive(
         ));
     }
 
+    // The compressed bytes would be stored, with another digest than the file has.
+    let encoding = text(headers, "content-encoding").unwrap_or_default();
+    if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
+        return Err(Code::MediaType.because(
+            "the desk does not decompress a body, so send the file without Content-Encoding",
+        ));
+    }
+
     let permit = begin_transfer(app).await?;
     Ok((read_body(body, bytes_max).await?, permit))
 }
