@@ -151,13 +151,14 @@ impl Splitter<'_> {
         // The members set public fields themselves. Any other set becomes a put.
         let mut sets = take_sets(&mut form);
         let mut own_sets = BTreeMap::new();
+        let mut set_sizes = BTreeMap::new();
         let mut undecided = BTreeMap::new();
         for (index, set) in sets.iter_mut().enumerate() {
-            let has_several_keys = set.keys.len() > 1;
+            let keys_count = set.keys.len();
             for key in self.keys_to_rewrite(set)? {
                 // Only the record shows whether a change of its readers needs a new part. A single
                 // record is always put, because a put starts again if another writer is faster.
-                if has_several_keys && !names_private_field(self.space_of(&key)?, set) {
+                if keys_count > 1 && !names_private_field(self.space_of(&key)?, set) {
                     if self.earlier_set_keys.contains(&key) {
                         continue;
                     }
@@ -169,6 +170,7 @@ impl Splitter<'_> {
                 set.keys.remove(&key);
                 let own = FieldSet::new([key.clone()], &set.fields).only_if(&set.expected);
                 all.changes.push((key.clone(), Some(Bytes::new())));
+                set_sizes.insert(key.clone(), keys_count);
                 own_sets.insert(key, own);
             }
         }
@@ -201,6 +203,7 @@ impl Splitter<'_> {
             let approved = self.opening.ledger.approved_groups(key, company).await?;
             let set = own_sets.get(key);
             let mut write = self.write(key, value, set, current, &approved)?;
+            write.records_count = set_sizes.get(key).copied().unwrap_or(1);
             write.is_pinned = pinned.contains(key);
             write.is_proposed = matches!(form, Form::Propose(_));
             let mut split = write
@@ -257,7 +260,7 @@ impl Splitter<'_> {
         all.conditions.splice(start..start, guards);
 
         let form = with_sets(form, sets);
-        check_room(&form, &all, positions.len(), parts.len())?;
+        check_room(&form, &all, positions.len(), parts.len(), own_sets.len())?;
         Ok(SplitOperation {
             form,
             transaction: all,
@@ -453,6 +456,7 @@ impl Splitter<'_> {
             former_fields: former,
             new,
             set,
+            records_count: 1,
             is_pinned: false,
             is_proposed: false,
         })
@@ -469,7 +473,14 @@ fn names_private_field(space: &Space, set: &FieldSet) -> bool {
 }
 
 /// Explains why an operation that the caller has kept small is too large once it has been split.
-fn check_room(form: &Form, all: &Transaction, records: usize, parts: usize) -> Result<(), Error> {
+/// `set_records` is the number of records that the caller has changed with a set.
+fn check_room(
+    form: &Form,
+    all: &Transaction,
+    records: usize,
+    parts: usize,
+    set_records: usize,
+) -> Result<(), Error> {
     let count = all.conditions.len() + all.changes.len() + parts;
     let is_limited = matches!(form, Form::Propose(_) | Form::Update(_));
     if !is_limited || records == 0 || count <= ORDINARY_KEYS_MAX {
@@ -477,11 +488,15 @@ fn check_room(form: &Form, all: &Transaction, records: usize, parts: usize) -> R
     }
 
     let fitting = records * ORDINARY_KEYS_MAX / count;
-    let reason = format!(
+    let mut reason = format!(
         "this needs {count} conditions and changes, but there is room for {ORDINARY_KEYS_MAX}, \
-         because each of its {records} records with private fields needs two, and one more for \
-         each encrypted group of fields. Divide it into steps of about {fitting} such records"
+         because each of the {records} records that it rewrites needs two, and one more for each \
+         encrypted group of fields. Divide it into steps of about {fitting} such records"
     );
+    if set_records > 1 && parts < records {
+        reason += ". A set that names a private field rewrites all its records, so leave that \
+                   field out for those that have no private values, and set them separately";
+    }
     Err(Error::Confidential(ConfidentialError::Invalid { reason }))
 }
 

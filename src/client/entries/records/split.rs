@@ -39,6 +39,8 @@ pub(super) struct Write<'a> {
     pub(super) new: Object,
     /// The set that has made `new` from `old`, unless the caller has stated the whole record.
     pub(super) set: Option<&'a FieldSet>,
+    /// The number of records to which the caller gives the same values, including this one.
+    pub(super) records_count: usize,
     /// Whether the caller requires a version of the record, and so has seen who its readers are.
     pub(super) is_pinned: bool,
     /// Whether other companies will sign the write too.
@@ -429,10 +431,18 @@ impl Write<'_> {
         }
 
         let companies = Vec::from_iter(unasked).join(", ");
+        let advice = match self.records_count {
+            1 => "Repeat its present value to pass that on, or give it another one. Setting it to \
+                  null deletes it from the record"
+                .to_owned(),
+            count => format!(
+                "A value in this set replaces the values of all {count} records, and null deletes \
+                 them all. To keep them, use `transact` with a put of each whole record, or choose \
+                 \"Pass on each record's own value\" at the desk"
+            ),
+        };
         let message = format!(
-            "this write must also set {name}, because {companies} will be able to read it. Repeat \
-             its present value to pass that on, or give it another one. Setting it to null deletes \
-             it from the record"
+            "this write must also set {name}, because {companies} will be able to read it. {advice}"
         );
         Err(mismatch(name, message))
     }

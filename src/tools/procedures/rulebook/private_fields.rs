@@ -333,8 +333,8 @@ fn add_consequences(section: &mut Section, space: &Space, field: &Field, earlier
             "Until then, {name} stays hidden from {gained} in existing records. To open a record, \
              a party sets {name} to its present value. An import skips unchanged rows, so to open \
              many records, send a `put` of each to `consortium submit -` while nobody else \
-             changes them. A record that the rules make final cannot be opened, but a party can \
-             prove it with `consortium disclose`."
+             changes them. A record that the rules make final, or for which a private rule no \
+             longer holds, cannot be opened, but a party can prove it with `consortium disclose`."
         );
         section.add(Topic::Warning, text);
 
