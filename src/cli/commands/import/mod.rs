@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use consortium_procedures::import::{self, Import};
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{Encoding, Kind, Locale, Options, Reader, UtcOffset};
+use consortium_sheets::{Encoding, Kind, Locale, Options, Problem, Reader, UtcOffset};
 
 use self::report::{Report, temporary, unreadable};
 use crate::application::{Service, offers};
@@ -136,8 +136,23 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         }
         found => found.and_then(Result::ok),
     };
-    let reader = Reader::open(file, layout(args, rulebook));
-    let reader = reader.map_err(|error| unreadable(&args.path, &error))?;
+    let similar = match &rulebook {
+        Some(book) if args.key_column.is_empty() => import::similar_prefix(book, &args.prefix),
+        Some(_) | None => None,
+    };
+    let reader = Reader::open(file, layout(args, rulebook)).map_err(|error| {
+        let mut failure = unreadable(&args.path, &error);
+        if let Some(prefix) = similar
+            && matches!(&*error.problem, Problem::NoColumn { name, .. } if name == "key")
+        {
+            failure.next = format!(
+                "did you mean --prefix {prefix}, whose keys the rulebook gives? Otherwise name the \
+                 column with --key-column"
+            )
+            .into();
+        }
+        failure
+    })?;
     for note in reader.notes() {
         say(format!("note: {note}"));
     }

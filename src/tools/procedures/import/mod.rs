@@ -40,6 +40,8 @@ use consortium_sheets::{Entry, Reader};
 pub use self::decision::Decision;
 pub use self::plan::Plan;
 use self::rows::Rows;
+#[doc(hidden)]
+pub use self::slips::similar_prefix;
 pub use self::update::Refusal;
 use crate::ledger::Ledger;
 use crate::procedure::{History, Next, Procedure, Reporter};

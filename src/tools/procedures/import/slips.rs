@@ -9,6 +9,34 @@ use consortium_sheets::{Entry, means};
 use super::Error;
 use super::private::fields_of;
 
+/// A prefix that differs from another in more adjacent letters than this is not a typing error.
+const MISTYPED_LETTERS_MAX: usize = 2;
+
+/// Returns the prefix of a space with a key template that `prefix` resembles, unless `prefix` lies
+/// in a space of the rulebook.
+#[doc(hidden)]
+pub fn similar_prefix(rulebook: &Rulebook, prefix: &str) -> Option<String> {
+    if rulebook.space_of(prefix.as_bytes()).is_some() {
+        return None;
+    }
+
+    let distance = |space: &Space| differing_letters(prefix.as_bytes(), &space.prefix);
+    let with_keys = rulebook.spaces().iter().filter(|space| space.key.is_some());
+    let nearest = with_keys.min_by_key(|space| distance(space))?;
+    if distance(nearest) > MISTYPED_LETTERS_MAX {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&nearest.prefix).into_owned())
+}
+
+/// Returns the length of the longer text without the start and the end that both have in common.
+fn differing_letters(one: &[u8], other: &[u8]) -> usize {
+    let is_equal = |(left, right): &(&u8, &u8)| left.eq_ignore_ascii_case(right);
+    let start = one.iter().zip(other).take_while(is_equal).count();
+    let from_end = one[start..].iter().rev().zip(other[start..].iter().rev());
+    one.len().max(other.len()) - start - from_end.take_while(is_equal).count()
+}
+
 /// Checks the rows of one file.
 pub(super) struct Slips<'a> {
     rulebook: Option<&'a Rulebook>,
@@ -106,4 +134,17 @@ fn private_fields(space: &Space) -> impl Iterator<Item = &Field> {
 
 fn has_column(columns: &[String], field: &Field) -> bool {
     columns.iter().any(|column| means(column, &field.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::differing_letters;
+
+    #[test]
+    fn a_mistyped_prefix_differs_in_few_letters() {
+        for (typed, expected) in [("work/", 1), ("Works/", 0), ("wroks/", 2), ("usage/", 5)] {
+            let letters = differing_letters(typed.as_bytes(), b"works/");
+            assert_eq!(letters, expected, "{typed}");
+        }
+    }
 }
