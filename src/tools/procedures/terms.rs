@@ -2,13 +2,17 @@
 //!
 //! The state only adds the old values and a name for the records. A summary is complete without
 //! it, so a lookup that fails is skipped, for example if a token gets no proofs.
+//!
+//! Invariants:
+//! - A summary that has any group accounts for every changed record. Enforced by `other_changes`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Agreement, EqualChanges, FieldValue, LIMIT_MAX, Query, Range,
+    Agreement, EqualChanges, FieldValue, LIMIT_MAX, PARTS_FIELD, Query, Range, raw_fields,
+    record_of_part, references_in,
 };
 use consortium_client::confidential::PRIVATE;
 use serde_json::{Map, Value};
@@ -19,14 +23,17 @@ use crate::ledger::{Ledger, RequestError, Scan};
 const PAGES_MAX: usize = 32;
 /// The most values of one field that are named. The records with rarer ones are only counted.
 const NAMED_VALUES_MAX: usize = 8;
+/// Stands for an old value that is missing from a record only because it may be private.
+const HIDDEN: &str = "(hidden or none)";
 
-/// Equal changes, with their description in words.
+/// Equal changes, with their description in words. A last group without fields has the records that
+/// no other group covers.
 pub struct Group {
     pub changes: EqualChanges,
     /// A line such as `holder: maker → haulier, 600 packs`, which still has to be escaped.
     pub line: String,
     /// One line for each field whose old value `line` leaves open, with the values that the records
-    /// have now. These lines also have to be escaped.
+    /// have now, or a line about hidden values. These lines also have to be escaped.
     pub present_values: Vec<String>,
 }
 
@@ -41,27 +48,74 @@ pub async fn current_groups(ledger: &Ledger, agreement: &Agreement) -> Vec<Group
     let mut context = Context::default();
     // What has been read before a failure is still useful.
     context.read(ledger, agreement).await.ok();
+    context.set_aside_references(agreement);
     describe(agreement, &context)
 }
 
-/// Like [`current_groups`], for a caller that knows the records' `values` and the prefixes of the
-/// `spaces`.
+/// Like [`current_groups`], for a caller that knows the records' `values`, and the names of the
+/// fields that are `hidden` from it in each record that has some.
 pub fn groups_with(
     agreement: &Agreement,
     values: BTreeMap<Bytes, Bytes>,
-    spaces: Vec<Bytes>,
+    hidden: BTreeMap<Bytes, Vec<String>>,
 ) -> Vec<Group> {
-    describe(agreement, &Context { values, spaces })
+    let context = Context {
+        values,
+        hidden,
+        spaces: Vec::new(),
+    };
+    describe(agreement, &context)
 }
 
 fn describe(agreement: &Agreement, context: &Context) -> Vec<Group> {
-    let group = |changes: EqualChanges| Group {
-        line: changes.describe(context.noun(&changes.keys).unwrap_or("records")),
-        present_values: present_values(&changes, &context.values),
-        changes,
+    let mut groups = Vec::new();
+    for mut changes in agreement.equal_changes(&context.values) {
+        let mut present_values = present_values(&changes, &context.values);
+        if changes.is_put {
+            present_values.extend(context.mark_hidden(&mut changes));
+        }
+        groups.push(Group {
+            line: changes.describe(context.noun(&changes.keys).unwrap_or("records")),
+            present_values,
+            changes,
+        });
+    }
+
+    let others = other_changes(agreement, &groups);
+    groups.extend(others);
+    groups
+}
+
+/// Returns a group for the changes that `groups` leave out, because they are deletions, new records
+/// or unlike any other. Without any group there is no summary that could seem complete.
+fn other_changes(agreement: &Agreement, groups: &[Group]) -> Option<Group> {
+    let mut changes = groups.first()?.changes.clone();
+
+    let covered: BTreeSet<&Bytes> = groups
+        .iter()
+        .flat_map(|group| &group.changes.keys)
+        .collect();
+    let mut keys = Vec::new();
+    for (key, _) in &agreement.ordinary_terms().changes {
+        if !covered.contains(key) && record_of_part(key).is_none() {
+            keys.push(key.clone());
+        }
+    }
+    keys.sort();
+
+    let line = match keys.len() {
+        0 => return None,
+        1 => "1 more record is written or deleted, as shown above".to_owned(),
+        count => format!("{count} more records are written or deleted, as shown above"),
     };
-    let all = agreement.equal_changes(&context.values);
-    all.into_iter().map(group).collect()
+    changes.keys = keys;
+    changes.fields.clear();
+    changes.is_put = true;
+    Some(Group {
+        changes,
+        line,
+        present_values: Vec::new(),
+    })
 }
 
 /// Counts the values of each field separately. Otherwise a proposer could hide whose records it
@@ -116,6 +170,8 @@ fn present_values(changes: &EqualChanges, values: &BTreeMap<Bytes, Bytes>) -> Ve
 #[derive(Default)]
 struct Context {
     values: BTreeMap<Bytes, Bytes>,
+    /// The records whose private values are not all in `values`, with the fields that may be such.
+    hidden: BTreeMap<Bytes, Vec<String>>,
     /// The prefixes of the spaces that contain the first and the last record.
     spaces: Vec<Bytes>,
 }
@@ -179,6 +235,58 @@ impl Context {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the references to encrypted parts out of the comparison of stored records with their
+    /// puts. They differ in every record, so no two changes would be equal.
+    fn set_aside_references(&mut self, agreement: &Agreement) {
+        for (key, new) in &agreement.ordinary_terms().changes {
+            let Some(stored) = self.values.get_mut(key) else {
+                continue;
+            };
+            let (Some(references), Some(mut old), Some(new)) = (
+                references_in(stored),
+                raw_fields(stored),
+                new.as_deref().and_then(raw_fields),
+            ) else {
+                continue;
+            };
+
+            if !references.is_empty() {
+                let names = new.iter().map(|(name, _)| name.clone());
+                self.hidden.insert(key.clone(), names.collect());
+            }
+
+            // A put that has not been opened still has references of its own.
+            old.retain(|(name, _)| name != PARTS_FIELD);
+            old.extend(new.into_iter().find(|(name, _)| name == PARTS_FIELD));
+
+            let mut fields = Vec::new();
+            for (name, value) in old {
+                fields.push(format!("{}:{value}", Value::from(name)));
+            }
+            *stored = Bytes::from(format!("{{{}}}", fields.join(",")));
+        }
+    }
+
+    /// Marks the old values that `changes` may only seem to lack. Returns a line that says how many
+    /// of the records have hidden values, because a put can also delete those.
+    fn mark_hidden(&self, changes: &mut EqualChanges) -> Option<String> {
+        let hidden = Vec::from_iter(changes.keys.iter().filter_map(|key| self.hidden.get(key)));
+        if hidden.is_empty() {
+            return None;
+        }
+
+        for field in &mut changes.fields {
+            let may_be_hidden = hidden.iter().any(|names| names.contains(&field.name));
+            if may_be_hidden && field.old == Some(FieldValue::Missing) {
+                field.old = Some(FieldValue::Json(HIDDEN.to_owned()));
+            }
+        }
+        Some(format!(
+            "private values are hidden here in {} of these records, and may change too",
+            hidden.len()
+        ))
     }
 
     /// Returns the last word of the space that contains all `keys`, as `packs` is of `eu/packs/`.

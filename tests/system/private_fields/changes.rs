@@ -256,9 +256,24 @@ fn only_records_with_private_values_limit_a_handover(shell: &Shell) {
 
     import("parts/b/", "7");
     let line = format!("{propose} --under parts/b/ holder=bob");
-    shell.says(&line, 1, &["must also set worth"]);
+    let advice = ["must also set worth", "the values of all 130 records"];
+    shell.says(&line, 1, &advice);
     let expected = ["needs 390 conditions and changes", "about 85 such records"];
     shell.says(&format!("{line} worth:=1"), 1, &expected);
+
+    // The summary counts the ten records with a value and the one without, and has no references.
+    shell.run(r#"submit put parts/c/1 '{"holder":"alice"}' --as alice"#, 0);
+    let mut keys = Vec::from_iter((0..10).map(|id| format!("parts/b/{id}")));
+    keys.push("parts/c/1".to_owned());
+    shell.write("keys", &keys.join("\n"));
+    let line = format!("{propose} --keys-file keys holder=bob worth:=5");
+    let id = shell.json(&line, 0)["id"].take();
+    let show = format!("agreement show {} --as bob", id.as_str().expect("an id"));
+    let summary = [
+        "holder: alice → bob; worth: (hidden or none) → 5, 11 parts",
+        "hidden here in 10 of these records",
+    ];
+    shell.says(&show, 0, &summary);
 }
 
 #[test]

@@ -99,6 +99,8 @@ function summary(it) {
       present.map((value) => el("div", {}, words(value))),
     ),
   );
+  const rest = it.summary.slice(SUMMARY_LINES_MAX).reduce((sum, group) => sum + group.count, 0);
+  if (rest > 0) lines.push(el("li", {}, `changes to ${count(rest, "more record")}, shown above`));
   return lines.length > 0 && [el("h2", {}, "In short"), el("ul", { class: "sentences" }, lines)];
 }
 

@@ -8,7 +8,7 @@ import { el, soft, tag } from "../dom.js";
 import { count, number, words } from "../shown.js";
 import { folded } from "../values.js";
 import { columnsFor, isNumeric, isSame, labelOf } from "./cells.js";
-import { replacement, shownField, shownValue, valueIn } from "./cells.js";
+import { hiddenMark, replacement, shownField, shownValue, valueIn } from "./cells.js";
 import { spaceNamed } from "./session.js";
 
 /** @import { Showing } from "./cells.js" */
@@ -67,6 +67,9 @@ function fieldTerm(term, name, field, /** @type {Showing} */ showing) {
   if (required !== undefined && isSame(required, fresh)) {
     return el("div", {}, shown, soft(", as it must be already"));
   }
+  const hiddenOld = term.old_hidden_fields?.find((hidden) => hidden.name === name);
+  if (hiddenOld && fresh !== undefined) return replacement(hiddenMark(hiddenOld), shown);
+
   const hasOld = required !== undefined || term.old !== undefined;
   if (!hasOld || isHidden || isSame(old, fresh)) return shown;
   return replacement(shownValue(field, old), shown);

@@ -122,6 +122,7 @@
  * @property {string} [text]
  * @property {Values} [expected]
  * @property {Values} [old]
+ * @property {HiddenField[]} [old_hidden_fields]
  * @property {HiddenField[]} hidden_fields
  */
 /**

@@ -132,9 +132,13 @@ fn group_lines(groups: &[Group], listed_max: usize) -> Vec<(&'static str, String
     for group in groups {
         let Group { changes, line, .. } = group;
 
+        let present = group.present_values.iter();
+        let present = present.map(|values| ("at present", values.clone()));
+
         // Each put has been shown in full already.
         if changes.is_put {
             lines.push(("in short", line.clone()));
+            lines.extend(present);
             continue;
         }
 
@@ -159,8 +163,7 @@ fn group_lines(groups: &[Group], listed_max: usize) -> Vec<(&'static str, String
             }
         }
         lines.push(("set", line.clone()));
-        let present = group.present_values.iter();
-        lines.extend(present.map(|values| ("at present", values.clone())));
+        lines.extend(present);
     }
     lines
 }

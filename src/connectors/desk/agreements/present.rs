@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::records::Agreement;
-use consortium_client::entries::Content;
+use consortium_client::entries::{Content, Hidden, HiddenField};
 use futures_util::future::try_join_all;
 
 use super::case::Case;
@@ -24,14 +24,20 @@ pub(super) struct Present {
     pub(super) height: u64,
     time_us: u64,
     pub(super) fields: Option<Bytes>,
+    /// The fields that may have a value which the desk cannot see.
+    pub(super) hidden_fields: Vec<HiddenField>,
 }
 
 impl Present {
     fn of(row: &Row) -> Self {
+        let mut hidden_fields = row.hidden_fields.clone();
+        hidden_fields.retain(|field| field.reason != Hidden::Forgotten);
+
         Self {
             height: row.height.unwrap_or_default(),
             time_us: row.changed_at_us().unwrap_or_default(),
             fields: row.fields().map(|fields| fields.to_string().into()),
+            hidden_fields,
         }
     }
 
@@ -92,6 +98,7 @@ impl Desk {
                 height: entry.height.map_or(0, |height| height.0),
                 time_us: entry.time_us.unwrap_or_default(),
                 fields: None,
+                hidden_fields: Vec::new(),
             },
         })
     }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{Agreement, Condition, FieldSet, FieldValue};
+use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
 use consortium_procedures::terms::{Group, groups_with};
@@ -33,6 +34,13 @@ pub(crate) struct Terms {
     pub(crate) documents: Vec<Document>,
 }
 
+/// What the desk can see of the records that an agreement changes, by their keys.
+#[derive(Default)]
+struct Old {
+    values: BTreeMap<Bytes, Bytes>,
+    hidden: BTreeMap<Bytes, Vec<HiddenField>>,
+}
+
 impl Desk {
     pub(crate) async fn terms(&self, case: &Case, book: &Book) -> Result<Terms, Problem> {
         let mut shown = json!({"summary": [], "terms": [], "conditions": [], "documents": []});
@@ -41,7 +49,7 @@ impl Desk {
 
         if let Ok(opened) = &case.opened {
             // Once an agreement is closed, the current values are no longer the old ones.
-            let mut old = BTreeMap::new();
+            let mut old = Old::default();
             if case.is_undecided() {
                 let records = Box::pin(self.present_records(opened, book)).await?;
                 let changed = records.values().filter(|record| record.is_newer_than(case));
@@ -52,8 +60,11 @@ impl Desk {
                     let value = record.fields.as_deref().unwrap_or_default();
                     let state = sha256(&[&record.height.to_be_bytes(), value]);
                     states.extend_from_slice(state.as_bytes());
+                    if !record.hidden_fields.is_empty() {
+                        old.hidden.insert(key.clone(), record.hidden_fields);
+                    }
                     if let Some(fields) = record.fields {
-                        old.insert(key, fields);
+                        old.values.insert(key, fields);
                     }
                 }
             }
@@ -91,7 +102,7 @@ impl Desk {
         &self,
         case: &Case,
         opened: &Agreement,
-        old: &BTreeMap<Bytes, Bytes>,
+        old: &Old,
         book: &Book,
     ) -> Vec<Value> {
         let mut hidden = Vec::new();
@@ -107,7 +118,7 @@ impl Desk {
             let space = book.space_of(keys[0]);
             let hidden = hidden.iter().filter(|(key, _)| keys.contains(&key));
             let only = match keys {
-                [key] => old.get(*key),
+                [key] => old.values.get(*key),
                 _ => None,
             };
             json!({
@@ -130,6 +141,9 @@ impl Desk {
             match typed(value, book.space_of(key), false) {
                 Some(fields) => put["fields"] = fields,
                 None => put["text"] = text_of(value).into(),
+            }
+            if let Some(fields) = old.hidden.get(key) {
+                put["old_hidden_fields"] = fields.iter().map(show_hidden).collect::<Value>();
             }
             terms.push(put);
         }
@@ -169,15 +183,21 @@ pub(crate) fn outline(agreement: &Agreement, book: &Book) -> Vec<String> {
         });
     }
 
-    let groups = groups_with(agreement, BTreeMap::new(), Vec::new());
+    let groups = groups_with(agreement, BTreeMap::new(), BTreeMap::new());
     let of_sets = groups.into_iter().filter(|group| !group.changes.is_put);
     lines.extend(of_sets.map(|group| line_of(&group, book)));
     lines
 }
 
-fn summary(agreement: &Agreement, old: BTreeMap<Bytes, Bytes>, book: &Book) -> Vec<Value> {
+fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Value> {
+    let mut hidden = BTreeMap::new();
+    for (key, fields) in old.hidden {
+        let names = fields.into_iter().map(|field| field.name);
+        hidden.insert(key, Vec::from_iter(names));
+    }
+
     let has_no_document = |line: &&String| !line.contains("\"secret\":");
-    let groups = groups_with(agreement, old, Vec::new()).into_iter();
+    let groups = groups_with(agreement, old.values, hidden).into_iter();
     let shown = groups.map(|group| {
         json!({
             "line": line_of(&group, book),
@@ -191,6 +211,10 @@ fn summary(agreement: &Agreement, old: BTreeMap<Bytes, Bytes>, book: &Book) -> V
 /// Describes `group` with the names of its documents, and without the fields that stay as they are.
 /// The terms beside it have everything.
 fn line_of(group: &Group, book: &Book) -> String {
+    if group.changes.is_put && group.changes.fields.is_empty() {
+        return group.line.clone();
+    }
+
     let mut changes = group.changes.clone();
     if changes.fields.iter().any(|field| field.old != field.new) {
         changes.fields.retain(|field| field.old != field.new);
