@@ -198,6 +198,17 @@ fn account_findings(effect: &Effect) -> Vec<String> {
          members. See docs/operate/quotas.md."
             .into(),
     );
+    lines.push(
+        "The removed versions no longer show that they were erased, so importing an old file can \
+         restore erased values."
+            .into(),
+    );
+    lines.push(
+        "The account's reading keys are removed too. If it stays a member, it must run \
+         `consortium reading-key announce` again for itself and each client that decrypts, and \
+         then `consortium client readers --add NAME`."
+            .into(),
+    );
     lines
 }
 

@@ -154,6 +154,15 @@ impl Entries {
             return Ok((checked, false));
         }
 
+        // An agreement can have a forgettable value only in a confidential space. The erasure of
+        // a part has warned already, and a failure must not stop an erasure.
+        #[cfg(feature = "confidential")]
+        if crate::confidential::is_private(&stored_key)
+            && !consortium_application::records::is_for_fields(&stored_key)
+        {
+            Box::pin(self.warn_of_agreements(&stored_key)).await.ok();
+        }
+
         // Once the members have dropped a closed key, the ledger cannot tell whether it existed.
         // A lookup that fails must not stop an erasure, so only a proof leads to a refusal.
         let origin = self.reader.origin();

@@ -14,6 +14,7 @@ use crate::desk::Desk;
 use crate::mirror::copy::Item;
 use crate::mirror::steps::Steps;
 use crate::problem::{Code, Problem};
+use crate::spaces::short_key;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// A response ends with the transaction that reaches this size.
@@ -144,6 +145,11 @@ impl Desk {
             Item::Agreement => only.is_none().then(|| json!({"kind": "agreement"})),
             Item::Reload { space } => {
                 readable(space).map(|_| json!({"kind": "reload", "space": space}))
+            }
+            Item::Erasure { space, key } => {
+                let found = readable(space).filter(|found| key.starts_with(&found.prefix))?;
+                let key = short_key(found, key);
+                Some(json!({"kind": "reload", "space": space, "erased_key": key}))
             }
             Item::Record { space, row } => {
                 let found = readable(space).filter(|found| row.key.starts_with(&found.prefix))?;

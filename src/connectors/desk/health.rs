@@ -17,8 +17,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 /// A check fails after this time without success, which outlasts a change of the leader.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The members accept a block whose time is up to ten minutes ahead of their own clocks.
-const CLOCK_LAG_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A failing check's name and explanation.
 pub(crate) type Failure = (&'static str, &'static str);
@@ -58,7 +56,7 @@ const PARTNER: Failure = (
     "partner",
     "some private fields cannot be written until the desk's operator accepts the new key of",
 );
-const CLOCK: Failure = ("clock", "the desk's clock is behind the ledger's");
+const CLOCK: Failure = ("clock", "the desk's clock differs from the ledger's");
 const CHECKS: [Failure; 11] = [
     LEDGER,
     LAG,
@@ -121,7 +119,10 @@ impl Health {
     /// Asks the members regularly, because a silent stream looks the same as an idle ledger.
     pub(crate) async fn keep_probing(&self, desk: &Desk) -> Infallible {
         let mut seen = 0;
+        // The ledger's time in the previous current state, and when that state was requested.
+        let mut previous: Option<(u64, Instant)> = None;
         loop {
+            let asked_at = Instant::now();
             let page = desk.client.query(Query::Get(RULEBOOK.into(), None)).await;
             let names = desk.ledger.signers().await;
             let applied = desk.mirror.read().next_sequence;
@@ -134,6 +135,12 @@ impl Health {
                 if let Some(page) = page.ok().filter(|page| page.stale_for.is_none()) {
                     seen = page.sequence;
                     desk.store.note_ledger_time(page.time_us);
+                    if let Some((time_us, absent_at)) = previous.replace((page.time_us, asked_at))
+                        && page.time_us > time_us
+                    {
+                        let absent_at = absent_at.into_std();
+                        desk.store.note_new_block(page.time_us, absent_at);
+                    }
                     readings.height = page.height.0;
                     readings.confirmed_at = Instant::now();
                 }
@@ -190,7 +197,7 @@ impl Health {
             ),
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),
-            (CLOCK, desk.store.clock_lag() > CLOCK_LAG_MAX),
+            (CLOCK, desk.store.is_clock_wrong()),
             (PROVIDER, readings.is_provider_down),
             (
                 CERTIFICATE,

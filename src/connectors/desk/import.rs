@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
 use bytes::Bytes;
+use consortium_api::CLOSED_CODE;
 use consortium_application::records::{Condition, Transaction, Update};
+use consortium_client::ClientError;
 use consortium_crypto::{Digest, sha256};
-use consortium_procedures::import::{self as procedure, Decision, Existing, Judge, Plan};
+use consortium_procedures::import::{self as procedure, Decision, Existing, Judge, Plan, Refusal};
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, Locale, OffsetChanges, Options, Reader, UtcOffset};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -30,6 +32,8 @@ const ROWS_MAX: usize = 10_000;
 const VALUES_BYTES_MAX: usize = 32 << 20;
 const SHOWN_MAX: usize = 100;
 const READS_AT_ONCE: usize = 16;
+/// Where the second half of a preview's digest begins.
+const DIGEST_MIDDLE: usize = 16;
 /// A batch leaves room in its transaction for encryption and for the parts of private fields.
 const BATCH_ROWS_MAX: usize = 64;
 const BATCH_BYTES_MAX: usize = 32 << 10;
@@ -84,8 +88,11 @@ impl Desk {
             options,
         );
         for row in &mut rows {
-            let matched = Box::pin(judge.match_spelling(row)).await;
-            matched.map_err(problem_of)?;
+            if let Err(error) = Box::pin(judge.match_spelling(row)).await
+                && !is_closed(&error)
+            {
+                return Err(problem_of(error));
+            }
         }
 
         // Reading every key is slow, so we first assume that a key which our copy lacks is new.
@@ -114,12 +121,15 @@ impl Desk {
             problems.push(show_problem(rejection, &rows, space));
         }
 
-        let planned = format!("{:?}", (&space.prefix, &batches));
-        let digest = sha256(&[planned.as_bytes()]);
+        let digest = digest_of(space, &batches, &decisions);
         let is_written = import.previewed.is_some() && problems.is_empty();
         if is_written {
-            // A repeated request finds nothing left to write.
-            if import.previewed != Some(digest) && !batches.is_empty() {
+            // A repeated request finds nothing left to write, and skips the same rows.
+            let is_repeated = batches.is_empty()
+                && import.previewed.is_some_and(|previewed| {
+                    previewed.0[DIGEST_MIDDLE..] == digest.0[DIGEST_MIDDLE..]
+                });
+            if import.previewed != Some(digest) && !is_repeated {
                 let message = "the records have changed since the preview, so preview it again";
                 return Err(Code::Changed.because(message));
             }
@@ -227,7 +237,10 @@ impl Desk {
             }
         }
 
-        Box::pin(judge.decide(row)).await.map_err(problem_of)
+        match Box::pin(judge.decide(row)).await {
+            Err(error) if is_closed(&error) => Ok(Decision::refused(Refusal::Closed, false)),
+            decided => decided.map_err(problem_of),
+        }
     }
 
     async fn write_batches(
@@ -249,6 +262,25 @@ impl Desk {
         }
         Ok(())
     }
+}
+
+/// Returns the digest of a preview. Its first half covers the writes, and its second half the rows
+/// that are skipped.
+fn digest_of(space: &Space, batches: &[Update], decisions: &[Decision]) -> Digest {
+    let planned = format!("{:?}", (&space.prefix, batches));
+    let is_kept = |decision: &Decision| u8::from(matches!(decision.plan, Plan::Keep));
+    let kept = Vec::from_iter(decisions.iter().map(is_kept));
+
+    let mut digest = sha256(&[planned.as_bytes()]);
+    digest.0[DIGEST_MIDDLE..].copy_from_slice(&sha256(&[&kept[..]]).0[DIGEST_MIDDLE..]);
+    digest
+}
+
+fn is_closed(error: &procedure::Error) -> bool {
+    if let procedure::Error::Client(ClientError::Refused { problem }) = error {
+        return problem.code == CLOSED_CODE;
+    }
+    matches!(error, procedure::Error::Entries(error) if error.claims_closed())
 }
 
 fn problem_of(error: procedure::Error) -> Problem {

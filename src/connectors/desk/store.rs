@@ -9,9 +9,9 @@
 //! wrong clock cannot make the desk forget a write.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use consortium_crypto::{Digest, SecretKey, sha256};
 use redb::{Database, ReadableDatabase, TableDefinition};
@@ -35,6 +35,8 @@ const CACHE_BYTES: usize = 16 << 20;
 /// How many expired items a commit removes, besides one for each of its changes.
 const SWEPT_ITEMS: usize = 64;
 const SALT_BYTES: usize = 24;
+/// The members accept a block whose time is up to ten minutes ahead of their own clocks.
+const CLOCK_ERROR_MAX_S: u64 = 15 * 60;
 
 /// The first byte of an item's key.
 #[derive(Clone, Copy)]
@@ -72,6 +74,8 @@ pub(crate) struct Store {
     has_failed: Arc<AtomicBool>,
     /// The time of the newest verified block, in seconds since the Unix epoch.
     ledger_time_s: Arc<AtomicU64>,
+    /// The time of a block in the same unit, and a moment at which it did not exist yet.
+    new_block: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Store {
@@ -97,6 +101,7 @@ impl Store {
             secret: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
             has_failed,
             ledger_time_s,
+            new_block: Mutex::new(None),
         })
     }
 
@@ -105,10 +110,40 @@ impl Store {
             .store(time_us / 1_000_000, Ordering::Relaxed);
     }
 
+    /// Notes that a block with the time `time_us` was made after the moment `absent_at`. The age of
+    /// any other block says nothing about the desk's clock, because the ledger may be idle.
+    pub(crate) fn note_new_block(&self, time_us: u64, absent_at: Instant) {
+        let mut block = self
+            .new_block
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *block = Some((time_us / 1_000_000, absent_at));
+    }
+
     /// Returns how far the desk's clock is behind the newest block.
     pub(crate) fn clock_lag(&self) -> Duration {
         let ledger_time_s = self.ledger_time_s.load(Ordering::Relaxed);
         Duration::from_secs(ledger_time_s.saturating_sub(now_s()))
+    }
+
+    /// Returns the ledger's present time if the desk's clock is known to be far ahead of it.
+    fn earlier_ledger_time_s(&self) -> Option<u64> {
+        let block = *self
+            .new_block
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (time_s, absent_at) = block?;
+        let latest_s = time_s + absent_at.elapsed().as_secs();
+        (now_s() > latest_s + CLOCK_ERROR_MAX_S).then_some(latest_s)
+    }
+
+    pub(crate) fn is_clock_wrong(&self) -> bool {
+        self.clock_lag().as_secs() > CLOCK_ERROR_MAX_S || self.earlier_ledger_time_s().is_some()
+    }
+
+    /// Returns the time by which agreements expire.
+    pub(crate) fn corrected_now_s(&self) -> u64 {
+        self.earlier_ledger_time_s().unwrap_or_else(now_s)
     }
 
     /// Returns whether the latest commit has failed.

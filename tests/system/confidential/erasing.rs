@@ -99,4 +99,23 @@ pub(super) fn erasure_reaches_proposals_a_stopped_member_and_its_old_data(four: 
         (are_gone && holding(&aside, &kept).is_empty()).then_some(())
     });
     assert_eq!(holding(&data, &kept).len(), 1);
+    shell.done(&format!(
+        "agreement show {agreed_id} --proof agreed.proof --as bob"
+    ));
+
+    // A proposed set has a copy of the whole record, which must not outlast an erasure.
+    let key = format!("{CLAIMS}copied");
+    shell.done(&format!(
+        r#"submit --as alice put {key} '{{"name":"Ada"}}'"#
+    ));
+    let id = shell.done(&format!(
+        "agreement propose --as alice --with bob set {key} city=Oslo"
+    ));
+    let id = id.trim();
+    let (code, _, said) = shell.run(&format!("forget {key} --as alice"), "");
+    assert!(code == 0 && said.contains(id), "{said}");
+    shell.fails(
+        &format!("agreement accept {id} --as bob"),
+        "has been erased",
+    );
 }

@@ -53,6 +53,22 @@ async fn a_wrong_clock_does_not_make_the_desk_forget_a_write() {
     }
     let note = erp.get("/v1/spaces/notes/record?key=1").await.unwrap();
     assert_eq!(note["version"], 2);
+
+    // A new block shows that the clock is ahead, and agreements then expire by the ledger's time.
+    let hand_over = [set("packs", &["2"], json!({"holder": "bob"}))];
+    let proposer = desk.program("office --write * --approve *");
+    let proposed = proposer.propose("bob", &hand_over).await.unwrap();
+    desk.restart_with(Some(&ahead));
+    erp.url.clone_from(&desk.url);
+    let mut serial = 100_u32;
+    let is_open = async || {
+        serial += 1;
+        erp.write(&[pack(&serial.to_string())]).await.unwrap();
+        let shown = erp.get(&path_of(&proposed)).await.unwrap();
+        (shown["state"] == "open").then_some(())
+    };
+    until_async("an open agreement", is_open).await;
+    await_failure(&erp, "clock").await;
 }
 
 #[tokio::test]
@@ -81,6 +97,8 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
         problem(director.decide(&draft["id"], "accept").await),
         "rejected"
     );
+    let inbox = director.get("/v1/inbox").await.unwrap();
+    assert_eq!(inbox["agreements"][0]["may_decide"], false, "{inbox}");
     let later = clerk.propose("bob", &[visit(1, "copied")]).await.unwrap();
 
     // A new value leaves no trace of the erasure in the record's present version.
@@ -174,6 +192,12 @@ async fn lists_name_the_closed_records_that_they_lack() {
         assert_eq!(list["count"], count);
         assert_eq!(list["closed_prefixes"], json!(["2025/"]));
     }
+    let preview = "/v1/spaces/notes/import-previews?name=a.csv&existing=stop";
+    let shown = erp
+        .upload(preview, "key,text,amount\n2025/2,late,5\n")
+        .await;
+    assert_eq!(shown.unwrap()["problems"][0]["line"], 2);
+
     let history = erp.get("/v1/spaces/notes/history?key=2025/1").await;
     assert_eq!(problem(history), "closed");
     let history = erp.get("/v1/spaces/notes/history?key=2026/1").await;
@@ -191,6 +215,10 @@ async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) {
         erp.until(records, pointer, "Ada".into()).await;
     }
 
+    let mut copy = visit("2025/1");
+    copy["version"] = 1.into();
+    let draft = erp.propose("bob", &[copy]).await.unwrap();
+
     // Without an archive, the records are frozen, but the members still have their history.
     world.run("alice", "space close visits/2025/ --as alice");
     let history = "/v1/spaces/visits/history?key=2025/1";
@@ -198,10 +226,15 @@ async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) {
 
     let close = "space close visits/2025/ --archive books --as alice";
     world.run("alice", close);
+    let cursor = erp.get("/v1/changes").await.unwrap()["cursor"].take();
     world.run("alice", "forget visits/2025/1 --as alice");
     let erased = json!({"host": "alice"});
     let list = erp.until(records, "/records/0/fields", erased).await;
     assert_eq!(list["count"], 2, "{list}");
+    let feed = format!("/v1/changes?after={}&space=visits", text(&cursor));
+    erp.until(&feed, "/changes/0/erased_key", "2025/1".into())
+        .await;
+    erp.until(&path_of(&draft), "/terms", json!([])).await;
     assert_eq!(list["records"][1]["fields"]["guest"], "Ada", "{list}");
 }
 

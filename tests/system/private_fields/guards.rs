@@ -406,4 +406,20 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     carol.entries.accept(&honest).await.expect("an acceptance");
     bob.entries.accept(&honest).await.expect("an acceptance");
     assert_eq!(bob.record("invoices/3").await, expected);
+
+    // An erasure stops the terms from before it, but not a refill that expects it.
+    let contact = |expected: &str| {
+        let set = FieldSet::new(["invoices/3"], r#"{"contact":"hush-new"}"#);
+        set.only_if(expected).into()
+    };
+    let before = propose(alice, &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
+    let before = before.expect("a proposal");
+    bob.entries.forget("invoices/3").await.expect("an erasure");
+    assert_refused(bob.entries.accept(&before).await, "has been erased");
+
+    let expected = r#"{"buyer":"bob","contact":null}"#;
+    let refill = propose(alice, &["bob"], contact(expected)).await;
+    let refill = refill.expect("a proposal");
+    bob.entries.accept(&refill).await.expect("an acceptance");
+    assert_eq!(bob.record("invoices/3").await["contact"], "hush-new");
 }

@@ -23,7 +23,8 @@ use crate::api::Wait;
 use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{
-    client_of, encode, fetch, opened, result_of, show, take, with_public_records,
+    client_of, encode, fetch, opened, opened_unless_erased, result_of, show, take,
+    with_public_records,
 };
 use crate::cli::shared::attachments::AttachOptions;
 use crate::cli::shared::effects::confirm;
@@ -207,7 +208,10 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             if signing.key.is_some() || signing.member.is_some() {
                 let client = client_of(common, &reader, signing).await?;
                 let writer = Writer::new(&reader.targets, &client, signing);
-                agreement = opened(&writer, &page, &agreement).await?;
+                agreement = match proof {
+                    Some(_) => opened_unless_erased(&writer, &page, &agreement).await?,
+                    None => opened(&writer, &page, &agreement).await?,
+                };
             } else if !Output::new(common).is_json() {
                 let entries = reader.targets.asks().entries(&reader.rules);
                 agreement = with_public_records(&entries, agreement).await;

@@ -23,7 +23,8 @@ use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::signing::NearMiss;
 use crate::cli::shell::target::Targets;
-use crate::client::entries::Entries;
+use crate::client::confidential::ConfidentialError;
+use crate::client::entries::{Entries, Error};
 use crate::client::{Client, Options};
 use crate::crypto::Digest;
 
@@ -114,6 +115,28 @@ pub(crate) async fn opened(
     let opened = opened.map_err(|error| writer.failure(error))?;
     note_hidden(entries, agreement, true).await;
     Ok(opened)
+}
+
+/// Like [`opened`], but leaves the terms as they are stored if one of their values was erased.
+pub(crate) async fn opened_unless_erased(
+    writer: &Writer,
+    page: &PageContents,
+    agreement: &Agreement,
+) -> Result<Agreement, Failure> {
+    let entries = &writer.entries;
+    entries.include(page.height);
+
+    match entries.open_agreement(agreement).await {
+        Ok(opened) => {
+            note_hidden(entries, agreement, true).await;
+            Ok(opened)
+        }
+        Err(Error::Confidential(ConfidentialError::Forgotten { .. })) => {
+            say("note: the terms are not decrypted, because one of their values has been erased");
+            Ok(agreement.clone())
+        }
+        Err(error) => Err(writer.failure(error)),
+    }
 }
 
 /// Returns `agreement` with the public fields of its records in place of their stored form, for a

@@ -68,8 +68,20 @@ impl Entries {
         Ok(whole)
     }
 
-    /// Fails if the terms of `agreement` break a private rule, or have a part for the reader's
-    /// company that does not open. `opened` has the terms in plain text.
+    /// Fails with [`Error::Record`] if the terms of `agreement` would restore an erased value.
+    #[doc(hidden)]
+    pub async fn refuse_erased_terms(&self, agreement: &Agreement) -> Result<(), Error> {
+        let opening = Opening::new(&Self {
+            fetching: Fetching::All,
+            ..self.clone()
+        });
+        let terms = agreement.ordinary_terms();
+        let records = opening.proposed(terms, &agreement.proposer.client).await?;
+        Box::pin(opening.refuse_restorations(terms, &records)).await
+    }
+
+    /// Fails if the terms of `agreement` break a private rule, would restore an erased value, or
+    /// have a part for the reader's company that does not open. `opened` has them in plain text.
     #[doc(hidden)]
     pub async fn check_proposed_records(
         &self,
@@ -82,6 +94,8 @@ impl Entries {
         });
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
+        Box::pin(opening.refuse_restorations(terms, &records)).await?;
+
         let sets = agreement
             .update
             .as_ref()

@@ -5,20 +5,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Condition, FieldSet, FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part,
+    Condition, FieldSet, FieldSpace, LIMIT_MAX, Query, Range, Transaction, Version, record_of_part,
     references_in,
 };
 use consortium_crypto::sha256;
-use consortium_rulebook::Space;
+use consortium_rulebook::{Mismatch, Space};
 
 use super::object::Object;
-use super::open::{Opening, block_of, stored_value};
+use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::pending::Current;
 use super::rulebooks::FUTURE;
+use super::split::REFILL_MARK;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
 use crate::entries::write::Action;
-use crate::entries::{Entries, Error, Source, Written};
+use crate::entries::{Content, Entries, Error, Hidden, Source, StoredForm, Written};
 
 const NO_BOOK: &str = "the private fields of this record are closed, and none of the members that \
     were asked serves their book, so nothing was erased. Name an archive that has it with \
@@ -133,7 +134,7 @@ impl Entries {
 
         let own_name = self.writer()?.own_name().await?;
         let company = own_name.member().unwrap_or_default();
-        self.warn_of_agreements(key, company).await?;
+        self.warn_of_agreements(key).await?;
 
         let mut parts = ErasableParts::default();
         for reference in references {
@@ -245,15 +246,12 @@ impl Entries {
         Ok(false)
     }
 
-    /// Warns of each open agreement that has an erasable part of the record at `key`. Such a part
-    /// is not an entry yet, so it cannot be erased.
-    async fn warn_of_agreements(&self, key: &Bytes, company: &str) -> Result<(), Error> {
-        let is_erasable_part = |changed: &Bytes| {
-            record_of_part(changed) == Some(&key[..])
-                && FieldSpace::of(changed).is_some_and(|(space, _)| space.is_erasable)
-        };
+    /// Warns of each open agreement of the signer's company that has an erasable value or part for
+    /// the stored `key`. Such a value is not an entry yet, so it cannot be erased.
+    pub(in crate::entries) async fn warn_of_agreements(&self, key: &Bytes) -> Result<(), Error> {
+        let own_name = self.writer()?.own_name().await?;
         let query = Query::Agreements {
-            member: company.to_owned(),
+            member: own_name.member().unwrap_or_default().to_owned(),
             from: Bytes::new(),
             limit: LIMIT_MAX,
         };
@@ -262,11 +260,11 @@ impl Entries {
         let mut next = Some(origin.page(query).await?);
         while let Some(page) = next {
             for agreement in &page.answer.agreements {
-                let changes = &agreement.ordinary_terms().changes;
-                if changes.iter().any(|(changed, _)| is_erasable_part(changed)) {
+                let terms = agreement.ordinary_terms();
+                if has_erasable_value(terms, key) || has_erasable_part(terms, key) {
                     self.writer()?.client.shared.warn(&format!(
-                        "the open agreement {} has erasable fields of '{}' too. Reject it, or \
-                         erase them again after it is accepted",
+                        "the open agreement {} has its own copy of erasable values of '{}', so \
+                         reject it",
                         agreement.id,
                         key.escape_ascii()
                     ));
@@ -305,6 +303,125 @@ impl Entries {
         }
         Ok(written)
     }
+}
+
+impl Opening {
+    /// Fails if the sealed `terms` of an agreement require a version that has been erased, and
+    /// write its values again. An erasure keeps the version, so the ledger would execute them.
+    /// `records` are the records with private fields in the terms.
+    pub(super) async fn refuse_restorations(
+        &self,
+        terms: &Transaction,
+        records: &BTreeMap<Bytes, Record>,
+    ) -> Result<(), Error> {
+        let mut checked = BTreeSet::new();
+        for (key, condition) in &terms.conditions {
+            let Condition::Version(number @ 1..) = *condition else {
+                continue;
+            };
+            if !checked.insert((key, number)) {
+                continue;
+            }
+
+            if has_erasable_value(terms, key) && self.is_forgotten(key, number).await? {
+                let message = "the terms require a version that has been erased, and could restore \
+                               it. To write the record again on purpose, delete it first";
+                return Err(Error::record(key, Mismatch::new(None, message.into())));
+            }
+
+            if has_erasable_part(terms, key)
+                && let Some(new) = records.get(key)
+                && let Some(name) = self.restored_field(key, number, new).await?
+            {
+                let message = format!(
+                    "{name} has been erased, and the terms could restore it. To fill it on \
+                     purpose, propose a set that expects it to be null"
+                );
+                return Err(Error::record(key, Mismatch::new(Some(name), message)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_forgotten(&self, key: &Bytes, number: u64) -> Result<bool, Error> {
+        if let Some(version) = self.raw_version(key, number).await? {
+            return Ok(version.is_forgotten);
+        }
+
+        // An erasure of the newest version covers all earlier ones.
+        let newest = read_boxed(&self.ledger, key.clone()).await;
+        Ok(newest.is_ok_and(|entry| entry.content == Content::Forgotten))
+    }
+
+    /// Returns a field that is erased in the version `number`, and that `new` fills although its
+    /// proposer may not have known that.
+    async fn restored_field(
+        &self,
+        key: &Bytes,
+        number: u64,
+        new: &Record,
+    ) -> Result<Option<String>, Error> {
+        let Some(version) = self.raw_version(key, number).await? else {
+            return Ok(None);
+        };
+        let stored = version.value.unwrap_or_default();
+        let block = (version.time_us, version.height);
+        let old = self.record(key, &stored, block).await?.unwrap_or_default();
+
+        for (name, group) in &new.sources {
+            let is_erased = old.hidden.get(name) == Some(&Hidden::Forgotten);
+            if !is_erased || new.fields.filled(name).is_none() {
+                continue;
+            }
+
+            let reference = new.references.get(group);
+            let entry = reference.and_then(|reference| self.supplied(&reference.key(key)));
+            let part = entry.as_ref().and_then(stored_value);
+            let part = part.and_then(|part| Object::parse(part));
+            if !part.is_some_and(|part| part.has(REFILL_MARK)) {
+                return Ok(Some(name.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a version of the stored `key`, unless the members lack it or may not show it.
+    async fn raw_version(&self, key: &Bytes, number: u64) -> Result<Option<Version>, Error> {
+        let query = Query::History {
+            key: key.clone(),
+            from: Some(number),
+            limit: 1,
+        };
+        let origin = self.ledger.ledger_reader().origin();
+        let page = match Box::pin(origin.page(query)).await {
+            Ok(page) => page,
+            Err(error) if error.claims_closed() => return Ok(None),
+            Err(Error::Read(error)) if error.is_proof_withheld() || error.is_beyond_scopes() => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+
+        let first = page.answer.entries.first();
+        let version = first.and_then(|entry| entry.version.clone());
+        Ok(version.filter(|version| version.number == number))
+    }
+}
+
+/// Returns whether the sealed `terms` give a forgettable value to the stored `key`.
+fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
+    terms.changes.iter().any(|(changed, value)| {
+        let is_digest = |value: &Bytes| StoredForm::of(key, value) == StoredForm::Digest;
+        changed == key && value.as_ref().is_some_and(is_digest)
+    })
+}
+
+/// Returns whether the sealed `terms` have an erasable part of the record at `key`.
+fn has_erasable_part(terms: &Transaction, key: &Bytes) -> bool {
+    terms.changes.iter().any(|(changed, _)| {
+        record_of_part(changed) == Some(&key[..])
+            && FieldSpace::of(changed).is_some_and(|(space, _)| space.is_erasable)
+    })
 }
 
 /// Fails if `all` requires the `current` version of a record, and gives a value to a field that is

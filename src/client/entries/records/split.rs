@@ -20,6 +20,10 @@ use super::object::Object;
 use super::open::Record;
 use crate::entries::Hidden;
 
+/// The field that marks a proposed part whose writer has seen the erasure of the part before it.
+/// The ledger does not record when a value was erased, so nothing else shows that to a party.
+pub(super) const REFILL_MARK: &str = "#refill";
+
 /// One caller's write of one record.
 pub(super) struct Write<'a> {
     pub(super) book: &'a Rulebook,
@@ -113,8 +117,11 @@ impl Write<'_> {
             adds_reader |= fields.any(|name| self.gains_reader(name, &parties));
 
             let reference = self.reference(group, parties)?;
-            let part = self.fields_of(group, &self.new).to_json();
-            parts.push((reference.key(self.key), part));
+            let mut part = self.fields_of(group, &self.new);
+            if self.is_proposed && self.expects_erasure(group) {
+                part.push(REFILL_MARK, "true");
+            }
+            parts.push((reference.key(self.key), part.to_json()));
             record.references.insert(group.name.clone(), reference);
             record.hidden.retain(|name, _| !group.fields.contains(name));
         }
@@ -158,6 +165,17 @@ impl Write<'_> {
              have at most {limit}, so shorten it"
         );
         Err(Mismatch::new(None, message))
+    }
+
+    /// Returns whether the set expects a field of `group` that is erased.
+    fn expects_erasure(&self, group: &Group) -> bool {
+        let Some(set) = self.set else {
+            return false;
+        };
+
+        group.fields.iter().any(|name| {
+            self.old.hidden.get(name) == Some(&Hidden::Forgotten) && has_field(&set.expected, name)
+        })
     }
 
     /// Returns whether the set gives `null` to the former field `name`.

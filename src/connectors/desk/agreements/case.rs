@@ -11,7 +11,9 @@ use bytes::Bytes;
 use consortium_application::records::{
     Agreement, AgreementState, FieldSet, Operation, Proposal, Stamp, Who, record_of_part,
 };
+use consortium_client::entries::{Error, Hidden};
 use consortium_crypto::{Digest, sha256};
+use consortium_rulebook::Space;
 use serde::{Deserialize, Serialize};
 
 use crate::access::caller::{Caller, Identity, Right};
@@ -19,7 +21,7 @@ use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
-use crate::store::{Shelf, now_s};
+use crate::store::Shelf;
 
 /// This is as long as an agreement can stay open.
 const RETENTION: Duration = Duration::from_secs(90 * 86_400);
@@ -45,6 +47,9 @@ pub(crate) struct Draft {
     /// The records for which it may have erasable values, as they were when it was made.
     #[serde(default)]
     pub(crate) erasable: Vec<Seen>,
+    /// Whether an erasure has deleted its terms. `operation` then only names the spaces.
+    #[serde(default)]
+    pub(crate) is_purged: bool,
 }
 
 /// A record, and the time of the version that the desk has seen.
@@ -55,6 +60,9 @@ pub(crate) struct Seen {
     /// The [`Row::erasure_count`] that this version already had.
     #[serde(default)]
     erasure_count: usize,
+    /// The erasable fields that were not hidden in this version.
+    #[serde(default)]
+    fields: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +98,8 @@ pub(crate) struct Case {
     pub(crate) draft: Option<Draft>,
     /// The spaces of all its keys. Those outside the rulebook count as `*`.
     pub(crate) spaces: BTreeSet<String>,
+    /// The time at which it was loaded, which decides whether it has expired.
+    now_s: u64,
 }
 
 impl Draft {
@@ -106,11 +116,22 @@ impl Seen {
     /// Returns whether `row` may show an erasure that the desk had not seen. In a later version, a
     /// field that is still erased cannot be told from one that has been erased again.
     fn is_erased_in(&self, row: &Row) -> bool {
-        if row.changed_at_us() <= self.time_us {
-            row.erasure_count() > self.erasure_count
-        } else {
-            row.has_erasure()
+        if row.changed_at_us() > self.time_us {
+            return row.has_erasure();
         }
+
+        // The erased fields of a closed record are reported as unavailable.
+        let mut hidden = row.hidden_fields.iter();
+        row.erasure_count() > self.erasure_count
+            || hidden.any(|field| {
+                field.reason == Hidden::Unavailable && self.fields.contains(&field.name)
+            })
+    }
+
+    /// Returns whether a record of `space` would still show the erasure of each field.
+    fn is_traceable_in(&self, space: &Space) -> bool {
+        let erasable = erasable_fields(space);
+        self.fields.iter().all(|name| erasable.contains(name))
     }
 }
 
@@ -127,7 +148,7 @@ impl Approvals {
 impl Case {
     /// Returns the state's name in the API.
     pub(crate) fn state(&self) -> &'static str {
-        let state = self.sealed.state_at(now_s() * 1_000_000);
+        let state = self.sealed.state_at(self.now_s * 1_000_000);
         match self.draft.as_ref().map(|draft| &draft.stage) {
             Some(Stage::Rejected) => AgreementState::Rejected.name(),
             Some(_) if state == AgreementState::Open => "draft",
@@ -173,21 +194,29 @@ impl Desk {
         };
 
         self.entries.include(page.height);
-        let opened = match self
-            .entries
-            .open_agreement(&sealed)
-            .await
-            .map_err(Problem::from)
-        {
+        let mut opened = self.entries.open_agreement(&sealed).await;
+        if opened.is_ok() && sealed.state == AgreementState::Open {
+            let checked = Box::pin(self.entries.refuse_erased_terms(&sealed)).await;
+            opened = checked.and(opened);
+        }
+
+        let opened = match opened {
             Ok(opened) => Ok(opened),
-            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-            Err(problem) => Err(problem.message),
+            Err(Error::Record { message, .. }) => Err(message),
+            Err(error) => {
+                let problem = Problem::from(error);
+                if problem.code.is_inconclusive() {
+                    return Err(problem);
+                }
+                Err(problem.message)
+            }
         };
         Ok(Some(Case {
             spaces: spaces_of(&sealed, book),
             sealed,
             opened,
             draft: None,
+            now_s: self.store.corrected_now_s(),
         }))
     }
 
@@ -202,7 +231,7 @@ impl Desk {
         agreement.proposer.person = Some(draft.author.person.clone());
 
         // The draft may have a copy of the erased value, and signing it would restore that.
-        let opened = if self.erased_among(&agreement).is_subset(&draft.erased) {
+        let opened = if !draft.is_purged && self.erased_among(&agreement).is_subset(&draft.erased) {
             Ok(agreement.clone())
         } else {
             Err(ERASED.to_owned())
@@ -212,6 +241,7 @@ impl Desk {
             opened,
             sealed: agreement,
             draft: Some(draft),
+            now_s: self.store.corrected_now_s(),
         })
     }
 
@@ -251,50 +281,64 @@ impl Desk {
             if is_erasable(key, set)
                 && let Some(row) = self.mirror.row(key)
             {
+                let mut fields = book.space_of(key).map(erasable_fields).unwrap_or_default();
+                fields.retain(|name| row.hidden_fields.iter().all(|field| field.name != *name));
                 seen.push(Seen {
                     key: key.to_vec(),
                     time_us: row.changed_at_us(),
                     erasure_count: row.erasure_count(),
+                    fields,
                 });
             }
         }
         seen
     }
 
-    /// Hides the terms of a draft whose record has been erased, even if the record has also been
-    /// deleted or written again, so that only its history shows the erasure.
+    /// Hides the terms of a draft whose record may have been erased.
     pub(crate) async fn hide_if_erased(&self, case: &mut Case, book: &Book) -> Result<(), Problem> {
         let Some(draft) = &case.draft else {
             return Ok(());
         };
 
         for seen in &draft.erasable {
-            let Some(space) = book.space_of(&seen.key) else {
-                continue;
-            };
-            let present = self.mirror.row(&seen.key);
-            if present.as_ref().is_some_and(|row| seen.is_erased_in(row)) {
-                case.opened = Err(ERASED.to_owned());
-                break;
-            }
-            if present.and_then(|row| row.changed_at_us()) == seen.time_us {
-                continue;
-            }
-
-            let mut versions = match self.versions(&seen.key, None, SEARCHED_VERSIONS_MAX).await {
-                Ok(versions) => versions,
-                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-                // A key that the desk can never read must not keep people from rejecting the draft.
-                Err(_) => continue,
-            };
-            versions.retain(|entry| entry.time_us >= seen.time_us);
-            let mut rows = versions.into_iter().map(|entry| Row::of(entry, space));
-            if rows.any(|row| seen.is_erased_in(&row)) {
+            if self.may_be_erased(seen, book).await? {
                 case.opened = Err(ERASED.to_owned());
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Returns `false` only if the desk can tell that the record has not been erased since it was
+    /// `seen`. If it has been deleted or written again, only its history shows that.
+    async fn may_be_erased(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
+        let space = book.space_of(&seen.key);
+        let Some(space) = space.filter(|space| seen.is_traceable_in(space)) else {
+            return Ok(true);
+        };
+
+        if let Some(row) = self.mirror.row(&seen.key) {
+            if seen.is_erased_in(&row) {
+                return Ok(true);
+            }
+            if row.changed_at_us() == seen.time_us {
+                return Ok(false);
+            }
+        }
+
+        let mut versions = match self.versions(&seen.key, None, SEARCHED_VERSIONS_MAX).await {
+            Ok(versions) => versions,
+            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+            // A key that the desk can never read must not keep people from rejecting the draft.
+            Err(_) => return Ok(true),
+        };
+        if versions.iter().all(|entry| entry.time_us > seen.time_us) {
+            return Ok(true);
+        }
+
+        versions.retain(|entry| entry.time_us >= seen.time_us);
+        let mut rows = versions.into_iter().map(|entry| Row::of(entry, space));
+        Ok(rows.any(|row| seen.is_erased_in(&row)))
     }
 
     pub(crate) fn draft(&self, id: &Digest) -> Result<Option<Draft>, Problem> {
@@ -416,6 +460,11 @@ impl Desk {
     pub(crate) async fn lock_case(&self, id: &Digest) -> impl Sized + use<> {
         self.lock(sha256(&[b"case\0", id.as_bytes()])).await
     }
+}
+
+fn erasable_fields(space: &Space) -> Vec<String> {
+    let erasable = space.fields.iter().filter(|field| field.is_erasable);
+    erasable.map(|field| field.name.clone()).collect()
 }
 
 fn spaces_of(agreement: &Agreement, book: &Book) -> BTreeSet<String> {

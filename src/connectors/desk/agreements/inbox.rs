@@ -20,7 +20,7 @@ use crate::desk::Desk;
 use crate::json::without_nulls;
 use crate::problem::Problem;
 use crate::spaces::Book;
-use crate::store::{Shelf, now_s};
+use crate::store::Shelf;
 
 const LOADS_AT_ONCE: usize = 8;
 const LINES_MAX: usize = 4;
@@ -30,6 +30,8 @@ const LINE_CHARS_MAX: usize = 200;
 struct Gist {
     spaces: BTreeSet<String>,
     lines: Vec<String>,
+    /// Whether the terms cannot be shown, so that nobody can approve them.
+    is_hidden: bool,
 }
 
 /// The gists of the open agreements, with the rulebook by which their spaces were named.
@@ -39,6 +41,8 @@ pub(crate) struct Gists(Mutex<Cached>);
 #[derive(Default)]
 struct Cached {
     book: Arc<Book>,
+    /// The number of erasures that the desk had seen, because each can hide some terms.
+    erasures: u64,
     by_id: HashMap<Digest, Arc<Gist>>,
 }
 
@@ -46,7 +50,7 @@ impl Gist {
     fn of(case: &Case, book: &Book) -> Self {
         let lines = match &case.opened {
             Ok(opened) => outline(opened, book),
-            Err(_) => vec!["The terms cannot be decrypted".into()],
+            Err(_) => vec!["The terms cannot be shown".into()],
         };
 
         let more = lines.len().saturating_sub(LINES_MAX);
@@ -55,6 +59,7 @@ impl Gist {
         Self {
             spaces: case.spaces.clone(),
             lines: first.chain(rest).collect(),
+            is_hidden: case.opened.is_err(),
         }
     }
 }
@@ -65,10 +70,16 @@ impl Gists {
     }
 
     /// Drops the gists that are no longer needed, and returns the others.
-    fn retain(&self, open: &[Agreement], book: &Arc<Book>) -> HashMap<Digest, Arc<Gist>> {
+    fn retain(
+        &self,
+        open: &[Agreement],
+        book: &Arc<Book>,
+        erasures: u64,
+    ) -> HashMap<Digest, Arc<Gist>> {
         let ids = BTreeSet::from_iter(open.iter().map(|agreement| agreement.id));
         let mut cached = self.lock();
-        let is_current = Arc::ptr_eq(&cached.book, book);
+        let is_current = Arc::ptr_eq(&cached.book, book) && cached.erasures == erasures;
+        cached.erasures = erasures;
         cached.book = Arc::clone(book);
         cached.by_id.retain(|id, _| is_current && ids.contains(id));
         cached.by_id.clone()
@@ -86,7 +97,7 @@ impl Desk {
     pub(crate) async fn inbox(&self, caller: &Caller, cache: &Gists) -> Result<Value, Problem> {
         let book = self.mirror.book();
         let open = self.open_agreements().await?;
-        let known = cache.retain(&open, &book);
+        let known = cache.retain(&open, &book, self.mirror.erasure_count());
 
         let gist_of = async |id: Digest| {
             if let Some(gist) = known.get(&id) {
@@ -172,7 +183,8 @@ impl Desk {
             open.extend(page.answer.agreements);
         }
 
-        open.retain(|agreement| agreement.state_at(now_s() * 1_000_000) == AgreementState::Open);
+        let now_us = self.store.corrected_now_s() * 1_000_000;
+        open.retain(|agreement| agreement.state_at(now_us) == AgreementState::Open);
         open.sort_by_key(|agreement| agreement.proposer.time_us);
         Ok(open)
     }
@@ -192,6 +204,7 @@ impl Desk {
 
         let approved = self.approvals(&agreement.id)?.by;
         let may_decide = is_our_turn
+            && !gist.is_hidden
             && self.may_approve(caller, book, &gist.spaces)
             && self.awaits_approval_of(caller, &approved, &gist.spaces);
         Ok(Some(without_nulls(json!({

@@ -7,6 +7,7 @@
 mod case;
 pub(crate) mod inbox;
 mod present;
+mod purge;
 mod terms;
 pub(crate) mod two_people;
 
@@ -166,6 +167,7 @@ impl Desk {
                         refusals: 0,
                         erased: BTreeSet::new(),
                         erasable: Vec::new(),
+                        is_purged: false,
                     };
                     let case = self.case_of_draft(draft.clone(), &book)?;
                     draft.erased = self.erased_among(&case.sealed);
@@ -191,6 +193,11 @@ impl Desk {
         let case = self.case_of_draft(draft.clone(), book)?;
         if !case.is_undecided() {
             return Ok(decided(draft.id, case.state(), 0));
+        }
+        if draft.stage == Stage::Waiting
+            && let Err(reason) = &case.opened
+        {
+            return Err(Code::Rejected.because(reason));
         }
 
         let needed = self.approvers_needed(&case.spaces);

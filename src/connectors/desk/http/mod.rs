@@ -111,6 +111,7 @@ impl Server {
             never = self.accept() => never,
             never = self.app.health.keep_probing(&self.app.desk) => never,
             never = self.app.health.keep_reviewing(&self.app.desk) => never,
+            never = self.app.desk.keep_purging_drafts() => never,
             never = self.keep_up() => never,
             Some(Err(error)) = follower.join_next() => resume_unwind(error.into_panic()),
         }

@@ -17,8 +17,18 @@ const ITEM_BYTES: usize = 128;
 /// One change of the ledger that concerns the desk.
 #[derive(Clone)]
 pub(crate) enum Item {
-    Record { space: String, row: Arc<Row> },
-    Reload { space: String },
+    Record {
+        space: String,
+        row: Arc<Row>,
+    },
+    Reload {
+        space: String,
+    },
+    /// The record at `key` has lost its erasable private fields.
+    Erasure {
+        space: String,
+        key: Bytes,
+    },
     Agreement,
 }
 
@@ -50,6 +60,7 @@ impl Item {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Record { row, .. } => ITEM_BYTES + row.bytes(),
+            Self::Erasure { key, .. } => ITEM_BYTES + key.len(),
             Self::Reload { .. } | Self::Agreement => ITEM_BYTES,
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Mirror {
     bytes_max: usize,
     /// The height of the latest change that was applied. It is sent after every transaction.
     height: watch::Sender<u64>,
+    /// The number of applied transactions that may have erased something.
+    erasures: watch::Sender<u64>,
     /// The height of the desk's latest write, and when lists stop waiting for it.
     own_write: Mutex<(u64, Instant)>,
 }
@@ -61,6 +63,7 @@ impl Mirror {
             copy: RwLock::new(copy),
             bytes_max,
             height: watch::Sender::new(0),
+            erasures: watch::Sender::new(0),
             own_write: Mutex::new((0, Instant::now())),
         })
     }
@@ -84,6 +87,14 @@ impl Mirror {
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
         self.height.subscribe()
+    }
+
+    pub(crate) fn subscribe_to_erasures(&self) -> watch::Receiver<u64> {
+        self.erasures.subscribe()
+    }
+
+    pub(crate) fn erasure_count(&self) -> u64 {
+        *self.erasures.borrow()
     }
 
     pub(crate) fn note_own_write(&self, height: u64) {
@@ -193,6 +204,9 @@ impl Mirror {
         copy.next_sequence = next_sequence;
         drop(copy);
 
+        if step.has_erasure {
+            self.erasures.send_modify(|count| *count += 1);
+        }
         self.height
             .send_modify(|height| *height = step.height.max(*height));
     }

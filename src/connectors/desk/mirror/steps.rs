@@ -90,9 +90,9 @@ impl Step {
         {
             if let Some(space) = book.space_of(&key) {
                 let space = space.name.clone();
-                self.items.push(Item::Reload { space });
                 self.has_erasure = true;
-                self.erased.push(key);
+                self.erased.push(key.clone());
+                self.items.push(Item::Erasure { space, key });
             }
         } else if let Change::Reload { prefix, .. } = change {
             self.may_change_rulebook |= RULEBOOK.as_bytes().starts_with(&prefix);

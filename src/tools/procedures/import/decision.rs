@@ -39,7 +39,8 @@ impl Decision {
         }
     }
 
-    pub(super) fn refused(refusal: Refusal, has_value: bool) -> Self {
+    /// Describes a row that stops the import.
+    pub fn refused(refusal: Refusal, has_value: bool) -> Self {
         Self {
             refusal: Some(refusal),
             ..Self::without_effects(Plan::Refused, has_value)

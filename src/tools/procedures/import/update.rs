@@ -45,6 +45,8 @@ pub enum Refusal {
     Readers { field: String },
     #[error("the record has changed during the import, so import the file again")]
     Changed,
+    #[error("the books are closed for this key, so remove the row")]
+    Closed,
 }
 
 /// A record after an update.

@@ -1,0 +1,86 @@
+//! Deletes the terms of the drafts whose records have been erased.
+//!
+//! Hiding them would leave the values in the desk's store, and would depend on traces of the
+//! erasure that a closing, a new rulebook or a removal of data can take away.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_application::records::{Operation, Transaction};
+use consortium_crypto::Digest;
+use tokio::time::sleep;
+
+use super::case::{Draft, Stage};
+use crate::desk::Desk;
+use crate::problem::Problem;
+use crate::store::Shelf;
+use crate::writes::plan::{encode, only, proposal_of};
+
+/// The pause after each round, which bounds the work that a series of erasures causes.
+const PAUSE: Duration = Duration::from_secs(5);
+
+impl Desk {
+    /// Examines the drafts at the start, and again after each erasure.
+    pub(crate) async fn keep_purging_drafts(&self) -> Infallible {
+        let mut erasures = self.mirror.subscribe_to_erasures();
+        loop {
+            let outcome = Box::pin(self.purge_drafts()).await;
+            sleep(PAUSE).await;
+            if outcome.is_ok() {
+                erasures.changed().await.ok();
+            }
+        }
+    }
+
+    async fn purge_drafts(&self) -> Result<(), Problem> {
+        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
+        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
+
+        let mut outcome = Ok(());
+        for draft in drafts {
+            outcome = self.purge_if_erased(draft.id).await.and(outcome);
+        }
+        outcome
+    }
+
+    async fn purge_if_erased(&self, id: Digest) -> Result<(), Problem> {
+        let _turn = self.lock_case(&id).await;
+        let Some(mut draft) = self.draft(&id)? else {
+            return Ok(());
+        };
+
+        // A draft that may have been signed must keep its bytes, and a sent one has no terms.
+        if draft.is_purged || !matches!(draft.stage, Stage::Waiting | Stage::Rejected) {
+            return Ok(());
+        }
+
+        let book = self.mirror.book();
+        let mut case = self.case_of_draft(draft.clone(), &book)?;
+        self.hide_if_erased(&mut case, &book).await?;
+        if case.opened.is_ok() {
+            return Ok(());
+        }
+
+        // The spaces must stay known, because they decide who may see and reject the draft.
+        let mut prefixes = BTreeSet::new();
+        for (key, _) in &case.sealed.outline().changes {
+            let space = book.space_of(key);
+            prefixes.insert(space.map_or(key, |space| &space.prefix).clone());
+        }
+        let mut stub = Transaction::default();
+        for prefix in prefixes {
+            stub = stub.delete(prefix);
+        }
+
+        let old = draft.proposal()?;
+        let mut proposal = proposal_of(only(stub), old.parties, old.seconds);
+        if let Some(title) = case.sealed.title() {
+            proposal = proposal.with_title(title).map_err(Problem::internal)?;
+        }
+        draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
+        draft.erasable.clear();
+        draft.is_purged = true;
+        self.save_draft(&draft).await
+    }
+}
