@@ -437,16 +437,21 @@ impl Cli {
     /// successfully when a reader such as `head` has seen enough. Any other command must finish,
     /// because it has work to do or a verdict to give.
     pub(crate) fn is_listing(&self) -> bool {
-        let lists = match &self.command {
+        if self.files.has_outputs() {
+            return false;
+        }
+        if let Command::Overlay(command) = &self.command {
+            return command.lists_events();
+        }
+
+        matches!(
+            self.command,
             Command::Tail(_)
-            | Command::Records(
-                RecordsCommand::List { .. }
-                | RecordsCommand::History { .. }
-                | RecordsCommand::Diff { .. },
-            ) => true,
-            Command::Overlay(command) => command.lists_events(),
-            _ => false,
-        };
-        lists && !self.files.has_outputs()
+                | Command::Records(
+                    RecordsCommand::List { .. }
+                        | RecordsCommand::History { .. }
+                        | RecordsCommand::Diff { .. },
+                )
+        )
     }
 }
