@@ -83,9 +83,10 @@ impl Importer<'_> {
                 continue;
             }
 
-            self.judge.match_spelling(&mut entry).await?;
+            // These checks come before any request, because the key may have a private value.
             self.judge.refuse_if_proposed(&entry, &proposals)?;
             slips.check(&entry)?;
+            self.judge.match_spelling(&mut entry).await?;
 
             let mut placement = self.judge.entries.placement(&entry.key).await?;
             if let Some(space) = self.judge.private_space(&entry.key) {
