@@ -301,7 +301,13 @@ impl Desk {
         };
 
         for seen in &draft.erasable {
-            if self.may_be_erased(seen, book).await? {
+            let is_hidden = match self.may_be_erased(seen, book).await {
+                Ok(is_erased) => is_erased,
+                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+                // A key that the desk cannot read must not keep people from rejecting the draft.
+                Err(_) => true,
+            };
+            if is_hidden {
                 case.opened = Err(ERASED.to_owned());
                 break;
             }
@@ -311,7 +317,7 @@ impl Desk {
 
     /// Returns `false` only if the desk can tell that the record has not been erased since it was
     /// `seen`. If it has been deleted or written again, only its history shows that.
-    async fn may_be_erased(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
+    pub(super) async fn may_be_erased(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
         let space = book.space_of(&seen.key);
         let Some(space) = space.filter(|space| seen.is_traceable_in(space)) else {
             return Ok(true);
@@ -328,9 +334,8 @@ impl Desk {
 
         let mut versions = match self.versions(&seen.key, None, SEARCHED_VERSIONS_MAX).await {
             Ok(versions) => versions,
-            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-            // A key that the desk can never read must not keep people from rejecting the draft.
-            Err(_) => return Ok(true),
+            Err(problem) if problem.code == Code::Closed => return Ok(true),
+            Err(problem) => return Err(problem),
         };
         if versions.iter().all(|entry| entry.time_us > seen.time_us) {
             return Ok(true);

@@ -56,9 +56,20 @@ impl Desk {
         }
 
         let book = self.mirror.book();
-        let mut case = self.case_of_draft(draft.clone(), &book)?;
-        self.hide_if_erased(&mut case, &book).await?;
-        if case.opened.is_ok() {
+        let case = self.case_of_draft(draft.clone(), &book)?;
+        let mut is_erased = case.opened.is_err();
+        for seen in &draft.erasable {
+            if is_erased {
+                break;
+            }
+            match self.may_be_erased(seen, &book).await {
+                Ok(found) => is_erased = found,
+                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
+                // The operator may still give the desk access, so the draft only stays hidden.
+                Err(_) => {}
+            }
+        }
+        if !is_erased {
             return Ok(());
         }
 
