@@ -472,6 +472,25 @@ fn lists_of_any_system_are_submitted(home: &Path) {
     }
 }
 
+/// Nobody reads the results, as in `submit - | head`, but the input must not be abandoned.
+fn a_list_is_submitted_despite_a_closed_output(home: &Path) {
+    // With an id, a line waits for the result of the previous one if both name the same key.
+    let lines = Vec::from_iter((1..=5).map(|number| format!("put unread {number}")));
+    fs::write(home.join("unread"), lines.join("\n")).expect("written");
+    let given = fs::File::open(home.join("unread")).expect("is there");
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+
+    let mut submit = program(home);
+    submit.args(["--dir", "ledger", "submit", "--id", "unread", "-"]);
+    let status = submit.stdin(given).stdout(writer).status();
+    assert!(status.expect("it runs").success());
+
+    let listed = run(home, &["history", "unread", "--dir", "ledger", "-o", "csv"]);
+    let rows = out(&listed).lines().skip(1).count();
+    assert_eq!(rows, lines.len(), "{}", err(&listed));
+}
+
 #[test]
 fn a_ledger_takes_proves_and_tells_what_was_put() {
     let home = tempfile::tempdir().expect("a folder");
@@ -538,6 +557,7 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
         (&status["quorum"], &status["faults_tolerated"]),
         (&3.into(), &1.into())
     );
+    a_list_is_submitted_despite_a_closed_output(home);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::world::{Caller, World, pack, problem, put, set, text};
 use crate::wrong_clock::WrongClock;
 
 /// Waits until the health report mentions `check`.
-async fn await_failure(caller: &Caller, check: &str) {
+pub(super) async fn await_failure(caller: &Caller, check: &str) {
     let poll = async || {
         let response = caller.request(Method::GET, "/health").send().await.ok()?;
         let report = response.text().await.ok()?;
@@ -177,7 +177,7 @@ async fn lists_name_the_closed_records_that_they_lack() {
     let mut erp = desk.program("erp --write *");
     let note = |key| put("notes", key, 0, json!({"text": key, "amount": "5"}));
     erp.write(&[note("2025/1"), note("2026/1")]).await.unwrap();
-    an_erasure_keeps_the_closed_neighbours(&world, &erp).await;
+    let draft = an_erasure_keeps_the_closed_neighbours(&world, &erp).await;
     world.run(
         "alice",
         "space close notes/2025/ --archive books --as alice",
@@ -202,10 +202,16 @@ async fn lists_name_the_closed_records_that_they_lack() {
     assert_eq!(problem(history), "closed");
     let history = erp.get("/v1/spaces/notes/history?key=2026/1").await;
     assert_eq!(history.unwrap().get("is_closed"), None);
+
+    // The restarted desk lacks the closed record, and with it any trace of the erasure.
+    let shown = erp.get(&path_of(&draft)).await.unwrap();
+    assert_eq!(shown["terms"], json!([]), "{shown}");
+    assert!(!shown.to_string().contains("Ada"), "{shown}");
 }
 
 /// A running desk still has the closed records. The erased key is a prefix of its neighbour's.
-async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) {
+/// Returns a draft that had a copy of the erased value.
+async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) -> Value {
     let visit = |key| put("visits", key, 0, json!({"host": "alice", "guest": "Ada"}));
     erp.write(&[visit("2025/1"), visit("2025/10")])
         .await
@@ -236,6 +242,7 @@ async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) {
         .await;
     erp.until(&path_of(&draft), "/terms", json!([])).await;
     assert_eq!(list["records"][1]["fields"]["guest"], "Ada", "{list}");
+    draft
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 // ends. With the argument `in-token`, the ID token has the person's details, and the client's
 // secret belongs in the request's body. Otherwise only the endpoint for user information has them.
 // Its tokens deviate from the usual ones in the ways of some well-known providers.
+// After a request for `/outage`, its token endpoint fails while all others still work.
 
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
@@ -45,7 +46,17 @@ const isInToken = process.argv[2] === "in-token";
 const method = isInToken ? "client_secret_post" : "client_secret_basic";
 
 const input = createInterface({ input: process.stdin });
-const server = createServer(async (request, response) => (await handler)(request, response));
+let hasOutage = false;
+const server = createServer(async (request, response) => {
+  if (request.url === "/outage") {
+    hasOutage = true;
+    response.end();
+  } else if (hasOutage && request.url === "/token") {
+    response.writeHead(503).end("down");
+  } else {
+    (await handler)(request, response);
+  }
+});
 await once(server.listen(0, "127.0.0.1"), "listening");
 const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
 const issuer = `http://127.0.0.1:${port}`;

@@ -9,6 +9,7 @@ use reqwest::header::{CONTENT_TYPE, COOKIE, LOCATION, SET_COOKIE};
 use reqwest::{Method, Response, Url};
 use serde_json::json;
 
+use super::events::await_failure;
 use super::world::{Caller, Desk, World, pack, problem, set, text};
 use crate::node::has_node;
 use crate::support::{Running, err};
@@ -278,6 +279,24 @@ async fn a_provider_does_not_let_one_person_pass_for_another() {
     let request = dispatcher.request(Method::DELETE, "/v1/session");
     browser.keep_cookies(&request.send().await.unwrap());
     assert!(asks_again(browser.follow(&sign_in).await));
+    a_provider_that_issues_no_tokens_fails_the_health_check(&world, &desk).await;
+}
+
+/// The provider's metadata and its forms still work, so only an exchange shows the outage.
+async fn a_provider_that_issues_no_tokens_fails_the_health_check(world: &World, desk: &Desk<'_>) {
+    let mut browser = Browser::at(desk);
+    let sign_in = Url::parse(&format!("{}/sign-in", desk.url)).unwrap();
+    let outage = browser.follow(&sign_in).await.join("/outage").unwrap();
+    assert!(browser.send(&outage, None).await.status().is_success());
+
+    let callback = browser.authorise("dispatcher", "").await;
+    let reached = browser.follow(&callback).await;
+    assert_eq!(reached.fragment(), Some("sign-in-failed=provider"));
+
+    await_failure(&desk.stranger(), "provider").await;
+    let log = world.place.path("alice/desk.log");
+    let find = || fs::read_to_string(&log).ok()?.find("it issues no tokens");
+    world.place.until("the reason in the log", find);
 }
 
 #[tokio::test]
