@@ -114,6 +114,8 @@ pub(super) fn erasure_reaches_proposals_a_stopped_member_and_its_old_data(four: 
     let id = id.trim();
     let (code, _, said) = shell.run(&format!("forget {key} --as alice"), "");
     assert!(code == 0 && said.contains(id), "{said}");
+    let shown = shell.done(&format!("agreement show {id} --as bob"));
+    assert!(!shown.contains("city"), "{shown}");
     shell.fails(
         &format!("agreement accept {id} --as bob"),
         "has been erased",

@@ -23,7 +23,7 @@ use crate::api::Wait;
 use crate::application::records::{Agreement, AgreementState, Operation, Query, Who};
 use crate::cli::shared::agreements::prospects;
 use crate::cli::shared::agreements::{
-    client_of, encode, fetch, opened, opened_unless_erased, result_of, show, take,
+    client_of, encode, fetch, has_erased_copy, opened, opened_unless_erased, result_of, show, take,
     with_public_records,
 };
 use crate::cli::shared::attachments::AttachOptions;
@@ -208,10 +208,13 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             if signing.key.is_some() || signing.member.is_some() {
                 let client = client_of(common, &reader, signing).await?;
                 let writer = Writer::new(&reader.targets, &client, signing);
-                agreement = match proof {
+                let plain = match proof {
                     Some(_) => opened_unless_erased(&writer, &page, &agreement).await?,
                     None => opened(&writer, &page, &agreement).await?,
                 };
+                if !has_erased_copy(&writer.entries, &agreement).await {
+                    agreement = plain;
+                }
             } else if !Output::new(common).is_json() {
                 let entries = reader.targets.asks().entries(&reader.rules);
                 agreement = with_public_records(&entries, agreement).await;

@@ -10,7 +10,9 @@ use consortium_client::PageContents;
 use serde_json::json;
 
 use crate::api::Submitted;
-use crate::application::records::{Agreement, Code, Operation, Query, Who, is_for_fields};
+use crate::application::records::{
+    Agreement, AgreementState, Code, Operation, Query, Who, is_for_fields,
+};
 use crate::cli::shared::field_sets::UPDATE_LIMITS;
 use crate::cli::shared::private_fields::Remarks;
 use crate::cli::shared::reads::reader::Reader;
@@ -137,6 +139,22 @@ pub(crate) async fn opened_unless_erased(
         }
         Err(error) => Err(writer.failure(error)),
     }
+}
+
+/// Returns whether the open `agreement` has its own copy of an erased value, and says so if it has.
+pub(crate) async fn has_erased_copy(entries: &Entries, agreement: &Agreement) -> bool {
+    if agreement.state != AgreementState::Open {
+        return false;
+    }
+
+    let checked = Box::pin(entries.refuse_erased_terms(agreement)).await;
+    let Err(Error::Record { message, .. }) = checked else {
+        return false;
+    };
+    say(format!(
+        "note: the terms are not decrypted, because {message}"
+    ));
+    true
 }
 
 /// Returns `agreement` with the public fields of its records in place of their stored form, for a
