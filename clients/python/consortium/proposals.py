@@ -12,7 +12,7 @@ from typing import Any
 
 from . import erasable, private_fields, sealing, terms, updates
 from .answers import Agreement
-from .disclosure import SEALED_STAND_IN
+from .disclosure import SEALED_STAND_IN, ConfidentialError
 from .encoding import Text, part, raw
 from .errors import Refused
 from .failed_key import naming_the_key
@@ -113,6 +113,9 @@ def accept_terms(
     keyring = Keyring(self)
     for step in plain.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
+    if sealed:
+        refuse_restorations(self, sealed)
+
     # The proposer may have given forgettable values only to a member that will drop them.
     for step in sealed.changes if sealed else ():
         if keyring.is_needed(step.key) and step.value and SEALED_STAND_IN.fullmatch(step.value):
@@ -124,6 +127,25 @@ def accept_terms(
         return Accepted(**vars(self.submit(operation, id=id)))
     with naming_the_key(self._members, found.transaction):
         return Accepted(**vars(self.submit(operation, id=id)))
+
+
+def refuse_restorations(client: ClientInterface, sealed: terms.Transaction) -> None:
+    """Raises if the terms require a version that has been erased, and write its key again.
+
+    An erasure keeps the version, so the ledger would execute them.
+    """
+    erasable_keys = {
+        step.key for step in sealed.changes if step.value and SEALED_STAND_IN.fullmatch(step.value)
+    }
+    for step in dict.fromkeys(sealed.conditions):
+        if not step.version or step.key not in erasable_keys:
+            continue
+
+        page = client.page(Query("history", step.key, step.version, 1))
+        if any(entry.state == "forgotten" for entry in page.items):
+            what = f"the terms require a version of {step.key!r} that has been erased"
+            advice = "To write the record again on purpose, delete it first"
+            raise ConfidentialError("forgotten", f"{what}, and could restore it. {advice}")
 
 
 def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> Result:

@@ -349,8 +349,11 @@ impl Opening {
         }
 
         // An erasure of the newest version covers all earlier ones.
-        let newest = read_boxed(&self.ledger, key.clone()).await;
-        Ok(newest.is_ok_and(|entry| entry.content == Content::Forgotten))
+        match read_boxed(&self.ledger, key.clone()).await {
+            Ok(newest) => Ok(newest.content == Content::Forgotten),
+            Err(Error::Read(error)) if error.is_beyond_scopes() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns a field that is erased in the version `number`, and that `new` fills although its
@@ -385,7 +388,7 @@ impl Opening {
         Ok(None)
     }
 
-    /// Returns a version of the stored `key`, unless the members lack it or may not show it.
+    /// Returns a version of the stored `key`, unless it is provably gone or beyond the scopes.
     async fn raw_version(&self, key: &Bytes, number: u64) -> Result<Option<Version>, Error> {
         let query = Query::History {
             key: key.clone(),
@@ -393,12 +396,18 @@ impl Opening {
             limit: 1,
         };
         let origin = self.ledger.ledger_reader().origin();
-        let page = match Box::pin(origin.page(query)).await {
+        let page = match Box::pin(origin.page(query.clone())).await {
             Ok(page) => page,
-            Err(error) if error.claims_closed() => return Ok(None),
-            Err(Error::Read(error)) if error.is_proof_withheld() || error.is_beyond_scopes() => {
-                return Ok(None);
+            // No agreement can write a closed key, but a faulty member can call any key closed.
+            Err(error) if error.claims_closed() => {
+                let closing = Box::pin(origin.closing_at(&query)).await;
+                return if closing.is_some() {
+                    Ok(None)
+                } else {
+                    Err(error)
+                };
             }
+            Err(Error::Read(error)) if error.is_beyond_scopes() => return Ok(None),
             Err(error) => return Err(error),
         };
 

@@ -32,6 +32,7 @@ fn all_clients_behave_alike() {
         a_space_that_was_just_created_gets_no_plain_value,
         a_replaced_space_is_noticed_whatever_its_prefix,
         an_agreement_fails_after_its_space_has_changed,
+        an_acceptance_does_not_restore_an_erased_value,
         a_write_does_not_read_the_spaces_of_other_members,
     ]);
 }
@@ -317,6 +318,29 @@ fn an_agreement_fails_after_its_space_has_changed(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("mallory", "partner");
     let message = scene.fails(&accept(&id), "rejected");
     assert!(message.contains("created after the proposal"), "{message}");
+}
+
+fn an_acceptance_does_not_restore_an_erased_value(scene: &mut Scene<'_>) {
+    let partner = scene.sign_as_client_of("mallory", "partner");
+    scene.ok(&json!({ "call": "announce" }));
+    scene.settle();
+    scene.sign_as_client_of("alice", "owner");
+    let space = format!("_private/alice/{}", scene.key("claims/"));
+    let settings = json!({ "readers": [partner], "forgettable": true });
+    scene.ok(&create_space(&space, &settings));
+
+    let (kept, erased) = (format!("{space}kept"), format!("{space}erased"));
+    let ids = [&kept, &erased].map(|key| {
+        scene.ok(&write("put", key, SECRET));
+        let copy = propose(&partner, &json!([[key, SECRET]]));
+        scene.ok(&with(copy, &json!({ "if": [[key, 1]] })))
+    });
+    scene.ok(&read("forget", &erased));
+    scene.settle();
+
+    scene.sign_as("partner");
+    scene.ok(&accept(&ids[0]));
+    refused(scene, &accept(&ids[1]), "has been erased");
 }
 
 fn an_agreement_on_a_version_that_can_repeat_gets_a_warning(scene: &mut Scene<'_>) {
