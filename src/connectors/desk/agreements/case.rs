@@ -65,6 +65,15 @@ pub(crate) struct Seen {
     fields: Vec<String>,
 }
 
+/// What the desk knows about an erasure of a record since it was [`Seen`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Erasure {
+    RuledOut,
+    /// The draft is hidden, but it keeps its terms, because a partner can cause such doubts.
+    Possible,
+    Certain,
+}
+
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
     Waiting,
@@ -113,19 +122,33 @@ impl Draft {
 }
 
 impl Seen {
-    /// Returns whether `row` may show an erasure that the desk had not seen. In a later version, a
-    /// field that is still erased cannot be told from one that has been erased again.
-    fn is_erased_in(&self, row: &Row) -> bool {
-        if row.changed_at_us() > self.time_us {
-            return row.has_erasure();
+    /// Returns whether `row` shows an erasure that the desk had not seen.
+    fn erasure_in(&self, row: &Row) -> Erasure {
+        let has_become = |reason: Hidden| {
+            let mut hidden = row.hidden_fields.iter();
+            hidden.any(|field| field.reason == reason && self.fields.contains(&field.name))
+        };
+
+        // The erased fields of a closed record are reported as unavailable, like a late upload.
+        let is_unavailable = has_become(Hidden::Unavailable);
+        if row.erasure_count() > self.erasure_count
+            || has_become(Hidden::Forgotten)
+            || is_unavailable && row.follows_erasure
+        {
+            return Erasure::Certain;
         }
 
-        // The erased fields of a closed record are reported as unavailable.
-        let mut hidden = row.hidden_fields.iter();
-        row.erasure_count() > self.erasure_count
-            || hidden.any(|field| {
-                field.reason == Hidden::Unavailable && self.fields.contains(&field.name)
-            })
+        // In a later version, a field that is still erased looks like one that was erased again.
+        let is_doubtful = if row.changed_at_us() > self.time_us {
+            row.has_erasure()
+        } else {
+            is_unavailable
+        };
+        if is_doubtful {
+            Erasure::Possible
+        } else {
+            Erasure::RuledOut
+        }
     }
 
     /// Returns whether a record of `space` would still show the erasure of each field.
@@ -188,28 +211,33 @@ impl Desk {
             }
         }
 
+        let Some(mut case) = Box::pin(self.load_unchecked(id, book)).await? else {
+            return Ok(None);
+        };
+        if case.opened.is_ok()
+            && case.sealed.state == AgreementState::Open
+            && let Err(error) = Box::pin(self.entries.refuse_erased_terms(&case.sealed)).await
+        {
+            case.opened = Err(reason_to_hide(error)?);
+        }
+        Ok(Some(case))
+    }
+
+    /// Returns the agreement `id` without checking for erasures, which takes a request per record.
+    pub(super) async fn load_unchecked(
+        &self,
+        id: Digest,
+        book: &Book,
+    ) -> Result<Option<Case>, Problem> {
         let mut page = self.client.agreement(id).await?;
         let Some(sealed) = page.answer.agreements.pop() else {
             return Ok(None);
         };
 
         self.entries.include(page.height);
-        let mut opened = self.entries.open_agreement(&sealed).await;
-        if opened.is_ok() && sealed.state == AgreementState::Open {
-            let checked = Box::pin(self.entries.refuse_erased_terms(&sealed)).await;
-            opened = checked.and(opened);
-        }
-
-        let opened = match opened {
+        let opened = match self.entries.open_agreement(&sealed).await {
             Ok(opened) => Ok(opened),
-            Err(Error::Record { message, .. }) => Err(message),
-            Err(error) => {
-                let problem = Problem::from(error);
-                if problem.code.is_inconclusive() {
-                    return Err(problem);
-                }
-                Err(problem.message)
-            }
+            Err(error) => Err(reason_to_hide(error)?),
         };
         Ok(Some(Case {
             spaces: spaces_of(&sealed, book),
@@ -301,8 +329,8 @@ impl Desk {
         };
 
         for seen in &draft.erasable {
-            let is_hidden = match self.may_be_erased(seen, book).await {
-                Ok(is_erased) => is_erased,
+            let is_hidden = match self.erasure_since(seen, book).await {
+                Ok(erasure) => erasure != Erasure::RuledOut,
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 // A key that the desk cannot read must not keep people from rejecting the draft.
                 Err(_) => true,
@@ -315,35 +343,39 @@ impl Desk {
         Ok(())
     }
 
-    /// Returns `false` only if the desk can tell that the record has not been erased since it was
-    /// `seen`. If it has been deleted or written again, only its history shows that.
-    pub(super) async fn may_be_erased(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
-        let space = book.space_of(&seen.key);
-        let Some(space) = space.filter(|space| seen.is_traceable_in(space)) else {
-            return Ok(true);
+    /// Returns whether the record has been erased since it was `seen`. If it has been deleted or
+    /// written again, only its history shows that.
+    pub(super) async fn erasure_since(&self, seen: &Seen, book: &Book) -> Result<Erasure, Problem> {
+        let Some(space) = book.space_of(&seen.key) else {
+            return Ok(Erasure::Possible);
+        };
+        let mut erasure = if seen.is_traceable_in(space) {
+            Erasure::RuledOut
+        } else {
+            Erasure::Possible
         };
 
         if let Some(row) = self.mirror.row(&seen.key) {
-            if seen.is_erased_in(&row) {
-                return Ok(true);
-            }
-            if row.changed_at_us() == seen.time_us {
-                return Ok(false);
+            erasure = erasure.max(seen.erasure_in(&row));
+            if erasure == Erasure::Certain || row.changed_at_us() == seen.time_us {
+                return Ok(erasure);
             }
         }
 
         let mut versions = match self.versions(&seen.key, None, SEARCHED_VERSIONS_MAX).await {
             Ok(versions) => versions,
-            Err(problem) if problem.code == Code::Closed => return Ok(true),
+            Err(problem) if problem.code == Code::Closed => return Ok(Erasure::Possible),
             Err(problem) => return Err(problem),
         };
         if versions.iter().all(|entry| entry.time_us > seen.time_us) {
-            return Ok(true);
+            erasure = Erasure::Possible;
         }
 
         versions.retain(|entry| entry.time_us >= seen.time_us);
-        let mut rows = versions.into_iter().map(|entry| Row::of(entry, space));
-        Ok(rows.any(|row| seen.is_erased_in(&row)))
+        for entry in versions {
+            erasure = erasure.max(seen.erasure_in(&Row::of(entry, space)));
+        }
+        Ok(erasure)
     }
 
     pub(crate) fn draft(&self, id: &Digest) -> Result<Option<Draft>, Problem> {
@@ -465,6 +497,19 @@ impl Desk {
     pub(crate) async fn lock_case(&self, id: &Digest) -> impl Sized + use<> {
         self.lock(sha256(&[b"case\0", id.as_bytes()])).await
     }
+}
+
+/// Returns why terms cannot be shown, or fails if `error` may be temporary.
+fn reason_to_hide(error: Error) -> Result<String, Problem> {
+    if let Error::Record { message, .. } = error {
+        return Ok(message);
+    }
+
+    let problem = Problem::from(error);
+    if problem.code.is_inconclusive() {
+        return Err(problem);
+    }
+    Ok(problem.message)
 }
 
 fn erasable_fields(space: &Space) -> Vec<String> {

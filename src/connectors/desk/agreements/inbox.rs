@@ -2,12 +2,21 @@
 //!
 //! An agreement's terms never change, so each is decrypted and summarised once. The ledger limits
 //! the open proposals of each partner, which bounds both the list and the cache.
+//!
+//! A partner chooses how many records its terms name, so the list reads no record's history. It
+//! omits a summary if the desk's copy cannot rule out an erasure. The full check takes place when
+//! somebody opens or approves the agreement.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use consortium_application::records::{Agreement, AgreementState, Stamp, Who};
+use bytes::Bytes;
+use consortium_application::records::{
+    Agreement, AgreementState, Condition, Stamp, Who, record_of_part,
+};
 use consortium_blocks::time;
+use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
 use consortium_procedures::agreements::query;
 use futures_util::{StreamExt, stream};
@@ -23,6 +32,8 @@ use crate::spaces::Book;
 use crate::store::Shelf;
 
 const LOADS_AT_ONCE: usize = 8;
+/// How long the desk waits before it tries again to open terms, for which it may get a key.
+const HIDDEN_RETENTION: Duration = Duration::from_secs(10);
 const LINES_MAX: usize = 4;
 const LINE_CHARS_MAX: usize = 200;
 
@@ -32,6 +43,9 @@ struct Gist {
     lines: Vec<String>,
     /// Whether the terms cannot be shown, so that nobody can approve them.
     is_hidden: bool,
+    /// The erasable records of which the terms require a version, and may therefore have a copy.
+    copied_keys: Vec<Bytes>,
+    made_at: Instant,
 }
 
 /// The gists of the open agreements, with the rulebook by which their spaces were named.
@@ -41,8 +55,6 @@ pub(crate) struct Gists(Mutex<Cached>);
 #[derive(Default)]
 struct Cached {
     book: Arc<Book>,
-    /// The number of erasures that the desk had seen, because each can hide some terms.
-    erasures: u64,
     by_id: HashMap<Digest, Arc<Gist>>,
 }
 
@@ -60,6 +72,8 @@ impl Gist {
             spaces: case.spaces.clone(),
             lines: first.chain(rest).collect(),
             is_hidden: case.opened.is_err(),
+            copied_keys: copied_keys(case, book),
+            made_at: Instant::now(),
         }
     }
 }
@@ -70,18 +84,15 @@ impl Gists {
     }
 
     /// Drops the gists that are no longer needed, and returns the others.
-    fn retain(
-        &self,
-        open: &[Agreement],
-        book: &Arc<Book>,
-        erasures: u64,
-    ) -> HashMap<Digest, Arc<Gist>> {
+    fn retain(&self, open: &[Agreement], book: &Arc<Book>) -> HashMap<Digest, Arc<Gist>> {
         let ids = BTreeSet::from_iter(open.iter().map(|agreement| agreement.id));
         let mut cached = self.lock();
-        let is_current = Arc::ptr_eq(&cached.book, book) && cached.erasures == erasures;
-        cached.erasures = erasures;
+        let is_current = Arc::ptr_eq(&cached.book, book);
         cached.book = Arc::clone(book);
-        cached.by_id.retain(|id, _| is_current && ids.contains(id));
+        cached.by_id.retain(|id, gist| {
+            let is_due = gist.is_hidden && gist.made_at.elapsed() > HIDDEN_RETENTION;
+            is_current && !is_due && ids.contains(id)
+        });
         cached.by_id.clone()
     }
 
@@ -97,21 +108,18 @@ impl Desk {
     pub(crate) async fn inbox(&self, caller: &Caller, cache: &Gists) -> Result<Value, Problem> {
         let book = self.mirror.book();
         let open = self.open_agreements().await?;
-        let known = cache.retain(&open, &book, self.mirror.erasure_count());
+        let known = cache.retain(&open, &book);
 
         let gist_of = async |id: Digest| {
             if let Some(gist) = known.get(&id) {
                 return Ok(Some(Arc::clone(gist)));
             }
-            let Some(case) = self.load(id, &book).await? else {
+            let Some(case) = self.load_unchecked(id, &book).await? else {
                 return Ok(None);
             };
 
-            // The terms may open once the desk has been given a key.
             let gist = Arc::new(Gist::of(&case, &book));
-            if case.opened.is_ok() {
-                cache.insert(id, &gist, &book);
-            }
+            cache.insert(id, &gist, &book);
             Ok::<_, Problem>(Some(gist))
         };
         let gists = stream::iter(&open).map(|agreement| gist_of(agreement.id));
@@ -202,6 +210,18 @@ impl Desk {
             return Ok(None);
         }
 
+        let is_intact = |key: &Bytes| {
+            self.mirror.row(key).is_some_and(|row| {
+                let is_older = row.changed_at_us() <= Some(agreement.proposer.time_us);
+                is_older && !row.has_erasure() && !row.follows_erasure
+            })
+        };
+        let summary = if gist.copied_keys.iter().all(is_intact) {
+            gist.lines.clone()
+        } else {
+            vec!["A record may have been changed or erased, so open the agreement".to_owned()]
+        };
+
         let approved = self.approvals(&agreement.id)?.by;
         let may_decide = is_our_turn
             && !gist.is_hidden
@@ -215,12 +235,33 @@ impl Desk {
             "proposed": time::write(agreement.proposer.time_us),
             "deadline": time::write(agreement.deadline_us),
             "spaces": gist.spaces,
-            "summary": gist.lines,
+            "summary": summary,
             "waiting_for": Vec::from_iter(agreement.missing().map(Who::to_string)),
             "may_decide": may_decide,
             "approved_by": Vec::from_iter(approved.iter().map(|identity| &identity.name)),
         }))))
     }
+}
+
+/// Returns [`Gist::copied_keys`]. A draft has none, because `hide_if_erased` checks it in full.
+fn copied_keys(case: &Case, book: &Book) -> Vec<Bytes> {
+    let (Ok(opened), None) = (&case.opened, &case.draft) else {
+        return Vec::new();
+    };
+
+    let mut keys = Vec::new();
+    for (key, condition) in &opened.ordinary_terms().conditions {
+        let is_erasable = match book.space_of(key) {
+            Some(space) => {
+                space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
+            }
+            None => is_private(key) && record_of_part(key).is_none(),
+        };
+        if is_erasable && matches!(condition, Condition::Version(1..)) {
+            keys.push(Bytes::copy_from_slice(key));
+        }
+    }
+    keys
 }
 
 fn abbreviated(mut line: String) -> String {

@@ -1,7 +1,8 @@
 //! Deletes the terms of the drafts whose records have been erased.
 //!
 //! Hiding them would leave the values in the desk's store, and would depend on traces of the
-//! erasure that a closing, a new rulebook or a removal of data can take away.
+//! erasure that a closing, a new rulebook or a removal of data can take away. A deletion cannot
+//! be undone, so a draft stays merely hidden unless the erasure is certain.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -11,7 +12,7 @@ use consortium_application::records::{Operation, Transaction};
 use consortium_crypto::Digest;
 use tokio::time::sleep;
 
-use super::case::{Draft, Stage};
+use super::case::{Draft, Erasure, Stage};
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::store::Shelf;
@@ -62,8 +63,8 @@ impl Desk {
             if is_erased {
                 break;
             }
-            match self.may_be_erased(seen, &book).await {
-                Ok(found) => is_erased = found,
+            match self.erasure_since(seen, &book).await {
+                Ok(erasure) => is_erased = erasure == Erasure::Certain,
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 // The operator may still give the desk access, so the draft only stays hidden.
                 Err(_) => {}

@@ -195,6 +195,7 @@ mod tests {
                 height: Some(height),
                 time_us: Some(time_us),
                 erased_at_us: None,
+                follows_erasure: false,
                 signers: Vec::new(),
                 people: Vec::new(),
                 hidden_fields: Vec::new(),

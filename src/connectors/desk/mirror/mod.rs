@@ -93,10 +93,6 @@ impl Mirror {
         self.erasures.subscribe()
     }
 
-    pub(crate) fn erasure_count(&self) -> u64 {
-        *self.erasures.borrow()
-    }
-
     pub(crate) fn note_own_write(&self, height: u64) {
         let mut own = self
             .own_write
@@ -227,7 +223,8 @@ impl Mirror {
         };
         self.change(space, |table| {
             table.remove(&key);
-            if let Some(row) = row {
+            if let Some(mut row) = row {
+                row.follows_erasure = true;
                 table.insert(Arc::new(row), self.share(&book));
             }
         });

@@ -18,6 +18,8 @@ pub(crate) struct Row {
     pub(crate) time_us: Option<u64>,
     /// When the whole record was erased, if the desk was following the ledger then.
     pub(super) erased_at_us: Option<u64>,
+    /// Whether the desk has followed an erasure of private fields since this version was written.
+    pub(crate) follows_erasure: bool,
     pub(crate) signers: Vec<String>,
     pub(crate) people: Vec<Option<String>>,
     pub(crate) hidden_fields: Vec<HiddenField>,
@@ -71,6 +73,7 @@ impl Row {
             height: entry.height.map(|height| height.0),
             time_us: entry.time_us,
             erased_at_us: None,
+            follows_erasure: false,
             signers: entry.signers,
             people: entry.people,
             hidden_fields: entry.hidden_fields,
@@ -87,6 +90,7 @@ impl Row {
             height: None,
             time_us: None,
             erased_at_us: None,
+            follows_erasure: false,
             signers: Vec::new(),
             people: Vec::new(),
             hidden_fields: Vec::new(),
