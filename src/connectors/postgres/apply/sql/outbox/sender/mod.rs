@@ -359,6 +359,11 @@ impl<'a> Sender<'a> {
                 }
                 // The event will show what to do, or which other attempt has executed.
                 Ok(_) | Err(ClientError::Conflict) => None,
+                // A denial, such as a proxy's body limit, is no verdict on the request, so it must
+                // wait. A group is split first, because its requests may pass one by one.
+                Err(error) if names.len() == 1 && error.is_access_denied() => {
+                    return Err(error.into());
+                }
                 Err(ClientError::Refused { problem }) => Some(problem),
                 Err(error) => return Err(error.into()),
             };
