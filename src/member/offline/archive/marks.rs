@@ -26,6 +26,7 @@ pub(super) enum Mark {
 impl Mark {
     fn is_present(&self, objects: &Objects) -> Result<bool, ObjectsError> {
         Ok(match self {
+            // For zero bytes, this requests only the metadata, which also works in cold storage.
             Self::Extent { name } => optional(objects.beginning(name, 0))?.is_some(),
             Self::Piece { name, last } => {
                 opening_of(objects, name)?.is_some_and(|opening| opening.last >= *last)
