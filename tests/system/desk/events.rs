@@ -99,10 +99,16 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
     );
     let inbox = director.get("/v1/inbox").await.unwrap();
     assert_eq!(inbox["agreements"][0]["may_decide"], false, "{inbox}");
-    let later = clerk.propose("bob", &[visit(1, "copied")]).await.unwrap();
+
+    let refill = |guest: &str| {
+        let mut change = set("visits", &["1"], json!({ "guest": guest }));
+        change["expected"] = json!({ "guest": null });
+        change
+    };
+    let later = clerk.propose("bob", &[refill("copied")]).await.unwrap();
 
     // A new value leaves no trace of the erasure in the record's present version.
-    clerk.write(&[visit(1, "second")]).await.unwrap();
+    clerk.write(&[refill("second")]).await.unwrap();
     let guest = "/records/0/fields/guest";
     clerk.until(records, guest, "second".into()).await;
     director.until(&path_of(&draft), "/terms", json!([])).await;

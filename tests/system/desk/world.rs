@@ -198,7 +198,8 @@ impl Caller {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let mut request = self.request(Method::POST, path).json(body);
         if !self.headers.contains_key("idempotency-key") {
-            request = request.header("idempotency-key", COUNT.fetch_add(1, Ordering::Relaxed));
+            let number = COUNT.fetch_add(1, Ordering::Relaxed);
+            request = request.header("idempotency-key", format!("request-{number}"));
         }
         checked(request).await
     }

@@ -20,7 +20,7 @@
 //! `state`, `queries`, `features` and `dispatch`. This file combines them into the application.
 //!
 //! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
-//! encodings. Formats 2 to 4 are frozen, so anything that changes a result or a row must apply
+//! encodings. Released formats are frozen, so anything that changes a result or a row must apply
 //! only from a new format. `tests/compatibility` checks that.
 
 mod dispatch;

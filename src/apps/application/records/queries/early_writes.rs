@@ -7,8 +7,9 @@
 //!   another company. Tested by `a_company_cannot_write_early_what_its_rulebook_protects`.
 //! - No write that relies on an existing space is refused. A prefix without a space had no entries
 //!   when it was proposed, because the ledger would have rejected the proposal otherwise.
+//!   Tested by `a_write_before_the_last_approval_gets_into_no_block`.
 //! - A proposal is decoded only if its leaf has changed, so large ones do not slow down every
-//!   block. Enforced by `Proposals::read`.
+//!   block. Enforced by `read`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

@@ -15,8 +15,7 @@
 //! - An erasure changes the reference, so a download that was under way cannot undo it.
 //!   Enforced by `withhold_in`.
 //! - A row keeps its lasting fields if the members no longer have them, as after a closing or a
-//!   restore. Enforced by `Reference::merge`, `Table::keep_lasting_fields` and
-//!   `Table::complete_history`.
+//!   restore. Enforced by `merge`, `keep_lasting_fields` and `complete_history`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
