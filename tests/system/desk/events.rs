@@ -101,9 +101,14 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
     assert_eq!(inbox["agreements"][0]["may_decide"], false, "{inbox}");
 
     let refill = |guest: &str| {
-        let mut change = set("visits", &["1"], json!({ "guest": guest }));
-        change["expected"] = json!({ "guest": null });
-        change
+        json!({
+            "action": "set",
+            "space": "visits",
+            "key": "1",
+            "version": 1,
+            "fields": {"guest": guest},
+            "expected": {"guest": null},
+        })
     };
     let later = clerk.propose("bob", &[refill("copied")]).await.unwrap();
 
