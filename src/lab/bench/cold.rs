@@ -1,9 +1,9 @@
 //! Makes the members read their state from disk, as they must if it is larger than the memory.
 //!
-//! Filling the machine's memory would take far too long, so a thread instead keeps removing the
-//! members' page files from the operating system's cache.
+//! Filling the machine's memory would take far too long. Instead, the members get a small cache,
+//! and a thread keeps removing their page files from the operating system's cache.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -13,6 +13,22 @@ use std::time::Duration;
 const PAGE_FILE: &str = "data/tables/pages";
 /// Only a few per cent of a large state are read in this time, so most reads miss the cache.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The default cache grows with the machine's memory, and could hold the whole state. This size is
+/// the largest default of release 0.4.0, so that comparisons with it are fair.
+const CACHE_MIB: u32 = 128;
+
+/// Gives a small cache to the new member whose settings are in `config_file`.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or written.
+pub fn limit_cache(config_file: &Path) -> io::Result<()> {
+    let settings = fs::read_to_string(config_file)?;
+    fs::write(
+        config_file,
+        format!("state_cache_mib = {CACHE_MIB}\n{settings}"),
+    )
+}
 
 /// Keeps the page files out of the operating system's cache until it is dropped.
 pub(crate) struct ColdPages {

@@ -27,6 +27,7 @@ mod workload;
 
 use futures_util::future::LocalBoxFuture;
 
+pub use self::cold::limit_cache;
 pub use self::error::BenchError;
 pub use self::ledger::{Flood, LedgerTarget, SubmitTo};
 pub use self::load::{Load, Pace, Progress};

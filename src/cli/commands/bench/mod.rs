@@ -17,8 +17,9 @@ use consortium_bench::etcd::{self, Etcd};
 use consortium_bench::report::{Baseline, Beside, Delay, Figures, Ratios, Report};
 use consortium_bench::{
     BenchError, Flood, Keys, LedgerTarget, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step,
-    SubmitTo, TempDir,
+    SubmitTo, TempDir, limit_cache,
 };
+use consortium_datadir::config::CONFIG_FILE;
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;
@@ -276,6 +277,13 @@ impl Bench<'_> {
 
         let dir = TempDir::create("bench")?;
         let cluster = Cluster::create(dir.path(), &options)?;
+        // Another program may be an earlier release, which would reject the setting.
+        if self.args.cold && program.is_none() {
+            for member in cluster.all() {
+                limit_cache(&member.dir.join(CONFIG_FILE)).map_err(BenchError::Cold)?;
+            }
+        }
+
         let round_trip = self.round_trip().unwrap_or_default();
         for (relay, member) in relays.iter().zip(cluster.all()) {
             let started = relay.forward_to(member.p2p.clone(), round_trip);
