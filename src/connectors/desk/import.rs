@@ -32,7 +32,7 @@ const ROWS_MAX: usize = 10_000;
 const VALUES_BYTES_MAX: usize = 32 << 20;
 const SHOWN_MAX: usize = 100;
 const READS_AT_ONCE: usize = 16;
-/// Where the second half of a preview's digest begins.
+/// The offset of the second half of a preview's digest.
 const DIGEST_MIDDLE: usize = 16;
 /// A batch leaves room in its transaction for encryption and for the parts of private fields.
 const BATCH_ROWS_MAX: usize = 64;

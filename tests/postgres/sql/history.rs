@@ -98,7 +98,7 @@ fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
         "--founder=founder.json",
     ]);
 
-    // The old ledger goes on, so the successor lacks these versions.
+    // The old ledger continues, so the successor lacks these versions.
     rig.start_bob();
     rig.cli(r#"submit put p/1 {"total":5,"contact":"Ada"}"#);
     rig.apply(&options[..4]);

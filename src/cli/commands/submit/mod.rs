@@ -255,7 +255,7 @@ fn check_proof_directory(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Adds what became of the transaction to `failure`, so that nobody repeats it by mistake.
+/// Adds the transaction's outcome to `failure`, so that the user does not repeat it by mistake.
 fn proof_not_saved(failure: Failure, submitted: &Submitted) -> Failure {
     let outcome = match &submitted.result {
         Some(result) if result.code != 0 => "was rejected",

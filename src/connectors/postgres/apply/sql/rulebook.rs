@@ -171,7 +171,7 @@ impl<'a> Declarations<'a> {
         Ok(())
     }
 
-    /// Gives a problem to each table whose prefix the rulebook no longer declares.
+    /// Sets the `problem` of each table whose prefix the rulebook no longer declares.
     fn mark_undeclared(&self, saved: &mut Saved) {
         let mut problems = Vec::new();
         for (name, space) in &saved.tables {
