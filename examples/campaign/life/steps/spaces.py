@@ -59,6 +59,9 @@ def _take_over(life: Life, space: Space, heir: Key) -> None:
         life.follow(APPROVE, voter, BALLOT=ballot["ballot"])
     space.owner = heir
     heir.company.await_warning("space repair")
+    if life.options.founding_format == 3:
+        # The heir may remember an earlier list of readers, and nobody has signed the changes.
+        life.follow_as(TRUST, heir, SPACE=space.prefix)
     life.follow(REPAIR, heir.company)
     life.await_level()
     for writer in space.readers:
