@@ -472,7 +472,7 @@ fn lists_of_any_system_are_submitted(home: &Path) {
     }
 }
 
-/// Nobody reads the results, as in `submit - | head`, but the input must not be abandoned.
+/// Checks that every line is submitted although the output is closed, as in `submit - | head`.
 fn a_list_is_submitted_despite_a_closed_output(home: &Path) {
     // With an id, a line waits for the result of the previous one if both name the same key.
     let lines = Vec::from_iter((1..=5).map(|number| format!("put unread {number}")));

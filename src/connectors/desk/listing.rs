@@ -285,7 +285,7 @@ fn contains(text: &str, word: &str) -> bool {
 /// Returns `text` in lower case, with each accent joined to its letter.
 fn folded(text: &str) -> Cow<'_, str> {
     if !text.is_ascii() {
-        // The lower case of the Turkish İ has a second dot, which nobody types.
+        // The Turkish İ becomes an i with a combining dot, which users do not type in a search.
         let lower = text.to_lowercase().replace("i\u{307}", "i");
         return Cow::Owned(lower.as_str().nfc().collect());
     }

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// the largest default of release 0.4.0, so that comparisons with it are fair.
 const CACHE_MIB: u32 = 128;
 
-/// Gives a small cache to the new member whose settings are in `config_file`.
+/// Sets a small cache size in `config_file`, which must belong to a newly created member.
 ///
 /// # Errors
 ///

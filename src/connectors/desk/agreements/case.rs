@@ -65,7 +65,7 @@ pub(crate) struct Seen {
     fields: Vec<String>,
 }
 
-/// What the desk knows about an erasure of a record since it was [`Seen`].
+/// Whether a record has been erased since the desk noted it in a [`Seen`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Erasure {
     RuledOut,

@@ -41,7 +41,7 @@ const LINE_CHARS_MAX: usize = 200;
 struct Gist {
     spaces: BTreeSet<String>,
     lines: Vec<String>,
-    /// Whether the terms cannot be shown, so that nobody can approve them.
+    /// Whether the terms cannot be shown, in which case they cannot be approved either.
     is_hidden: bool,
     /// The erasable records of which the terms require a version, and may therefore have a copy.
     copied_keys: Vec<Bytes>,

@@ -34,7 +34,7 @@ pub(crate) struct Terms {
     pub(crate) documents: Vec<Document>,
 }
 
-/// What the desk can see of the records that an agreement changes, by their keys.
+/// The visible content of the records that an agreement changes, indexed by key.
 #[derive(Default)]
 struct Old {
     values: BTreeMap<Bytes, Bytes>,

@@ -160,8 +160,8 @@ impl Importer<'_> {
 }
 
 impl Judge {
-    /// Gives the row its key as the file spells it, if a record has exactly that key. Otherwise the
-    /// row would create a second record whose key looks the same.
+    /// Keeps the file's own spelling of the key if a record has exactly that key. A normalised key
+    /// would create a second record whose key looks the same.
     pub async fn match_spelling(&self, entry: &mut Entry) -> Result<(), Error> {
         let Some(written) = entry.written_key.take() else {
             return Ok(());

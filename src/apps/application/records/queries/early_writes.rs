@@ -3,8 +3,8 @@
 //! affects a result.
 //!
 //! Invariants:
-//! - Only the proposals that the writer's company has made or approved count, so nobody can block
-//!   another company. Tested by `a_company_cannot_write_early_what_its_rulebook_protects`.
+//! - Only the proposals that the writer's company has made or approved count, so one company
+//!   cannot block another. Tested by `a_company_cannot_write_early_what_its_rulebook_protects`.
 //! - No write that relies on an existing space is refused. A prefix without a space had no entries
 //!   when it was proposed, because the ledger would have rejected the proposal otherwise.
 //!   Tested by `a_write_before_the_last_approval_gets_into_no_block`.
