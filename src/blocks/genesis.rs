@@ -26,11 +26,11 @@ use super::view_rules::{ViewRules, ViewRulesError};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
 /// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. Version 4
-/// adds closed books and lifetimes that are measured in time. Version 5 adds closings that need the
-/// writers' consent and can be cancelled. All versions use [`FORMAT_VERSION`] for headers and
-/// frames.
+/// adds closed books and lifetimes that are measured in time. Version 5 adds rulebooks, private
+/// fields, and closings that need the writers' consent and can be cancelled. All versions use
+/// [`FORMAT_VERSION`] for headers and frames.
 ///
-/// Versions 1 to 4 are frozen, so a change to what a ledger computes must raise this number.
+/// Versions 1 to 5 are frozen, so a change to what a ledger computes must raise this number.
 pub const GENESIS_VERSION: u8 = 5;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to

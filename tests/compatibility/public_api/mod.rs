@@ -11,3 +11,4 @@ macro_rules! implements {
 mod ecc340d7;
 mod f9668fb;
 mod v0_4_0;
+mod v0_5_0;

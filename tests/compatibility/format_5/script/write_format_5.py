@@ -4,9 +4,9 @@
     export PYTHONPATH=../../clients/python:format_3/script:format_4/script
     python3 format_5/script/write_format_5.py PROGRAM OUTPUT_DIRECTORY
 
-It needs libfaketime, and the dependencies of the Python client with the extra `confidential`. Once
-the format is frozen, the ledgers in `tests/compatibility` are never written again, because their
-purpose is to show what the release that froze it did. This script says what they contain.
+It needs libfaketime, and the dependencies of the Python client with the extra `confidential`. The
+format is frozen, so the ledgers in `tests/compatibility` are never written again: their purpose is
+to show what release 0.5.0 computes. This script says what they contain.
 
 Each module covers a part of what format 5 computes differently:
 - `use_updates`: updates, agreements on them, titles and people.
