@@ -132,11 +132,12 @@ fn with_public_part(key: &PrivateKeyDer<'_>, public: &BitString) -> Option<Arc<d
 }
 
 /// Returns the lines of a file without indentation and byte order marks. A chain that was joined
-/// from several files has a mark before each certificate.
+/// from several files may have a mark before each certificate, or lack the line break there.
 fn plain_text(file: &[u8]) -> Zeroizing<String> {
     // The comments between the sections may be in any encoding.
     let text = saved_text(file).unwrap_or_else(|_| String::from_utf8_lossy(file).into_owned());
     let text = Zeroizing::new(text);
+    let text = Zeroizing::new(text.replace("----------BEGIN ", "-----\n-----BEGIN "));
     let lines: Vec<_> = text.split(['\n', '\u{feff}']).map(str::trim).collect();
     Zeroizing::new(lines.join("\n"))
 }

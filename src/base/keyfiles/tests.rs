@@ -195,6 +195,7 @@ fn files_are_read_however_they_were_saved_and_joined() {
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         marked.clone().into_bytes(),
         parts.concat().replace('\n', " \n    ").into_bytes(),
+        parts.concat().replace("-\n-", "--").into_bytes(),
         [b"friendlyName: M\xfcller\n", parts.concat().as_bytes()].concat(),
     ] {
         assert_eq!(certificates(&saved).unwrap(), expected);
