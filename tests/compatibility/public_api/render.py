@@ -13,6 +13,7 @@ OTHER_PATHS = {
     "serde_core::de": "serde::de",
     "serde_core::ser": "serde::ser",
     "serde_json": "serde_json",
+    "futures_core::future": "futures_util::future",
     "futures_core": "futures_util",
     "tokio::net": "tokio::net",
     "tokio::runtime": "tokio::runtime",
