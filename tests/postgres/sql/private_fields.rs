@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::tables::MEMBERS;
 use crate::{Rig, assert_says, destination_of};
 
 const RULEBOOK: &str = "
@@ -297,10 +298,14 @@ fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
         WHERE key = 'invoices/old/2'";
     rig.shows(rejected, "|6|Grace");
 
-    // The parts are closed only after their records have been dropped. No member serves the books.
+    // The parts are closed only after their records have been dropped, to which every member must
+    // agree. No member serves the books.
     for _ in 0..3 {
-        rig.alice("space close invoices/old/ --archive books-alice");
-        rig.cli("space close invoices/old/ --archive books-bob --as bob");
+        for name in rig.members_among(&MEMBERS) {
+            let options = format!("--archive=books-{name} --dir={name} --as={name}");
+            let close = ["space", "close", "invoices/old/"].into_iter();
+            rig.done(&Vec::from_iter(close.chain(options.split(' '))));
+        }
     }
     rig.alice("forget invoices/old/1 --archive books-alice");
     let erased = r#"5||{"contact": "forgotten"}|"#;
