@@ -207,6 +207,12 @@ impl Sled {
             // Without this, the marker could appear after a power loss. The copy would then become
             // current, and all later writes to the old database would be lost.
             if let Err(error) = generation::unmark(next.folder()) {
+                // The copy stays on disk, because it may be the current database. The next open
+                // must find it unlocked.
+                let copy = next.remains();
+                drop(next);
+                copy.wait();
+
                 let error = failed(ENGINE, "remove the compaction mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());
             }
@@ -353,6 +359,9 @@ impl Engine for Sled {
             is_tidy &= remains.wait() && remains.remove(&dir).is_ok();
         }
 
-        is_tidy && flushed && stopped.get().is_none() && old.wait()
+        // Wait even after a failure, because the tables cannot be opened again while sled's threads
+        // hold the lock.
+        let is_unlocked = old.wait();
+        is_tidy && flushed && stopped.get().is_none() && is_unlocked
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -374,9 +376,30 @@ fn nothing_is_written_any_more_where_a_mark_can_be_neither_made_nor_taken_back()
     let again = world.apply().expect_err("it stopped");
     assert_eq!(again.to_string(), error.to_string());
     assert_eq!(rows(&world.engine), model);
-    world.engine.close();
+    assert!(!world.engine.close(), "the tables stopped");
     fs::remove_dir(mark).expect("removes");
     assert_eq!(rows(&open(folder.path())), model);
+}
+
+#[test]
+fn closing_waits_for_the_lock_even_if_the_tables_have_stopped() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let engine = open(folder.path());
+    let error = failed(ENGINE, "write")(std::io::Error::other("the disk failed"));
+    engine.stopped.set(error).expect("it was running");
+
+    // This handle holds the lock, as one of sled's threads does on a busy machine.
+    let lingering = engine.current().database.clone();
+    let (sender, closed) = mpsc::sync_channel(1);
+    std::thread::scope(|scope| {
+        scope.spawn(move || sender.send(engine.close()));
+        let early = closed.recv_timeout(Duration::from_millis(200));
+        drop(lingering);
+        assert_eq!(early, Err(RecvTimeoutError::Timeout));
+    });
+
+    assert_eq!(closed.recv(), Ok(false));
+    assert!(open(folder.path()).close());
 }
 
 #[test]
