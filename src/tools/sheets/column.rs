@@ -131,6 +131,11 @@ impl Column {
             if let Some((line, cell)) = survey.other_unit.clone() {
                 return Err(Problem::TwoUnits { column, cell }.at(line));
             }
+
+            // Programs write plain numbers with three decimal places, but `1.250 €` is formatted
+            // for people, and `1.000` is an unlikely way to write the integer 1.
+            let may_have_commas =
+                may_have_commas || survey.has_unit() || self.kind == Kind::Integer;
             self.decimal = match locale {
                 Some(locale) => locale.decimal,
                 None => survey

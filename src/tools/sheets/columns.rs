@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::column::{Column, Kind};
 use crate::declared;
-use crate::error::{Error, Problem};
+use crate::error::{Error, Problem, shown};
 use crate::header::{COLUMNS_MAX, Header};
 use crate::json;
 use crate::options::{Options, Totals};
@@ -67,6 +67,13 @@ impl Columns {
                 return Err(Problem::FloatKey { column, cell }.at(line));
             }
             column.choose_format(survey, may_have_commas)?;
+
+            if column.kind == Kind::Number
+                && options.locale.is_none()
+                && let Some(cell) = survey.unexplained_point()
+            {
+                notes.push(describe_point(&column.name, cell, options));
+            }
         }
 
         let has_date = |test: fn(&Survey) -> bool| {
@@ -356,4 +363,18 @@ impl Columns {
         out.push(b'}');
         Ok(out)
     }
+}
+
+/// Returns the note that the point in `cell`, such as `1.250`, is assumed to be a decimal point.
+fn describe_point(column: &str, cell: &str, options: &Options) -> String {
+    let advice = if options.has_no_flags {
+        ""
+    } else {
+        ". A file in which points separate thousands needs a locale, such as --locale de-DE"
+    };
+    format!(
+        "the point in {} in the column {} is read as a decimal point{advice}",
+        shown(cell),
+        shown(column)
+    )
 }

@@ -244,6 +244,18 @@ impl Survey {
         self.commas > self.points
     }
 
+    pub(crate) fn has_unit(&self) -> bool {
+        self.unit.is_some()
+    }
+
+    /// Returns a cell such as `1.250`, if no other cell shows what its point means.
+    pub(crate) fn unexplained_point(&self) -> Option<&str> {
+        if self.points > 0 || self.commas > 0 {
+            return None;
+        }
+        self.unclear_point.as_ref().map(|(_, cell)| cell.as_str())
+    }
+
     /// Returns the decimal sign, or a cell that leaves it open.
     pub(crate) fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
         if self.has_decimal_commas() {

@@ -96,17 +96,29 @@ impl<'a> Report<'a> {
             Event::Compared { rows } => self.advance_to(rows),
             Event::Removes { fields, undeclared } => {
                 for (name, entries) in fields {
-                    let reason = if undeclared.contains(&name) {
-                        "the rulebook no longer declares it. To keep its values, put them into the \
-                         column of another field"
+                    let (reason, prevention) = if undeclared.contains(&name) {
+                        (
+                            "the rulebook no longer declares it",
+                            "To keep its values, put them into the column of another field",
+                        )
                     } else {
-                        "the file has no value for it. To keep it, use --existing update"
+                        (
+                            "the file has no value for it",
+                            "To keep it, use --existing update",
+                        )
                     };
+                    // A real import continues at once, so it is too late to prevent the removal.
+                    let advice = if self.args.dry_run {
+                        prevention
+                    } else {
+                        "`consortium history KEY` shows its values in the retained versions"
+                    };
+
                     let name = terminal::quoted(&name);
                     let noun = if entries == 1 { "entry" } else { "entries" };
                     say(format!(
                         "warning: the import removes the field {name} from {entries} {noun}, \
-                         because {reason}"
+                         because {reason}. {advice}"
                     ));
                 }
             }

@@ -46,6 +46,25 @@ fn a_stated_number_can_have_a_sign_or_a_currency_on_either_side() {
 }
 
 #[test]
+fn a_point_that_may_separate_thousands_is_never_read_silently() {
+    for (cell, kind) in [("1.250 €", "x:number"), ("1.000", "x:integer")] {
+        let file = format!("id,x\nk,{cell}");
+        assert_fails(&read(file, kind), "line 2*different numbers*--locale");
+    }
+
+    for (cells, words, has_note) in [
+        ("1.250\nl,980", "", true),
+        ("1.250\nl,980", "locale=en-US", false),
+        ("1.250\nl,0.125", "", false),
+        ("$1.250\nl,$2.50", "x:number", false),
+    ] {
+        let file = format!("id,x\nk,{cells}");
+        assert_eq!(read(&file, words)[0], r#"c/k {"id":"k","x":1.250}"#);
+        assert_eq!(notes(&file, words).contains("decimal point"), has_note);
+    }
+}
+
+#[test]
 fn only_amounts_become_numbers_without_a_stated_type() {
     for (cells, want) in [
         ("+1.250,00|+50,00|-800,00", "number"),
