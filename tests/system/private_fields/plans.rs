@@ -54,6 +54,9 @@ fn the_first_plan_names_readers_enforcers_and_missing_keys(shell: &Shell) {
     let movable = RULEBOOK.replace(r#"{ type = "member", fixed = true }"#, r#""member""#);
     assert_contains(&plan(shell, &movable, 0), &["only about 64 records"]);
 
+    let unwritable = "[spaces.notes]\nowner = 'alice'\nwriters = []\n";
+    assert_contains(&plan(shell, unwritable, 1), &["at least one writer"]);
+
     let auditor = RULEBOOK.replace(r#"["seller"]"#, r#"["seller", "audit"]"#);
     let auditor = format!("members = ['audit']\n{auditor}");
     assert_contains(&plan(shell, &auditor, 1), &["is called audit"]);

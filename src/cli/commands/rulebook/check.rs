@@ -59,6 +59,11 @@ pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
 /// Prints what `report` has found, and fails if that is a reason to refuse the rulebook.
 pub(super) fn require_ok(path: &Path, report: &Report) -> Result<(), Failure> {
     warn(path, report);
+    refuse_problems(path, report)
+}
+
+/// Like [`require_ok`], for a `report` that has already been printed.
+pub(super) fn refuse_problems(path: &Path, report: &Report) -> Result<(), Failure> {
     if report.is_ok() {
         return Ok(());
     }

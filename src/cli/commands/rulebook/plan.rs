@@ -87,10 +87,14 @@ pub(super) async fn run(
     records: &Records<'_>,
     which: &Path,
 ) -> Result<(), Failure> {
+    // `propose` refuses a file that has problems, whereas an open proposal can still be approved.
+    let mut checked = Ok(());
     let plan = match Named::of(which)? {
         Named::File(text) => {
             let plan = Plan::of_text(records, &text, None, Depth::All).await?;
-            check::warn(which, &plan.check());
+            let report = plan.check();
+            check::warn(which, &report);
+            checked = check::refuse_problems(which, &report);
             plan
         }
         id @ Named::Id(_) => of_proposal(records, &id.proposal(records).await?, Depth::All).await?,
@@ -102,7 +106,7 @@ pub(super) async fn run(
             reason: reason.to_owned(),
         }
         .into()),
-        None => Ok(()),
+        None => checked,
     }
 }
 
