@@ -75,6 +75,7 @@ fn three_parties(place: &Place) {
     let unconcerned = place.json(&words("agreement list dave"));
     assert_eq!(unconcerned["agreements"], json!([]));
     assert_fails(place, &format!("accept {id} --as dave"), 1, "not a party");
+    assert_fails(place, &format!("accept {id} --as alice"), 1, "your consent");
 
     let first = done(place, &format!("accept {id} --as bob"));
     assert!(first.contains(r#""orders/17" "chairs""#), "{first}");

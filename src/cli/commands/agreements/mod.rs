@@ -10,6 +10,7 @@ mod propose;
 mod trial;
 
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use consortium_procedures::ledger::Scan;
@@ -204,6 +205,12 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             let is_open = agreement.state_at(page.time_us) == AgreementState::Open;
             if is_open {
                 note_obstacle(&reader, &agreement).await;
+
+                // The state is that of the last block, which is old if the ledger is idle.
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                if now >= Duration::from_micros(agreement.deadline_us) {
+                    say("note: by this machine's clock, the deadline has already passed");
+                }
             }
             if signing.key.is_some() || signing.member.is_some() {
                 let client = client_of(common, &reader, signing).await?;

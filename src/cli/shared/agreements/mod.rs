@@ -213,7 +213,12 @@ pub(crate) async fn result_of(
         Ok(Operation::Propose(_)) if is_about_signer => {
             "sign with --as MEMBER, or with --key NAME for a named client".into()
         }
-        Ok(Operation::Accept(id, _) | Operation::Reject(id)) if is_about_signer => next![
+        Ok(Operation::Accept(id, _)) if is_about_signer => next![
+            "if you are the proposer, your proposal already counts as your consent. Otherwise \
+             sign with --as MEMBER or --key NAME as one of the parties in ",
+            show(id),
+        ],
+        Ok(Operation::Reject(id)) if is_about_signer => next![
             "sign with --as MEMBER or --key NAME as one of the parties in ",
             show(id),
         ],
@@ -300,7 +305,10 @@ pub(crate) async fn announce(
 ) -> Result<(), Failure> {
     let id = result_of(client, operation, submitted).await?;
 
-    let names = Vec::from_iter(with.iter().map(Who::to_string));
+    let mut names = Vec::from_iter(with.iter().map(Who::to_string));
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+
     let document = json!({"id": id, "height": submitted.height});
     Output::new(common).document(&document, |_| id.clone())?;
 
