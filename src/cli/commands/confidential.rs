@@ -13,7 +13,7 @@ use crate::cli::shared::entry_reader::ReadAs;
 use crate::cli::shared::reads::source::{ArchiveOption, ReadSource};
 use crate::cli::shared::record_proof;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::next_step::{for_partner, next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::target::Targets;
@@ -156,7 +156,7 @@ async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
         .filter(|space| space.readers.contains_key(&own));
     for space in read.filter(|space| !is_for_fields(&space.prefix)) {
         let command = format!("space change {} --new-epoch", advice::word(&space.prefix));
-        let next = next![on_ledger(command)].with_options(common);
+        let next = next![for_partner(command)].with_options(common);
         say(format!(
             "note: the old reading key opens new values until the owner runs {next}"
         ));

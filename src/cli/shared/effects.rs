@@ -76,7 +76,11 @@ fn findings(effect: &Effect) -> Vec<String> {
     let mut lines = Vec::new();
     let is_closing = matches!(effect.subject, Subject::Closing(_));
     if is_closing {
-        lines.push("Once the members drop them, no key there can ever be written again.".into());
+        lines.push(
+            "Once the members drop them, no key there can ever be written again. Check first that \
+             no record still has to change, with `consortium list PREFIX -o csv --fields`."
+                .into(),
+        );
     }
 
     if matches!(effect.subject, Subject::Account(_)) {

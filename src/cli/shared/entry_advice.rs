@@ -66,14 +66,17 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         } => Failure::refused(
             what,
             "if the value is closed, have a member set closed_books in member.toml to its \
-             archive. If it has not arrived yet, try again. If it was erased, write it again first",
+             archive, and copy the book there with `consortium archive`. If it has not arrived \
+             yet, try again. If it was erased, write it again first",
         ),
         Error::Record { .. } => Failure::refused(
             what,
             next![
                 "correct the record, whose fields and rules are in the newest \
                  text of ",
-                on_ledger("rulebook show")
+                on_ledger("rulebook show"),
+                ". If the stored record already fails a newer rule, see \
+                 docs/use/rules.md#change-the-rules"
             ],
         ),
         Error::NeedsGenesis => {

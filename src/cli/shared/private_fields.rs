@@ -14,6 +14,12 @@ use crate::cli::shell::output::say;
 use crate::cli::shell::terminal;
 use crate::client::entries::{Entry, Hidden, HiddenField};
 
+/// The reason for a field that was encrypted only for other companies.
+const NOT_PARTY: &str = "not_party";
+/// The advice for that reason. It is a note of its own, so that a listing prints it only once.
+const IF_NEW_READER: &str = "note: if a later rulebook has made this company a reader of a hidden \
+    field, a party must write that field again";
+
 /// The notes about a record besides its value. They are empty for an ordinary entry.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Remarks {
@@ -48,11 +54,7 @@ impl HiddenName {
                 "no_reader",
                 "no reader was named with --as MEMBER or --key NAME, or its key was not loaded",
             ),
-            Hidden::NotParty => (
-                "not_party",
-                "they were not written for this company. If a later rulebook has made it a reader, \
-                 a party must write them again",
-            ),
+            Hidden::NotParty => (NOT_PARTY, "they were not written for this company"),
             Hidden::NoKey => (
                 "no_key",
                 "this key does not read for its company, which `consortium client readers --add \
@@ -110,7 +112,7 @@ impl Remarks {
         }
     }
 
-    /// Returns one note for each reason why fields are hidden.
+    /// Returns one note for each reason why fields are hidden, followed by any advice.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut hidden = Vec::from_iter(&self.hidden_fields);
         hidden.sort_by_key(|field| field.why);
@@ -121,7 +123,11 @@ impl Remarks {
             terminal::line(&format!("note: hidden fields: {names}, because {why}"))
         };
         let groups = hidden.chunk_by(|one, next| one.why == next.why);
-        groups.map(note).collect()
+        let mut notes = Vec::from_iter(groups.map(note));
+        if hidden.iter().any(|field| field.reason == NOT_PARTY) {
+            notes.push(IF_NEW_READER.to_owned());
+        }
+        notes
     }
 
     /// Returns the failure for the record under `key`, if it is in breach or not checked.
@@ -142,8 +148,9 @@ impl Remarks {
             return Some(Failure::refused(
                 terminal::line(&format!("{record} is {message}")),
                 "do not assume that this record meets the rule. If the value is closed, read with \
-                 --archive URL, or set closed_books in member.toml. A version that its space has \
-                 dropped because of keep_versions or keep_for cannot be checked any more",
+                 --archive URL, or set closed_books in member.toml and run `consortium archive`. A \
+                 version that its space has dropped because of keep_versions or keep_for cannot \
+                 be checked any more",
             ));
         }
         Some(Failure::violation(

@@ -13,7 +13,7 @@ use crate::cli::shared::entry_advice::UNEXPECTED;
 use crate::cli::shared::field_sets::advice_on_text;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{NextStep, next, on_ledger};
+use crate::cli::shell::next_step::{NextStep, for_partner, next, on_ledger};
 use crate::cli::shell::terminal;
 use crate::client::Client;
 use crate::crypto::PublicKey;
@@ -117,7 +117,7 @@ fn explain(rejection: &Rejection) -> Failure {
             "repeat the command. If a reader has lost its name, the owner must first run \
              `consortium client restore` if the ledger was restored, and otherwise `consortium \
              client accept` or ",
-            on_ledger("space repair"),
+            for_partner("space repair"),
         ],
         Code::Confidential => {
             next!["see who may read with ", on_ledger("space readers PREFIX")]
@@ -194,6 +194,6 @@ fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
             writers.join(", "),
             space.owner
         ),
-        on_ledger(format!("space change {prefix} --add-writers {signer}")),
+        for_partner(format!("space change {prefix} --add-writers {signer}")),
     ]
 }

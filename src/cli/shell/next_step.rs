@@ -45,6 +45,8 @@ pub(crate) struct NextStep {
     path: Option<Box<Path>>,
     /// Whether the error named no path, so that `path` is only the directory in `--dir`.
     is_path_assumed: bool,
+    /// Whether `--dir` selected a single company's directory, which a partner cannot use.
+    is_dir_private: bool,
     /// The options that selected the ledger, already quoted.
     ledger_options: Option<String>,
     /// The client key with which the user authenticated, already quoted.
@@ -59,6 +61,8 @@ pub(crate) enum Piece {
     Path,
     /// A command that contacts the same ledger.
     OnLedger(String),
+    /// A command that another company may have to run on the same ledger.
+    ForPartner(String),
     /// A command that works on the member's directory.
     OnMember(String),
     /// A command that checks the member's directory against its genesis file.
@@ -70,6 +74,12 @@ pub(crate) enum Piece {
 /// Returns the command `consortium ARGUMENTS` for the ledger that the user selected.
 pub(crate) fn on_ledger(arguments: impl Into<String>) -> Piece {
     Piece::OnLedger(arguments.into())
+}
+
+/// Returns the command `consortium ARGUMENTS` for another company. It has the user's `--dir` only
+/// in a test ledger, whose directory contains all members.
+pub(crate) fn for_partner(arguments: impl Into<String>) -> Piece {
+    Piece::ForPartner(arguments.into())
 }
 
 /// Returns the command `consortium ARGUMENTS` for the member that the error is about.
@@ -94,6 +104,10 @@ impl NextStep {
     /// Completes the commands with the global options that the user gave.
     pub(crate) fn with_options(mut self, common: &Common) -> Self {
         self.ledger_options = ledger_options(common);
+        self.is_dir_private = common
+            .dir
+            .as_ref()
+            .is_some_and(|dir| !dir.join(CLUSTER_FILE).exists() && test_ledger(dir).is_none());
         self.key = match &common.caller.key {
             Some(name) if may_use_key(common) && common.caller.member.is_none() => {
                 Some(word(name.as_ref()).into())
@@ -139,7 +153,11 @@ impl NextStep {
         match piece {
             Piece::Text(text) => f.write_str(text),
             Piece::Path => f.write_str(&self.path.as_deref().map_or_else(|| "DIR".into(), word)),
-            Piece::OnLedger(arguments) => match &self.ledger_options {
+            Piece::ForPartner(arguments) if self.is_dir_private => {
+                write!(f, "`consortium {arguments}`")
+            }
+            Piece::OnLedger(arguments) | Piece::ForPartner(arguments) => match &self.ledger_options
+            {
                 Some(options) => write!(f, "`consortium {options} {}`", self.with_key(arguments)),
                 None => write!(f, "`consortium {arguments}`"),
             },
@@ -330,6 +348,19 @@ mod tests {
             next![on_member("start")].about(&ledger).to_string(),
             "`consortium start --dir MEMBER_DIR`"
         );
+    }
+
+    #[test]
+    fn a_partner_gets_only_the_directory_of_a_test_ledger() {
+        let home = tempfile::tempdir().expect("a directory");
+        let ledger = home.path().join("my ledger");
+        std::fs::create_dir_all(&ledger).expect("created");
+        let dir = ledger.to_str().expect("UTF-8");
+        let command = || shown(next![for_partner("tail")], &["--dir", dir]);
+        assert_eq!(command(), "`consortium tail`");
+
+        std::fs::write(ledger.join(CLUSTER_FILE), "{}").expect("written");
+        assert_eq!(command(), format!("`consortium --dir '{dir}' tail`"));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::cli::shared::rejection::{at_key, rejection};
 use crate::cli::shared::signers::note_unknown_signers;
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::next_step::{for_partner, next, on_ledger};
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::output::{Output, say};
 use crate::cli::shell::signing::NearMiss;
@@ -312,7 +312,7 @@ pub(crate) async fn announce(
     let document = json!({"id": id, "height": submitted.height});
     Output::new(common).document(&document, |_| id.clone())?;
 
-    let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
+    let command = next![for_partner(format!("agreement accept {id}"))].with_options(common);
     let condition = match &names[..] {
         [name] => format!("{name} accepts"),
         _ => format!("all of {} accept", names.join(", ")),

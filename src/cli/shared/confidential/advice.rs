@@ -7,7 +7,7 @@ use consortium_datadir::shell_quoting;
 use crate::application::records::Who;
 use crate::cli::shared::private_fields::in_words;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{NextStep, next, on_ledger, on_member};
+use crate::cli::shell::next_step::{NextStep, for_partner, next, on_ledger, on_member};
 use crate::cli::shell::terminal;
 use crate::client::confidential::ConfidentialError;
 
@@ -85,7 +85,7 @@ where
     E: Into<Failure> + std::fmt::Display,
 {
     let change = |prefix: &[u8], options: &str| {
-        on_ledger(format!("space change {} {options}", word(prefix)))
+        for_partner(format!("space change {} {options}", word(prefix)))
     };
     let readers = |prefix: &[u8]| on_ledger(format!("space readers {}", word(prefix)));
 
@@ -141,13 +141,13 @@ where
             };
             next![
                 format!("ask {who} to run "),
-                on_ledger(format!("reading-key announce {option}")),
+                for_partner(format!("reading-key announce {option}")),
                 ", and then repeat this command",
             ]
         }
         ConfidentialError::UnsignedReadingKey { who } => next![
             format!("ask {who} to run "),
-            on_ledger("reading-key announce"),
+            for_partner("reading-key announce"),
             " with this release. If that changes nothing, the members that you asked are lying",
         ],
         ConfidentialError::OtherKey { who, .. } => next![
@@ -162,7 +162,7 @@ where
         ],
         ConfidentialError::NotAdmitted { company, .. } => next![
             "ask another company that this prefix names to run ",
-            on_member(format!("client accept {company} KEY")),
+            format!("`consortium client accept {company} KEY`"),
             ". If there is none, see docs/use/private-fields.md#if-an-identity-key-is-lost",
         ],
         ConfidentialError::Forgotten { .. } => {
@@ -181,7 +181,7 @@ where
         ConfidentialError::RevokedReader { .. } => next![
             "ask the owner to run `consortium client accept` if that key was replaced, and \
              otherwise ",
-            on_ledger("space repair"),
+            for_partner("space repair"),
             ". If you sign with that key, use the one that replaced it",
         ],
         ConfidentialError::Changed { prefix, .. } => next![

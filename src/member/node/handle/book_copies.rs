@@ -26,6 +26,8 @@ pub(crate) struct Shortage {
     /// How many of them this member does not hold.
     pub(crate) not_held: usize,
     pub(crate) copies_needed: usize,
+    /// The number of books that have enough copies, none of which is this member's.
+    pub(crate) only_elsewhere: usize,
 }
 
 struct Counted {
@@ -72,13 +74,18 @@ impl BookCopies {
 fn count(state: &dyn Reader, voters: &BTreeSet<Arc<str>>, own: &str) -> Shortage {
     let mut shortage = Shortage::default();
     for closing in Source::of(state).iter().flat_map(Source::closings) {
-        let consent = closing.consent(voters);
-        if closing.phase < Phase::Dropping || consent.copies >= consent.copies_needed {
+        if closing.phase < Phase::Dropping {
             continue;
         }
 
+        let consent = closing.consent(voters);
         let mut confirmations = closing.confirmations.iter();
         let is_held = confirmations.any(|copy| copy.member == own && copy.location.is_some());
+        if consent.copies >= consent.copies_needed {
+            shortage.only_elsewhere += usize::from(!is_held);
+            continue;
+        }
+
         shortage.books += 1;
         shortage.without_copy += usize::from(consent.copies == 0);
         shortage.not_held += usize::from(!is_held);

@@ -9,7 +9,7 @@
 //! allowed to list the spaces.
 
 use bytes::Bytes;
-use consortium_api::{self as api, Problem, RecordsQuery, Refusal, first_key};
+use consortium_api::{self as api, CLOSED_CODE, Problem, RecordsQuery, Refusal, first_key};
 use consortium_application::Reader;
 use consortium_application::records::closed::{ClosedError, Fetch, Source};
 use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase, Query, Range};
@@ -174,7 +174,15 @@ pub(super) fn problem(parts: &Parts, key: &[u8]) -> Option<Problem> {
         String::from_utf8_lossy(&closing.prefix),
         copies.join(", ")
     );
-    Some(Problem::closed(message))
+    if !parts.books.is_configured() {
+        return Some(Problem::closed(message));
+    }
+
+    let help = "This member has the setting closed_books, but found no usable copy of the book in \
+                that archive. Its operator makes one with `consortium archive URL --dir \
+                MEMBER_DIR`. Until then, ask another member with --api, or read one of the \
+                archives above with --archive URL.";
+    Some(Problem::new(410, CLOSED_CODE, message, help))
 }
 
 /// Responds to `GET /v1/book` with a batch of a closing's pages, or with its anchor.
@@ -318,7 +326,7 @@ pub(super) fn needed_copies(parts: &Parts) -> Vec<String> {
 }
 
 /// Returns a warning if fewer than f + 1 current members hold a book that the members have begun
-/// to drop.
+/// to drop, or else if this member is meant to serve a book that it does not hold.
 pub(super) fn short_books(parts: &Parts) -> Vec<String> {
     let voters = parts.shared_status.register().1.voters_names();
     let Some(member) = own_name(parts).filter(|name| voters.contains(name.as_str())) else {
@@ -328,7 +336,7 @@ pub(super) fn short_books(parts: &Parts) -> Vec<String> {
     let state = parts.latest.get();
     let shortage = parts.book_copies.shortage(&*state, voters, &member);
     let books = match shortage.books {
-        0 => return Vec::new(),
+        0 => return unserved_books(parts, shortage.only_elsewhere),
         1 => "1 closed book has".to_owned(),
         count => format!("{count} closed books have"),
     };
@@ -349,5 +357,28 @@ pub(super) fn short_books(parts: &Parts) -> Vec<String> {
     vec![format!(
         "{what}. {next}. If the remaining copies are in buckets, one of their keepers must first \
          set closed_books. `consortium space show` lists the keepers"
+    )]
+}
+
+/// Returns a warning if this member has the setting `closed_books`, but has not copied `missing`
+/// books and has no job that would do so.
+fn unserved_books(parts: &Parts, missing: usize) -> Vec<String> {
+    if missing == 0 || !parts.books.is_configured() {
+        return Vec::new();
+    }
+
+    // A job that has stopped or cannot make its copy has a warning of its own.
+    if jobs::archives(&parts.dir).next().is_some() {
+        return Vec::new();
+    }
+
+    let books = match missing {
+        1 => "1 closed book".to_owned(),
+        count => format!("{count} closed books"),
+    };
+    vec![format!(
+        "this member has the setting closed_books, but has not made its own copy of {books}, and \
+         has no archive job. Start one for that archive with: consortium archive URL --follow \
+         --dir MEMBER_DIR"
     )]
 }

@@ -8,7 +8,7 @@ use crate::cli::shared::entry_advice;
 use crate::cli::shared::reads::proved;
 use crate::cli::shared::reads::source::KEY_LIMITS;
 use crate::cli::shell::failure::Failure;
-use crate::cli::shell::next_step::{next, on_ledger};
+use crate::cli::shell::next_step::{for_partner, next, on_ledger};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 
@@ -83,7 +83,7 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                     "a vote cannot be withdrawn, so ask those who have not voted ({}) to run ",
                     terminal::line(&ballot.waiting_for.join(", "))
                 ),
-                on_ledger(format!("ballot reject {}", ballot.id))
+                for_partner(format!("ballot reject {}", ballot.id))
             ],
         ),
         Error::ApprovalsOpen {
