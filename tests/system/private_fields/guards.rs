@@ -414,12 +414,34 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     };
     let before = propose(alice, &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
     let before = before.expect("a proposal");
+
+    // carol cannot read the erased part. She can read the new one only in the hand-over.
+    let witnessed = propose(alice, &["carol"], contact(r#"{"buyer":"bob"}"#)).await;
+    let witnessed = witnessed.expect("a proposal");
+    let fields = r#"{"buyer":"carol","total":6000,"terms":null,"contact":"hush"}"#;
+    let hand_over = propose(
+        alice,
+        &["carol"],
+        FieldSet::new(["invoices/3"], fields).into(),
+    )
+    .await;
+    let hand_over = hand_over.expect("a proposal");
+
     bob.entries.forget("invoices/3").await.expect("an erasure");
     assert_refused(bob.entries.accept(&before).await, "has been erased");
+    assert_refused(carol.entries.accept(&witnessed).await, "has been erased");
+    assert_refused(carol.entries.accept(&hand_over).await, "has been erased");
+    let erased = carol
+        .entries
+        .erased_fields(&Bytes::from("invoices/3"))
+        .await;
+    assert_eq!(Vec::from_iter(erased.expect("a history")), ["contact"]);
 
     let expected = r#"{"buyer":"bob","contact":null}"#;
     let refill = propose(alice, &["bob"], contact(expected)).await;
     let refill = refill.expect("a proposal");
+    let checked = carol.entries.refuse_erased_terms(&refill).await;
+    checked.expect("a mark that needs no key");
     bob.entries.accept(&refill).await.expect("an acceptance");
     assert_eq!(bob.record("invoices/3").await["contact"], "hush-new");
 }

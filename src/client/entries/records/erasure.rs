@@ -15,7 +15,7 @@ use super::object::Object;
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
 use super::pending::Current;
 use super::rulebooks::FUTURE;
-use super::split::REFILL_MARK;
+use super::split::has_seen_erasure;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
 use crate::entries::write::Action;
@@ -95,6 +95,26 @@ impl Entries {
             return Err(Error::NothingToErase { key: key.clone() });
         }
         Ok(None)
+    }
+
+    /// Returns the fields that are erased in any retained version of the record at `key`, even if
+    /// the reader could never read them.
+    #[doc(hidden)]
+    pub async fn erased_fields(&self, key: &Bytes) -> Result<BTreeSet<String>, Error> {
+        let opening = Opening::finding_erasures(self);
+        let versions = Box::pin(opening.stored_versions(key, None, usize::MAX)).await?;
+
+        let mut names = BTreeSet::new();
+        for version in &versions {
+            let block = block_of(version).unwrap_or(FUTURE);
+            if let Some(stored) = stored_value(version)
+                && let Some(mut record) = opening.record(key, stored, block).await?
+            {
+                record.hidden.retain(|_, why| *why == Hidden::Forgotten);
+                names.extend(record.hidden.into_keys());
+            }
+        }
+        Ok(names)
     }
 
     /// Returns the erasable parts of all versions of the record at `key`, if it has any.
@@ -356,8 +376,8 @@ impl Opening {
         }
     }
 
-    /// Returns a field that is erased in the version `number`, and that `new` fills although its
-    /// proposer may not have known that.
+    /// Returns a field that is erased in the version `number`, and that `new` may fill although its
+    /// proposer may not have known that. The reader need not be able to read either of them.
     async fn restored_field(
         &self,
         key: &Bytes,
@@ -369,20 +389,30 @@ impl Opening {
         };
         let stored = version.value.unwrap_or_default();
         let block = (version.time_us, version.height);
-        let old = self.record(key, &stored, block).await?.unwrap_or_default();
+        let opening = Self::finding_erasures(&self.ledger);
+        let old = opening.record(key, &stored, block).await?;
+        let old = old.unwrap_or_default();
+        let Some((_, groups)) = self.ledger.groups_before(key, FUTURE).await? else {
+            return Ok(None);
+        };
 
-        for (name, group) in &new.sources {
-            let is_erased = old.hidden.get(name) == Some(&Hidden::Forgotten);
-            if !is_erased || new.fields.filled(name).is_none() {
+        for group in groups.iter() {
+            let Some(reference) = new.references.get(&group.name) else {
+                continue;
+            };
+            let is_kept = old.references.get(&group.name) == Some(reference);
+            if is_kept || has_seen_erasure(&reference.key(key)) {
                 continue;
             }
 
-            let reference = new.references.get(group);
-            let entry = reference.and_then(|reference| self.supplied(&reference.key(key)));
-            let part = entry.as_ref().and_then(stored_value);
-            let part = part.and_then(|part| Object::parse(part));
-            if !part.is_some_and(|part| part.has(REFILL_MARK)) {
-                return Ok(Some(name.clone()));
+            // A rulebook may have renamed a field of the group, or moved one from another group.
+            let is_group_erased = old.erased_groups.contains(&group.name);
+            for name in &group.fields {
+                let is_erased = is_group_erased || old.hidden.get(name) == Some(&Hidden::Forgotten);
+                let is_unread = new.hidden.get(name) == Some(&Hidden::NotParty);
+                if is_erased && (is_unread || new.fields.filled(name).is_some()) {
+                    return Ok(Some(name.clone()));
+                }
             }
         }
         Ok(None)

@@ -58,6 +58,8 @@ pub(super) struct Record {
     /// The group whose part has each readable private field. After a change of the rulebook, that
     /// need not be the field's present group.
     pub(super) sources: BTreeMap<String, String>,
+    /// The groups whose part is known to be erased, whatever their fields are called now.
+    pub(super) erased_groups: BTreeSet<String>,
 }
 
 impl Record {
@@ -82,6 +84,10 @@ impl Record {
         part: &Result<Object, Hidden>,
         settled: &mut BTreeSet<String>,
     ) {
+        if matches!(part, Err(Hidden::Forgotten)) {
+            self.erased_groups.insert(group.name.clone());
+        }
+
         for name in &group.fields {
             if !settled.insert(name.clone()) {
                 continue;
@@ -128,6 +134,7 @@ pub(super) struct Opening {
     /// The entries of the whole ledger, which return records as they are stored.
     pub(super) ledger: Entries,
     known: Mutex<BTreeMap<Bytes, Entry>>,
+    finds_erasures: bool,
 }
 
 impl Opening {
@@ -142,6 +149,16 @@ impl Opening {
         Self {
             ledger,
             known: Mutex::default(),
+            finds_erasures: false,
+        }
+    }
+
+    /// Returns an opening that fetches no erasable value, but reports every erased part, including
+    /// those of other companies. An erasure is public, so that needs no key.
+    pub(super) fn finding_erasures(entries: &Entries) -> Self {
+        Self {
+            finds_erasures: true,
+            ..Self::new(&entries.withholding())
         }
     }
 
@@ -181,6 +198,7 @@ impl Opening {
             hidden: BTreeMap::new(),
             references: references_in(stored).unwrap_or_default(),
             sources: BTreeMap::new(),
+            erased_groups: BTreeSet::new(),
         };
 
         let mut parts = self.parts_of(key, &record, block, false).await?;
@@ -335,6 +353,16 @@ impl Opening {
         reference: &PartReference,
     ) -> Result<(Result<Object, Hidden>, Option<Block>), Error> {
         if let Some(reason) = self.reason_not_to_read(&reference.space).await {
+            if self.finds_erasures && reference.space.is_erasable {
+                match self.entry_of(reference.key(record_key)).await {
+                    Ok(entry) if entry.content == Content::Forgotten => {
+                        return Ok((Err(Hidden::Forgotten), block_of(&entry)));
+                    }
+                    Ok(_) => {}
+                    Err(Error::Read(error)) if error.is_beyond_scopes() => {}
+                    Err(error) => return Err(error),
+                }
+            }
             return Ok((Err(reason), None));
         }
 

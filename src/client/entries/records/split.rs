@@ -20,9 +20,15 @@ use super::object::Object;
 use super::open::Record;
 use crate::entries::Hidden;
 
-/// The field that marks a proposed part whose writer has seen the erasure of the part before it.
-/// The ledger does not record when a value was erased, so nothing else shows that to a party.
-pub(super) const REFILL_MARK: &str = "#refill";
+/// The end of the id of a proposed part whose writer has seen the erasure of the part before it.
+/// The ledger does not record when a value was erased, so nothing else shows that to a party. The
+/// mark is in the id because a party that cannot read the part must see it too.
+const ERASURE_SEEN: [u8; 4] = *b"seen";
+
+/// Returns whether the part at `part_key` has the mark [`ERASURE_SEEN`].
+pub(super) fn has_seen_erasure(part_key: &[u8]) -> bool {
+    part_key.ends_with(hex::encode(ERASURE_SEEN).as_bytes())
+}
 
 /// One caller's write of one record.
 pub(super) struct Write<'a> {
@@ -108,6 +114,7 @@ impl Write<'_> {
             hidden: self.old.hidden.clone(),
             references: self.old.references.clone(),
             sources: BTreeMap::new(),
+            erased_groups: BTreeSet::new(),
         };
         let mut parts = Vec::new();
         let mut adds_reader = false;
@@ -117,10 +124,7 @@ impl Write<'_> {
             adds_reader |= fields.any(|name| self.gains_reader(name, &parties));
 
             let reference = self.reference(group, parties)?;
-            let mut part = self.fields_of(group, &self.new);
-            if self.is_proposed && self.expects_erasure(group) {
-                part.push(REFILL_MARK, "true");
-            }
+            let part = self.fields_of(group, &self.new);
             parts.push((reference.key(self.key), part.to_json()));
             record.references.insert(group.name.clone(), reference);
             record.hidden.retain(|name, _| !group.fields.contains(name));
@@ -167,15 +171,18 @@ impl Write<'_> {
         Err(Mismatch::new(None, message))
     }
 
-    /// Returns whether the set expects a field of `group` that is erased.
-    fn expects_erasure(&self, group: &Group) -> bool {
-        let Some(set) = self.set else {
-            return false;
-        };
+    /// Returns whether the writer sees that `group` was erased, and either leaves the erased fields
+    /// empty or expects one of them in its set.
+    fn respects_erasure(&self, group: &Group) -> bool {
+        let is_erased = |name: &&String| self.old.hidden.get(*name) == Some(&Hidden::Forgotten);
+        let erased = Vec::from_iter(group.fields.iter().filter(is_erased));
+        if erased.is_empty() {
+            return self.old.erased_groups.contains(&group.name);
+        }
 
-        group.fields.iter().any(|name| {
-            self.old.hidden.get(name) == Some(&Hidden::Forgotten) && has_field(&set.expected, name)
-        })
+        let is_expected = |name: &str| self.set.is_some_and(|set| has_field(&set.expected, name));
+        erased.iter().all(|name| self.new.filled(name).is_none())
+            || erased.iter().any(|name| is_expected(name.as_str()))
     }
 
     /// Returns whether the set gives `null` to the former field `name`.
@@ -516,11 +523,15 @@ impl Write<'_> {
             Mismatch::new(None, message.into())
         })?;
         let digest = sha256(&[&self.seed.0, group.name.as_bytes(), b"/", self.key]);
-        let id = digest
+        let mut id: [u8; 16] = *digest
             .0
             .first_chunk()
             .expect("a digest is longer than an id");
-        Ok(PartReference::new(space, *id))
+        if self.is_proposed && self.respects_erasure(group) {
+            let start = id.len() - ERASURE_SEEN.len();
+            id[start..].copy_from_slice(&ERASURE_SEEN);
+        }
+        Ok(PartReference::new(space, id))
     }
 }
 

@@ -181,17 +181,12 @@ impl Judge {
         key: &[u8],
         names: Option<&[String]>,
     ) -> Result<bool, Error> {
-        let mut versions = self.entries.history(key).await?;
-        while let Some(version) = versions.next().await? {
-            let mut hidden = version.hidden_fields.iter();
-            if hidden.any(|field| {
-                field.reason == Hidden::Forgotten
-                    && names.is_none_or(|names| names.contains(&field.name))
-            }) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let key = Bytes::copy_from_slice(key);
+        let erased = self.entries.erased_fields(&key).await?;
+        Ok(match names {
+            Some(names) => names.iter().any(|name| erased.contains(name)),
+            None => !erased.is_empty(),
+        })
     }
 }
 
