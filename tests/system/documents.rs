@@ -529,6 +529,11 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     ledger.fails("file get invoices/1 --field scan", 1, "forgotten");
     ledger.fails("file get invoices/1", 1, "were erased");
     let at = found["at"].as_str().expect("a prefix");
+
+    // A repetition names both uploads, and leaves their pieces.
+    let notes = ledger.notes("forget invoices/1 --as alice");
+    assert_eq!(notes.matches("may have left").count(), 2, "{notes}");
+    assert!(notes.contains(at), "{notes}");
     let erased = ledger.json(&format!("file erase --pieces {at}"));
     assert_eq!(erased["erased_pieces"], 3);
 

@@ -6,6 +6,10 @@
 //!   `of_record` and `Erasable::add`.
 //! - A `forget` that leaves other companies' versions of a record erases none of its documents.
 //!   Enforced by `after_forget`.
+//! - Pieces that only a listing has found are named and never erased, because they may belong to an
+//!   upload in progress. Enforced by `after_forget`.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::Wait;
@@ -15,6 +19,7 @@ use consortium_documents::Document;
 use consortium_rulebook::Space;
 use futures_util::future::try_join_all;
 
+use super::transfer::printable_start;
 use super::{Error, fields};
 
 /// How many pieces are erased at once. Each member overwrites and syncs a file for each.
@@ -32,7 +37,6 @@ pub async fn at(entries: &Entries, at: &str) -> Result<usize, Error> {
     let id = at
         .strip_suffix('/')
         .and_then(|rest| rest.rsplit('/').next());
-    let is_id = |id: &str| id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !id.is_some_and(is_id) || at.split('/').nth(1) != Some("_documents") {
         return Err(Error::NotPieces { at: at.to_owned() });
     }
@@ -81,6 +85,10 @@ pub struct Erasable {
     /// The prefixes of those that other records may still need. A writer can have copied any
     /// document into the record, so never advise anybody to erase them.
     shared: Vec<String>,
+    /// Whether an earlier `forget` has erased a value, which may have had documents.
+    follows_erasure: bool,
+    /// The prefixes of uploads for this record that none of its readable versions has.
+    unclaimed: BTreeSet<String>,
     /// Why there may be further documents.
     gap: Option<Gap>,
 }
@@ -103,7 +111,9 @@ impl Erasable {
     fn add(&mut self, key: &[u8], content: &Content, is_erased: impl Fn(&str) -> bool) {
         let value = match content {
             Content::Value(value) => value,
-            Content::Absent | Content::Forgotten | Content::Unreadable(Unreadable::NotRetained) => {
+            Content::Absent | Content::Unreadable(Unreadable::NotRetained) => return,
+            Content::Forgotten => {
+                self.follows_erasure = true;
                 return;
             }
             Content::Closed => {
@@ -147,9 +157,17 @@ impl Erasable {
             book => book?,
         };
         let space = book.as_ref().and_then(|book| book.space_of(key));
-        let Some(space) = space.filter(|space| space.documents_prefix().is_some()) else {
+        let Some(space) = space else {
             return Ok(());
         };
+        let Some(prefix) = uploads_prefix(space, key) else {
+            return Ok(());
+        };
+
+        // The pieces stay when a rulebook removes the last document field.
+        if space.documents_prefix().is_none() && uploads(entries, &prefix).await.is_empty() {
+            return Ok(());
+        }
 
         // The parts usually stay on the members when their record is closed.
         if let Some(parts) = parts {
@@ -157,15 +175,88 @@ impl Erasable {
                 let entry = Box::pin(entries.read(part)).await?;
                 self.add(key, &entry.content, |_| true);
             }
+        } else {
+            let mut versions = entries.history(key).await?;
+            while let Some(version) = versions.next().await? {
+                self.add(key, &version.content, |path| is_erasable(space, path));
+            }
+        }
+
+        // If keys are hidden, the prefix has the uploads of all records.
+        if self.follows_erasure && !space.hides_keys {
+            Box::pin(self.find_unclaimed(entries, key, &prefix)).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds the pieces that an earlier `forget` may have left, for example if it was interrupted.
+    async fn find_unclaimed(
+        &mut self,
+        entries: &Entries,
+        key: &[u8],
+        prefix: &str,
+    ) -> Result<(), entries::Error> {
+        let mut unclaimed = uploads(entries, prefix).await;
+        for at in self.own.iter().filter_map(Document::at) {
+            unclaimed.remove(at);
+        }
+        if unclaimed.is_empty() {
             return Ok(());
         }
 
         let mut versions = entries.history(key).await?;
         while let Some(version) = versions.next().await? {
-            self.add(key, &version.content, |path| is_erasable(space, path));
+            // A closed version may have any of them, in a field that is not erasable.
+            if version.content == Content::Closed {
+                return Ok(());
+            }
+            let Content::Value(value) = &version.content else {
+                continue;
+            };
+            for found in fields::documents_in(value) {
+                unclaimed.remove(found.document.at().unwrap_or_default());
+            }
         }
+        self.unclaimed = unclaimed;
         Ok(())
     }
+}
+
+/// Returns the prefix of the uploads for the record `key`, even if `space` has no document field
+/// any more. It is the prefix that [`super::Destination::of`] chooses.
+fn uploads_prefix(space: &Space, key: &[u8]) -> Option<String> {
+    let first_owner = space.owner.member()?.split(',').next()?;
+    let prefix = format!("{first_owner}/_documents/{}/", space.name);
+    if space.hides_keys {
+        return Some(prefix);
+    }
+
+    let name = key.strip_prefix(&space.prefix[..])?;
+    Some(format!("{prefix}{}/", printable_start(name)))
+}
+
+/// Returns the prefixes of the uploads directly under `prefix` that still have pieces. It returns
+/// none if they cannot be listed, for example because they are closed.
+async fn uploads(entries: &Entries, prefix: &str) -> BTreeSet<String> {
+    let start = Bytes::new();
+    let keys = Box::pin(remaining_keys(entries, prefix, &start)).await;
+
+    let mut found = BTreeSet::new();
+    for key in keys.unwrap_or_default() {
+        let key = String::from_utf8_lossy(&key);
+        let rest = key.strip_prefix(prefix).unwrap_or_default();
+        if let Some((id, piece)) = rest.split_once('/')
+            && is_id(id)
+            && !piece.contains('/')
+        {
+            found.insert(format!("{prefix}{id}/"));
+        }
+    }
+    found
+}
+
+fn is_id(id: &str) -> bool {
+    id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn is_erasable(space: &Space, path: &str) -> bool {
@@ -180,6 +271,8 @@ pub enum Kept {
     ForOtherCompanies { at: String },
     /// The erasure under `at` has failed, usually because the signer does not own the space.
     NotErased { at: String },
+    /// No readable version has the upload under `at`, so an earlier `forget` may have left it.
+    Unclaimed { at: String },
     /// Some documents were not uploaded for this record alone.
     Shared,
     /// The record may have further documents.
@@ -209,6 +302,9 @@ pub async fn after_forget(
         }
     }
 
+    for at in erasable.unclaimed {
+        kept.push(Kept::Unclaimed { at });
+    }
     if !erasable.shared.is_empty() {
         kept.push(Kept::Shared);
     }

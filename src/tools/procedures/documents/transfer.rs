@@ -87,7 +87,7 @@ fn common_start<'a>(one: &'a [u8], other: &'a [u8]) -> &'a [u8] {
 }
 
 /// Returns the start of `name` that a JSON string and an SQL column can hold.
-fn printable_start(name: &[u8]) -> String {
+pub(super) fn printable_start(name: &[u8]) -> String {
     let name = &name[..name.len().min(NAME_BYTES_MAX)];
     let text = name.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     text.chars().take_while(|next| !next.is_control()).collect()
