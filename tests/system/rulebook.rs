@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::import::Ledger;
 use crate::support::{Dev, Place, code, err};
 use crate::wrong_clock::WrongClock;
 
@@ -341,4 +342,38 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
         assert_eq!(code(&output), exit, "{line}: {printed}");
         assert_contains(&printed, &[expected]);
     }
+}
+
+#[test]
+fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_keys() {
+    let ledger = Ledger::of("alice,bob,carol");
+    let first = "[spaces.stock]\nowner = 'alice'\nwriters = ['alice']\n\
+                 [spaces.stock.fields]\ncount = 'integer'\n";
+    let second = format!("{first}[spaces.stock.rules]\nsmall = 'new.count < 10'\n");
+    ledger.write("first", first);
+    ledger.write("second", second);
+    ledger
+        .place
+        .done(&["member", "leave", "--dir", "ledger/carol"]);
+    ledger.place.until("the departure", || {
+        let names = ledger.place.done(&["client", "list", "--dir", "ledger"]);
+        (!names.contains("carol")).then_some(())
+    });
+    for member in ["alice", "bob"] {
+        ledger.done(&format!("rulebook propose first --as {member}"));
+    }
+
+    let [closed, open] = ["stock/a/1", "stock/b/1"].map(|key| {
+        ledger.done(&format!(r#"submit put {key} {{"count":1}} --as alice"#));
+        let line = format!("agreement propose --as alice --with bob set {key} count:=11");
+        ledger.done(&line)[..64].to_owned()
+    });
+    ledger.done("space close stock/a/ --archive books --force --as alice");
+
+    let expected = [
+        &format!("The agreement {closed} of alice was not tried")[..],
+        &format!("The agreement {open} of alice would fail")[..],
+    ];
+    let plan = ["rulebook", "plan", "second", "--dir", "ledger"];
+    assert_contains(&ledger.place.done(&plan), &expected);
 }

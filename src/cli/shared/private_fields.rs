@@ -62,7 +62,10 @@ impl HiddenName {
             ),
             Hidden::Forgotten => ("forgotten", "they were erased"),
             Hidden::Withheld => ("withheld", "they are erasable, and were not fetched"),
-            Hidden::Unavailable => ("unavailable", "they have not arrived, or are closed"),
+            Hidden::Unavailable => (
+                "unavailable",
+                "they have not arrived, are closed, or belong to an agreement that has ended",
+            ),
             Hidden::Unreadable | _ => ("unreadable", "they do not decrypt"),
         };
 

@@ -132,7 +132,10 @@ where
             on_member("client add NAME KEY"),
         ],
         ConfidentialError::UnknownName { .. } => {
-            next!["check the spelling with ", on_ledger("client list")]
+            next![
+                "check the spelling, and that the member has not left, with ",
+                on_ledger("client list")
+            ]
         }
         ConfidentialError::NoReadingKey { who } => {
             let option = match &who {

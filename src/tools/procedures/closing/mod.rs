@@ -366,6 +366,13 @@ impl<S: Signers> Procedure for Close<'_, S> {
     ) -> Result<State, Self::Error> {
         let is_first = !mem::replace(&mut self.has_observed, true);
         if is_first {
+            // A test ledger keeps the directory of a member that has left, which cannot confirm.
+            if self.state.options.is_test_ledger && self.state.options.members.len() > 1 {
+                let voters = self.voters().await?;
+                let members = &mut self.state.options.members;
+                members.retain(|member| voters.contains(&member.name));
+            }
+
             self.space = reader::space(self.ledger, &self.state.options.prefix, report).await?;
             self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
             self.state.has_agreed_closings = reader::has_agreed_closings(self.ledger).await?;

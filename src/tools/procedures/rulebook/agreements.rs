@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_api::CLOSED_CODE;
 use consortium_application::records::{
     Agreement, AgreementState, Mode, Query, Range, SpaceTransition, Who, record_of_part,
 };
-use consortium_client::Page;
+use consortium_client::{AskError, Page};
 use consortium_rulebook::Rulebook;
 use consortium_rules::{
     ChangeVisitor, Context, RuleSet, Scratch, Steps, Stopped, Stored, names_signer,
@@ -86,11 +87,19 @@ impl<'a> Trials<'a> {
                         continue;
                     }
 
-                    if let Some(why) = self.obstacle(agreement, &page).await? {
-                        let id = agreement.id;
-                        let text = format!("The agreement {id} of {proposer} would fail: {why}.");
-                        section.add(Topic::Misfit, text);
-                    }
+                    let verdict = match self.obstacle(agreement, &page).await {
+                        Ok(None) => continue,
+                        Ok(Some(why)) => format!("would fail: {why}"),
+                        Err(Untried::Request(RequestError::Unserved {
+                            source: AskError::Problem(problem),
+                            ..
+                        })) if problem.code == CLOSED_CODE => {
+                            "was not tried, because it uses a closed key".to_owned()
+                        }
+                        Err(error) => return Err(error),
+                    };
+                    let text = format!("The agreement {} of {proposer} {verdict}.", agreement.id);
+                    section.add(Topic::Misfit, text);
                 }
                 next = scan.next(&page).await?;
             }
