@@ -39,9 +39,13 @@ fn warnings(place: &Place, member: usize) -> String {
 fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     let place = &Place::new();
     place.done(&words("init --members 4 --dir ledger"));
-    let settings = place.path("ledger/member-1/member.toml");
-    let text = fs::read_to_string(&settings).expect("the settings");
-    fs::write(settings, format!("closed_books = \"../../one\"\n{text}")).expect("written");
+    fs::create_dir(place.path("empty")).expect("created");
+    for (member, archive) in [(1, "one"), (3, "empty")] {
+        let settings = place.path(&format!("ledger/member-{member}/member.toml"));
+        let text = fs::read_to_string(&settings).expect("the settings");
+        let text = format!("closed_books = \"../../{archive}\"\n{text}");
+        fs::write(settings, text).expect("written");
+    }
     let members = (0..4).map(|number| place.start(&format!("ledger/member-{number}")));
     let members: Vec<_> = members.collect();
     let at = |member: usize, line: &str| format!("{line} --dir ledger/member-{member}");
@@ -146,6 +150,15 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     assert!(!warnings(place, 1).contains("closed"));
     ends(place, &at(2, "get i/26/1"), 1, "/zero");
     ends(place, &at(2, "get i/26/never"), 1, "are closed");
+
+    // The setting copies nothing, so member-3 is told to run `archive`.
+    ends(place, &at(3, "get i/26/1"), 1, "found no usable copy");
+    place.until("a warning about the missing copy", || {
+        let warned = warnings(place, 3).contains("has not made its own copy of 1 closed book");
+        warned.then_some(())
+    });
+    assert!(!warnings(place, 2).contains("its own copy"));
+
     let around = run(2, "list i/");
     assert_eq!(column(&around, "entries", "key"), json!(["i/25", "i/27"]));
     assert_eq!(column(&around, "closed", "prefix"), json!(["i/26/"]));
@@ -157,7 +170,7 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
         "{said}"
     );
 
-    // Only member-1 has the setting, and a client that lists all members finds it.
+    // Only member-1 serves the book, and a client that lists all members finds it.
     let api = |member| {
         run(member, "config print")["listen_api"]
             .as_str()
