@@ -437,6 +437,14 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
         .await;
     assert_eq!(Vec::from_iter(erased.expect("a history")), ["contact"]);
 
+    // carol can still ask to take the record over, if she leaves the erased field empty.
+    let fields = r#"{"buyer":"carol","total":6000,"terms":null,"contact":null}"#;
+    let set = FieldSet::new(["invoices/3"], fields);
+    let take_over = propose(carol, &["bob"], set.into()).await;
+    let take_over = take_over.expect("a proposal");
+    let checked = bob.entries.refuse_erased_terms(&take_over).await;
+    checked.expect("terms that respect the erasure");
+
     let expected = r#"{"buyer":"bob","contact":null}"#;
     let refill = propose(alice, &["bob"], contact(expected)).await;
     let refill = refill.expect("a proposal");

@@ -405,12 +405,10 @@ impl Opening {
                 continue;
             }
 
-            // A rulebook may have renamed a field of the group, or moved one from another group.
-            let is_group_erased = old.erased_groups.contains(&group.name);
             for name in &group.fields {
-                let is_erased = is_group_erased || old.hidden.get(name) == Some(&Hidden::Forgotten);
                 let is_unread = new.hidden.get(name) == Some(&Hidden::NotParty);
-                if is_erased && (is_unread || new.fields.filled(name).is_some()) {
+                let may_be_filled = is_unread || new.fields.filled(name).is_some();
+                if may_be_filled && old.is_erased_in(group, name) {
                     return Ok(Some(name.clone()));
                 }
             }

@@ -63,6 +63,13 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Returns whether the field `name` of `group` is erased. A rulebook may have renamed the field
+    /// since then, or moved it here from another group.
+    pub(super) fn is_erased_in(&self, group: &Group, name: &str) -> bool {
+        self.erased_groups.contains(&group.name)
+            || self.hidden.get(name) == Some(&Hidden::Forgotten)
+    }
+
     pub(super) fn seen(&self) -> Seen {
         Seen::Value {
             json: self.fields.to_json(),

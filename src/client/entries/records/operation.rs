@@ -175,7 +175,12 @@ impl Splitter<'_> {
             }
         }
 
-        let current = self.read_records(&all).await?;
+        let mut current = self.read_records(&all).await?;
+        if matches!(form, Form::Propose(_)) {
+            for (key, now) in &mut current {
+                Box::pin(self.opening.find_erased_groups(key, now)).await?;
+            }
+        }
         if self.earlier.is_none() {
             refuse_refills(&all, &own_sets, &current)?;
         }

@@ -166,6 +166,28 @@ impl Opening {
         })
     }
 
+    /// Adds to `current` the erasures of the parts that the writer cannot read. A proposal must show
+    /// that its writer knew of them, or else the other parties refuse it.
+    pub(super) async fn find_erased_groups(
+        &self,
+        key: &Bytes,
+        current: &mut Current,
+    ) -> Result<(), Error> {
+        let mut reasons = current.record.hidden.values();
+        if !reasons.any(|reason| *reason == Hidden::NotParty) {
+            return Ok(());
+        }
+        let Some(stored) = &current.stored else {
+            return Ok(());
+        };
+
+        let opening = Self::finding_erasures(&self.ledger);
+        if let Some(record) = opening.record(key, stored, current.block).await? {
+            current.record.erased_groups.extend(record.erased_groups);
+        }
+        Ok(())
+    }
+
     /// Returns what `sets` do to the records whose private rules can depend on that.
     pub(super) async fn effects_of_sets(
         &self,

@@ -174,10 +174,10 @@ impl Write<'_> {
     /// Returns whether the writer sees that `group` was erased, and either leaves the erased fields
     /// empty or expects one of them in its set.
     fn respects_erasure(&self, group: &Group) -> bool {
-        let is_erased = |name: &&String| self.old.hidden.get(*name) == Some(&Hidden::Forgotten);
-        let erased = Vec::from_iter(group.fields.iter().filter(is_erased));
+        let fields = group.fields.iter();
+        let erased = Vec::from_iter(fields.filter(|name| self.old.is_erased_in(group, name)));
         if erased.is_empty() {
-            return self.old.erased_groups.contains(&group.name);
+            return false;
         }
 
         let is_expected = |name: &str| self.set.is_some_and(|set| has_field(&set.expected, name));
