@@ -17,11 +17,15 @@ use tokio::time::{Instant, sleep};
 use super::lag::Report;
 
 /// The SQLSTATE prefixes of transient errors: connection failures, a read-only server, rollbacks,
-/// insufficient resources, an object in use, an unavailable lock, a cancelled query, and a server
-/// that is stopping or starting.
-const PASSING: [&str; 10] = [
-    "08", "25006", "40", "53", "55006", "55P03", "57014", "57P01", "57P02", "57P03",
+/// insufficient resources, an object in use, a cancelled query, and a server that is stopping or
+/// starting.
+const PASSING: [&str; 9] = [
+    "08", "25006", "40", "53", "55006", "57014", "57P01", "57P02", "57P03",
 ];
+/// An unavailable lock is transient too, but it lasts until somebody ends the other transaction.
+const LOCK_CODE: &str = "55P03";
+const LOCK_ADVICE: &str = "Another transaction, perhaps a prepared one, holds a lock. Look for it \
+    in pg_stat_activity and pg_prepared_xacts";
 /// PgBouncer has one SQLSTATE for all its errors, so only their text tells a wrong setting from a
 /// server that has gone. These words mean the former.
 const POOLER_CODE: &str = "08P01";
@@ -88,6 +92,10 @@ impl Halt {
     /// Classifies a server error by its SQLSTATE `code`.
     pub(super) fn of_server(code: &str, message: &str) -> Self {
         let what = format!("the database reports: {}", plain(message));
+        if code == LOCK_CODE {
+            return Self::Passing(format!("{what}. {LOCK_ADVICE}"));
+        }
+
         let is_refusal =
             code == POOLER_CODE && POOLER_REFUSALS.iter().any(|words| message.contains(words));
         if PASSING.iter().any(|start| code.starts_with(start)) && !is_refusal {
@@ -260,5 +268,11 @@ mod tests {
             let halt = Halt::of_server(POOLER_CODE, message);
             assert_eq!(matches!(halt, Halt::Passing(_)), is_passing, "{message}");
         }
+    }
+
+    #[test]
+    fn a_lock_timeout_is_waited_for_and_says_where_to_look() {
+        let halt = Halt::of_server("55P03", "canceling statement due to lock timeout");
+        assert!(matches!(halt, Halt::Passing(why) if why.contains("pg_prepared_xacts")));
     }
 }

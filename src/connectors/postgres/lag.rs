@@ -72,7 +72,7 @@ pub trait Report {
     fn note(&self, text: &str);
     /// Reports something that is probably a mistake, but does not fail the health check.
     fn warning(&self, text: &str);
-    /// Reports why the work is waiting, or `None` when it resumes.
+    /// Reports why the work is waiting, or `None` when it begins or tries again.
     fn waits(&self, why: Option<&str>);
     /// Starts a long task of approximately `rows` rows, and ends the previous task.
     fn begin(&self, what: &'static str, rows: u64);

@@ -243,7 +243,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             .then(|| progress(common, "bytes of the log"));
         let job = &monitor.job;
         let round = archiver.round(&mut move |done, total| {
-            job.progressed();
+            job.advanced();
             if let Some(bar) = &mut bar {
                 bar(done, total);
             }
@@ -253,6 +253,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
                 retries.wait(&error, &mut keeping, job)?;
                 archiver = open(dir, args, &mut retries, &mut keeping, job)?;
+                job.interrupted();
                 continue;
             }
             Err(error) => {

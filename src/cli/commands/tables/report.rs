@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
@@ -17,9 +18,9 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cli::shared::job::Job;
 use crate::cli::shared::job::remote::Remote;
 use crate::cli::shared::job::standing::ProcessStatus;
+use crate::cli::shared::job::{Job, RETRY_TRUSTED_AFTER};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, say};
@@ -32,6 +33,9 @@ const PROBLEMS_MAX: usize = 3;
 /// The number of notes that are remembered in order not to repeat them. Other members can cause any
 /// number of different notes.
 const NOTES_MAX: usize = 4096;
+/// How long a retry must run before it can count as a recovery. An idle job can fail again too, and
+/// a lock timeout takes over a second.
+const RETRY_AGE_MIN: Duration = Duration::from_secs(3);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Receives the reports of one `share` or `apply` process, and prints each note only once.
@@ -41,6 +45,8 @@ pub(super) struct Reporter<'a> {
     remote: Option<Remote>,
     /// Whether the work has begun, and is not waiting.
     is_working: Cell<bool>,
+    /// When the work began again after a wait, until it has recovered or waits again.
+    retried_at: Cell<Option<Instant>>,
     standing: watch::Sender<ProcessStatus>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
@@ -68,6 +74,7 @@ impl<'a> Reporter<'a> {
             job: Job::new(dir, verb, database),
             remote: if dir.is_none() { remote } else { None },
             is_working: Cell::new(false),
+            retried_at: Cell::new(None),
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
             said: RefCell::default(),
@@ -154,6 +161,13 @@ impl<'a> Reporter<'a> {
         }
     }
 
+    fn works(&self) {
+        self.is_working.set(true);
+        self.retried_at.set(None);
+        self.job.progressed();
+        self.update(|standing| standing.trouble = None);
+    }
+
     fn say_once(&self, line: String) {
         let mut said = self.said.borrow_mut();
         if said.len() >= NOTES_MAX {
@@ -177,19 +191,23 @@ impl Report for Reporter<'_> {
     fn waits(&self, why: Option<&str>) {
         self.end();
         let before = self.standing.borrow().trouble.clone();
-        match why {
-            _ if why == before.as_deref() => {}
-            Some(why) => say(format!("waiting: {why}")),
-            None => say("resumed"),
-        }
+        let Some(why) = why else {
+            if before.is_none() {
+                self.works();
+            } else if self.retried_at.get().is_none() {
+                // The error may recur, so `lag` decides when the wait is over.
+                self.retried_at.set(Some(Instant::now()));
+            }
+            return;
+        };
 
-        self.is_working.set(why.is_none());
-        if why.is_none() {
-            self.job.progressed();
+        if before.as_deref() != Some(why) {
+            say(format!("waiting: {why}"));
         }
-
-        let why = why.map(str::to_owned);
-        self.update(|standing| standing.trouble = why);
+        self.is_working.set(false);
+        self.retried_at.set(None);
+        self.job.interrupted();
+        self.update(|standing| standing.trouble = Some(why.to_owned()));
     }
 
     fn begin(&self, what: &'static str, rows: u64) {
@@ -199,7 +217,7 @@ impl Report for Reporter<'_> {
     }
 
     fn advance(&self, rows: u64) {
-        self.job.progressed();
+        self.job.advanced();
         if let Some(meter) = &mut *self.meter.borrow_mut() {
             meter.set(rows);
         }
@@ -227,6 +245,13 @@ impl Report for Reporter<'_> {
     }
 
     fn lag(&self, lag: Lag) {
+        if let Some(retried_at) = self.retried_at.get()
+            && has_recovered(retried_at.elapsed(), lag.unread)
+        {
+            say("resumed");
+            self.works();
+        }
+
         if self.is_working.get() {
             self.job.measured(lag.unread);
         } else {
@@ -278,6 +303,12 @@ impl Report for Reporter<'_> {
             standing.problems = problems;
         });
     }
+}
+
+/// Returns whether a retry that has run for `age` has got past the error. That is the case if the
+/// oldest unprocessed work, whose age is `lag`, is newer than the retry.
+fn has_recovered(age: Duration, lag: Duration) -> bool {
+    age >= RETRY_TRUSTED_AFTER || age >= RETRY_AGE_MIN && lag < age
 }
 
 fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
@@ -372,4 +403,25 @@ fn register_share_metrics(registry: &mut Registry, standing: &ProcessStatus) {
     repaired.inc_by(standing.repaired_rows);
     let help = "Rows that background comparisons have repaired";
     registry.register("repaired_rows", help, repaired);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_has_recovered_only_when_it_is_past_the_work_that_failed() {
+        for (case, age_seconds, lag_seconds, want) in [
+            ("it has only reconnected", 0, 0, false),
+            ("it may be waiting for a lock", 1, 0, false),
+            ("it has not done the earlier work", 30, 31, false),
+            ("the ledger is idle", 3, 0, true),
+            ("only newer work remains", 10, 2, true),
+            ("it is working through a long backlog", 60, 3600, true),
+        ] {
+            let age = Duration::from_secs(age_seconds);
+            let lag = Duration::from_secs(lag_seconds);
+            assert_eq!(has_recovered(age, lag), want, "{case}");
+        }
+    }
 }

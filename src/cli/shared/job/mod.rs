@@ -25,6 +25,9 @@ use crate::cli::shell::packaged;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A measurement is out of date after this time.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(10);
+/// A retry that has run for this long counts as working, even if it has not finished anything. This
+/// is longer than the usual timeouts, and half of the time after which the member warns.
+pub(crate) const RETRY_TRUSTED_AFTER: Duration = Duration::from_secs(60);
 
 /// A job of this process. Dropping it reports that the job has stopped.
 pub(crate) struct Job(Arc<Mutex<State>>);
@@ -37,6 +40,8 @@ struct State {
     lag: Duration,
     measured_at: Instant,
     progressed_at: Instant,
+    /// When the job last had to start again, unless it has recovered since.
+    interrupted_at: Option<Instant>,
     /// Whether the job has ever worked, in this process or an earlier one.
     is_established: bool,
     has_warned: bool,
@@ -62,6 +67,7 @@ impl Job {
             lag: Duration::ZERO,
             measured_at: Instant::now(),
             progressed_at: Instant::now(),
+            interrupted_at: None,
             has_warned: false,
         })))
     }
@@ -88,7 +94,22 @@ impl Job {
     pub(crate) fn progressed(&self) {
         let mut state = lock(&self.0);
         state.progressed_at = Instant::now();
+        state.interrupted_at = None;
         state.is_established = true;
+    }
+
+    /// Records that the job has to start its work again because of an error.
+    pub(crate) fn interrupted(&self) {
+        lock(&self.0).interrupted_at = Some(Instant::now());
+    }
+
+    /// Records a step of a long task. Soon after an interruption, this does not count as progress,
+    /// because every retry repeats the steps that lead up to a recurring error.
+    pub(crate) fn advanced(&self) {
+        let interrupted_at = lock(&self.0).interrupted_at;
+        if interrupted_at.is_none_or(|at| at.elapsed() >= RETRY_TRUSTED_AFTER) {
+            self.progressed();
+        }
     }
 
     /// Records progress, and the age of the oldest work that is not done.
@@ -229,4 +250,24 @@ pub(crate) fn retire(common: &Common, id: &str) -> Result<(), Failure> {
         ids => format!("choose one of: {}", ids.join(", ")),
     };
     Err(Failure::refused(format!("there is no job {id:?}"), next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_steps_that_a_retry_repeats_are_not_progress() {
+        let job = Job::new(None, "archive", "test");
+        let started_at = lock(&job.0).progressed_at;
+
+        job.interrupted();
+        job.advanced();
+        assert_eq!(lock(&job.0).progressed_at, started_at);
+        assert!(!lock(&job.0).is_established);
+
+        job.measured(Duration::ZERO);
+        assert!(lock(&job.0).interrupted_at.is_none());
+        assert!(lock(&job.0).is_established);
+    }
 }
