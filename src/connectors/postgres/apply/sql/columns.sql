@@ -26,7 +26,7 @@ LANGUAGE sql STABLE AS $$
             WHEN 'date' THEN field #>> '{}' ~ '^[0-9]{4}-[0-9]{2}-[0-9]{2}$'
                 AND consortium.time_or_null(field #>> '{}') IS NOT NULL
             WHEN 'time' THEN field #>> '{}' ~ ('^[0-9]{4}-[0-9]{2}-[0-9]{2}T([01][0-9]|2[0-3])'
-                    '(:[0-5][0-9]){2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$')
+                    '(:[0-5][0-9]){2}([.][0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$')
         END THEN CASE spec ->> 'kind'
             WHEN 'time' THEN consortium.storable_time(field #>> '{}') ELSE field END
         END

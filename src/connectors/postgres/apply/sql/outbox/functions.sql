@@ -141,7 +141,7 @@ BEGIN
     THEN
         RAISE 'the request % is too large for the ledger', quote_literal(id)
             USING ERRCODE = 'program_limit_exceeded';
-    ELSIF operation = 'propose' AND key ~ '^\s*\{.*"do"' THEN
+    ELSIF operation = 'propose' AND key ~ '^[[:space:]]*[{].*"do"' THEN
         RAISE 'the key of the request % looks like a transaction', quote_literal(id)
             USING ERRCODE = 'invalid_parameter_value', HINT = 'Cast the transaction to jsonb.';
     ELSIF operation = 'set' AND key LIKE '{%}' THEN
@@ -360,7 +360,7 @@ BEGIN
         UNION ALL SELECT 'resolve', 'state text', NULL
     LOOP
         signature := format('ledger.%I(text, %s)', variant.name,
-            regexp_replace(variant.parameters, '\w+ ([^ ,]+)( DEFAULT .*)?', '\1', 'g'));
+            regexp_replace(variant.parameters, E'\\w+ ([^ ,]+)( DEFAULT .*)?', E'\\1', 'g'));
         is_new := to_regprocedure(signature) IS NULL;
         EXECUTE format('CREATE OR REPLACE FUNCTION ledger.%I(id text, %s) RETURNS text '
             'LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L',
@@ -418,7 +418,7 @@ BEGIN
                 ('reject', 'agreement'), ('resolve', 'state')) n(name, parameter)
     LOOP
         types := string_to_array(
-            regexp_replace(variant.parameters, '\w+ ([^ ,]+)( DEFAULT .*)?', '\1', 'g'), ', ');
+            regexp_replace(variant.parameters, E'\\w+ ([^ ,]+)( DEFAULT .*)?', E'\\1', 'g'), ', ');
         SELECT string_agg('$' || place || CASE WHEN place = 1 THEN '::pg_catalog.text'
                 WHEN kind = 'json' OR variant.name = 'set' AND place > 2
                 THEN '::pg_catalog.jsonb' ELSE '' END, ', ' ORDER BY place)

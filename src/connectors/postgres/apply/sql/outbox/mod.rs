@@ -536,3 +536,18 @@ async fn make_block(keyring: &Keyring) -> Result<u64, Halt> {
     keyring.include(height);
     Ok(height.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A function's body is parsed in the session that calls it, with that session's settings.
+    #[test]
+    fn no_function_depends_on_standard_conforming_strings() {
+        let others = [include_str!("setup.sql"), include_str!("../columns.sql")];
+        for line in FUNCTIONS.into_iter().chain(others).flat_map(str::lines) {
+            let has_escape_string = line.contains("E'");
+            assert!(has_escape_string || !line.contains('\\'), "{line}");
+        }
+    }
+}

@@ -151,7 +151,8 @@ BEGIN
         WHERE prosecdef AND prorettype <> 'trigger'::regtype
             AND has_function_privilege('public', p.oid, 'EXECUTE')
             AND CASE WHEN prosecdef AND prokind <> 'a' THEN pg_get_functiondef(p.oid) END
-                ~* '\mledger"?\."?(put|set|delete|cas|transact|forget|propose|accept|reject)\M'
+                ~* (E'\\mledger"?[.]"?'
+                    || E'(put|set|delete|cas|transact|forget|propose|accept|reject)\\M')
             AND p.oid NOT IN (SELECT function FROM consortium.grants());
 
     -- A trigger runs its function without checking the privilege EXECUTE.
@@ -160,5 +161,6 @@ BEGIN
             p.oid::regprocedure)
         FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
         WHERE prosecdef AND tgenabled <> 'D' AND tgrelid NOT IN (SELECT consortium.own_relations())
-            AND prosrc ~* '\mledger"?\."?(put|set|delete|cas|transact|forget|propose|accept|reject)\M';
+            AND prosrc ~* (E'\\mledger"?[.]"?'
+                || E'(put|set|delete|cas|transact|forget|propose|accept|reject)\\M');
 END $$;
