@@ -56,6 +56,13 @@ export function entriesOf(ledger, keyring, opener, sealer, puts, confidential) {
   return new Entries(parts, { at: null, isWithholding: false });
 }
 
+/** @param {Once} [once] */
+function checkId(once) {
+  if (once?.id !== undefined && typeof once.id !== "string") {
+    throw new TypeError("id must be a string: pass String(id), or leave it out");
+  }
+}
+
 class Entries {
   #parts;
   #mode;
@@ -69,6 +76,7 @@ class Entries {
   /** @param {Data} key @param {Data} value @param {Once} [once] @param {unknown[]} surplus */
   async write(key, value, once, ...surplus) {
     checkCall("write(key, value", ["id"], once, surplus);
+    checkId(once);
     this.#requireWritable();
     return written(this.#parts.salter.put(key, value, once?.id));
   }
@@ -76,6 +84,7 @@ class Entries {
   /** @param {Data} key @param {unknown} value @param {Once} [once] @param {unknown[]} surplus */
   async writeJson(key, value, once, ...surplus) {
     checkCall("writeJson(key, value", ["id"], once, surplus);
+    checkId(once);
     return this.write(key, toJson(value), once);
   }
 
@@ -85,6 +94,7 @@ class Entries {
    */
   async set(key, fields, options = {}, ...surplus) {
     checkCall("set(key, fields", ["expected", "id"], options, surplus);
+    checkId(options);
     this.#requireRecords();
     this.#requireWritable();
 
@@ -102,12 +112,14 @@ class Entries {
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */
   async delete(key, once, ...surplus) {
     checkCall("delete(key", ["id"], once, surplus);
+    checkId(once);
     return written(this.#submit(operations.del(key), once));
   }
 
   /** @param {operations.Transaction} transaction @param {Once} [once] @param {unknown[]} surplus */
   async transact(transaction, once, ...surplus) {
     checkCall("transact(transaction", ["id"], once, surplus);
+    checkId(once);
     this.#requireRecords();
 
     const plain = operations.transact(transaction);
@@ -118,6 +130,7 @@ class Entries {
   /** @param {Data} key @param {Once} [once] @param {unknown[]} surplus */
   async forget(key, once, ...surplus) {
     checkCall("forget(key", ["id"], once, surplus);
+    checkId(once);
     this.#requireRecords();
 
     const { ledger, keyring, opener } = this.#parts;

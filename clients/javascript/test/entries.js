@@ -320,6 +320,9 @@ test("exact JSON numbers can be set and expected", async () => {
 test("unknown options and numbers that would be rounded are refused", async () => {
   await assert.rejects(entries.write("a", "1", { ID: "a" }), TypeError);
   await assert.rejects(entries.writeJson("a", 1, "id"), TypeError);
+  for (const id of /** @type {any[]} */ ([7, 0, null])) {
+    await assert.rejects(entries.write("a", "1", { id }), /TypeError: id must be a string/);
+  }
   await assert.rejects(entries.read("a", { at: 1 }), TypeError);
   assert.throws(() => entries.list("a", { at: 1 }), TypeError);
   assert.throws(() => entries.follow("a", { reveal: true }), TypeError);

@@ -23,6 +23,7 @@ from .entry_reader import EntryReader
 from .errors import Error
 from .exact_json import compact_json
 from .fields import Patch
+from .ids import checked_id
 from .interface import ClientInterface
 from .records import Moment, Query, check_moment
 from .terms import Transaction
@@ -70,7 +71,7 @@ class Entries:
     def write(self, key: Text, value: Text, id: str | None = None) -> Written:
         """Sets `key` to `value`."""
         self._require("records", "kv")
-        return entry_writer.write(self._client, raw(key), raw(value), id)
+        return entry_writer.write(self._client, raw(key), raw(value), checked_id(id))
 
     def write_json(self, key: Text, value: object, id: str | None = None) -> Written:
         """Sets `key` to the JSON of `value`, in which a `Decimal` is a number with all its digits.
@@ -96,17 +97,17 @@ class Entries:
         """
         self._require("records")
         texts = (it if isinstance(it, str) else compact_json(dict(it)) for it in (fields, expected))
-        return entry_fields.set_fields(self._client, raw(key), Patch(*texts), id)
+        return entry_fields.set_fields(self._client, raw(key), Patch(*texts), checked_id(id))
 
     def delete(self, key: Text, id: str | None = None) -> Written:
         """Deletes `key`, whose history stays. The ledger rejects this if the key is absent."""
         self._require("records", "kv")
-        return entry_writer.delete(self._client, raw(key), id)
+        return entry_writer.delete(self._client, raw(key), checked_id(id))
 
     def forget(self, key: Text, id: str | None = None) -> Written:
         """Erases all past and current values of a key in a forgettable space (owner only)."""
         self._require("records")
-        return entry_writer.forget(self._client, raw(key), id)
+        return entry_writer.forget(self._client, raw(key), checked_id(id))
 
     def transact(
         self,
@@ -123,7 +124,7 @@ class Entries:
         """
         self._require("records")
         transaction = Transaction.of(changes, if_value, if_version)
-        return entry_writer.transact(self._client, transaction, id)
+        return entry_writer.transact(self._client, transaction, checked_id(id))
 
     def read(self, key: Text) -> Entry:
         """Returns the entry of `key`, also if it is absent, forgotten, unreadable or closed."""

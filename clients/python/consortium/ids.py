@@ -24,6 +24,13 @@ ATTEMPTS_MAX = 3
 """How often a confidential write is sealed if its space keeps starting new epochs."""
 
 
+def checked_id(id: object) -> str | None:
+    """Returns `id`, and raises `TypeError` unless it is a string or None."""
+    if id is None or isinstance(id, str):
+        return id
+    raise TypeError(f"id must be a string, not {type(id).__name__}: pass str(id)")
+
+
 def id_of_attempt(id: str, attempt: int) -> str:
     """Returns the id of an attempt of a confidential write. A rejected one has used up its id."""
     return id if attempt == 1 else f"resealed-{attempt}-{hashlib.sha256(id.encode()).hexdigest()}"

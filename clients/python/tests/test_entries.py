@@ -4,6 +4,7 @@ import asyncio
 import io
 import os
 import threading
+import uuid
 from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
@@ -49,6 +50,12 @@ class Entries(Ledger):
             self.assertEqual(printed.getvalue(), f"Ada\n1 value ('alice',)\n{followed}\n")
             files = ["--genesis", "ledger/genesis.json", "--proof", "hire.proof"]
             self.assertTrue(self.verb("verify", *files)["ok"])
+
+    def test_an_id_must_be_a_string(self) -> None:
+        wrong: list[Any] = [7, 0, uuid.UUID(int=7)]
+        for id in wrong:
+            with self.assertRaisesRegex(TypeError, "id must be a string"):
+                self.entries.write("a", "1", id=id)
 
     def test_the_asynchronous_client_has_the_same_calls(self) -> None:
         async def run(prefix: str) -> None:
