@@ -166,8 +166,8 @@ impl Opening {
         })
     }
 
-    /// Adds to `current` the erasures of the parts that the writer cannot read. A proposal must show
-    /// that its writer knew of them, or else the other parties refuse it.
+    /// Adds to `current` the erasures of the parts that the writer cannot read. A proposal must
+    /// show that its writer knew of them, or else the other parties refuse it.
     pub(super) async fn find_erased_groups(
         &self,
         key: &Bytes,
