@@ -74,6 +74,17 @@ impl Columns {
             {
                 notes.push(describe_point(&column.name, cell, options));
             }
+            if matches!(column.kind, Kind::Number | Kind::Integer)
+                && options.locale.is_none()
+                && let Some((_, cell)) = survey.unconfirmed_thousands()
+            {
+                notes.push(format!(
+                    "{} in the column {} is read with a separator of thousands, because other \
+                     cells have the other decimal sign",
+                    shown(cell),
+                    shown(&column.name)
+                ));
+            }
         }
 
         let has_date = |test: fn(&Survey) -> bool| {

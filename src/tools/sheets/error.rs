@@ -75,6 +75,8 @@ pub enum Problem {
     RepeatedColumn { name: String },
     #[error("either this line or line {other_line} could be the header")]
     TwoHeaders { other_line: u64 },
+    #[error("this is a second header, whose columns or their order differ from line {first_line}")]
+    ChangedHeader { first_line: u64 },
     #[error("the header has over 1,000 columns, or a very long name")]
     LargeHeader,
     #[error("the column {} is not part of an export", shown(name))]
@@ -237,6 +239,9 @@ impl Problem {
                 "correct the header, or give the number of one column to --rename or --omit".into()
             }
             Self::LargeHeader => "correct the header".into(),
+            Self::ChangedHeader { .. } => {
+                "split the file before this line, and import each part separately".into()
+            }
             Self::TwoHeaders { .. } => {
                 "remove the title above the header, or else the empty line below the header".into()
             }
@@ -341,6 +346,7 @@ impl Problem {
             | Self::ReshapedExport
             | Self::LargeHeader
             | Self::TwoHeaders { .. }
+            | Self::ChangedHeader { .. }
             | Self::ForeignColumn { .. }
             | Self::Rounded { .. }
             | Self::LongRow

@@ -1,6 +1,7 @@
 //! Finds the separator and the header of a table, and checks that rows fit the header.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use crate::declared;
 use crate::error::{Error, Problem, shown};
@@ -15,6 +16,8 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 const HEADER_ROWS_MAX: usize = 50;
 /// A line above the header has at most a label and a value.
 const TITLE_CELLS_MAX: usize = 2;
+/// A row of data can have a heading or two in its cells, but hardly this many.
+const SHARED_HEADINGS_MIN: usize = 3;
 pub(crate) const COLUMNS_MAX: usize = 1000;
 /// Every value repeats the names of its fields, so a long name would multiply the size of a file.
 pub(crate) const HEADING_BYTES_MAX: usize = 512;
@@ -62,6 +65,15 @@ fn missing_key<'a>(cells: &[impl AsRef<str>], options: &'a Options) -> Option<&'
 fn is_dashes(row: &Row) -> bool {
     let is_dash = |c: char| matches!(c, '-' | '+' | ' ');
     row.cells().all(|cell| cell.chars().all(is_dash)) && row.cells().any(|cell| cell.contains("--"))
+}
+
+/// Compares headings without their case and spaces. It does not allocate, as it sees every cell.
+fn is_same_heading(left: &str, right: &str) -> bool {
+    fn letters(text: &str) -> impl Iterator<Item = char> {
+        let visible = text.chars().filter(|c| !c.is_whitespace());
+        visible.flat_map(char::to_lowercase)
+    }
+    letters(left).eq(letters(right))
 }
 
 impl Candidate {
@@ -185,14 +197,44 @@ impl Header {
                 return Err(Problem::MisplacedQuote { last_line }.at(first_line));
             }
 
-            let width = self.cells.len();
-            let is_header = width > 1 && row.cells().take(width).eq(&self.cells);
             let is_underline = row.line == self.line + 1 && is_dashes(row);
-            if row.line > self.line && !is_header && !is_underline {
-                return Ok(true);
+            if row.line <= self.line || is_underline || self.is_repeated_in(row) {
+                continue;
             }
+            if self.is_changed_in(row) {
+                let first_line = self.line;
+                return Err(Problem::ChangedHeader { first_line }.at(row.line));
+            }
+            return Ok(true);
         }
         Ok(false)
+    }
+
+    /// Returns whether `row` starts with the same headings in the same order.
+    fn is_repeated_in(&self, row: &Row) -> bool {
+        let width = self.cells.len();
+        let mut pairs = row.cells().zip(&self.cells);
+        width > 1
+            && row.cell_count() >= width
+            && pairs.all(|(cell, heading)| is_same_heading(cell, heading))
+    }
+
+    /// Returns whether `row`, which is no repetition, is a header with moved, added or missing
+    /// columns. It must have the first heading, because others such as `2026` can also be data.
+    fn is_changed_in(&self, row: &Row) -> bool {
+        let is_filled = |cell: &&str| !cell.trim().is_empty();
+        let Some(first) = self.cells.iter().map(String::as_str).find(is_filled) else {
+            return false;
+        };
+        if !row.cells().any(|cell| is_same_heading(cell, first)) {
+            return false;
+        }
+
+        let headings = self.cells.iter().map(String::as_str).filter(is_filled);
+        let names: BTreeSet<String> = headings.map(field_name).collect();
+        let cells = Vec::from_iter(row.cells().filter(is_filled).map(field_name));
+        let shared: BTreeSet<&String> = cells.iter().filter(|cell| names.contains(*cell)).collect();
+        shared.len() > 1 && shared.len() >= SHARED_HEADINGS_MIN.min(names.len()).min(cells.len())
     }
 
     /// Returns the problem that no column is called `name`.

@@ -15,6 +15,29 @@ use crate::{number, words};
 /// A cell and its line, for a message.
 type Example = Option<(u64, String)>;
 
+/// The numbers in which a point, or else a comma, can separate thousands.
+#[derive(Default)]
+struct Thousands {
+    /// The count of the numbers like `1.250`, in which it can also be the decimal sign.
+    unclear: u64,
+    first_unclear: Example,
+    /// Whether a number like `1.250,50` or `1.250.000` shows that it separates thousands.
+    is_confirmed: bool,
+}
+
+impl Thousands {
+    /// Adds a number that is valid if this sign separates its thousands.
+    fn add(&mut self, line: u64, cell: &str, has_other_reading: bool) {
+        if has_other_reading {
+            self.unclear += 1;
+            self.first_unclear
+                .get_or_insert_with(|| (line, cell.into()));
+        } else {
+            self.is_confirmed = true;
+        }
+    }
+}
+
 /// The forms of one column's cells.
 #[derive(Default)]
 pub(crate) struct Survey {
@@ -33,6 +56,8 @@ pub(crate) struct Survey {
     /// The first number like `1.234`, and the first like `1,234` or `1 234`.
     unclear_point: Example,
     unclear_groups: Example,
+    point_thousands: Thousands,
+    comma_thousands: Thousands,
     /// The first currency or other unit, and the first amount in another one.
     unit: Option<String>,
     pub(crate) other_unit: Example,
@@ -127,7 +152,16 @@ impl Survey {
             self.add_unit(line, cell, currency);
         }
 
-        match ['.', ','].map(|decimal| number::parse(amount.digits, decimal)) {
+        let readings = ['.', ','].map(|decimal| number::parse(amount.digits, decimal));
+        let [with_point, with_comma] = &readings;
+        if with_comma.is_some() && amount.digits.contains('.') {
+            self.point_thousands.add(line, cell, with_point.is_some());
+        }
+        if with_point.is_some() && amount.digits.contains(',') {
+            self.comma_thousands.add(line, cell, with_comma.is_some());
+        }
+
+        match readings {
             [Some(point), None] if point.has_fraction => self.points += 1,
             [None, Some(comma)] if comma.has_fraction => self.commas += 1,
             [Some(point), _] if point.has_fraction => {
@@ -256,8 +290,33 @@ impl Survey {
         self.unclear_point.as_ref().map(|(_, cell)| cell.as_str())
     }
 
+    /// Returns the numbers that have the other sign than the decimal sign which most cells show.
+    fn thousands(&self) -> &Thousands {
+        if self.has_decimal_commas() {
+            &self.point_thousands
+        } else {
+            &self.comma_thousands
+        }
+    }
+
+    /// Returns a cell such as `1.250`, if only cells such as `2,5` suggest that it has thousands.
+    pub(crate) fn unconfirmed_thousands(&self) -> Option<&(u64, String)> {
+        let thousands = self.thousands();
+        if thousands.is_confirmed || (self.points == 0 && self.commas == 0) {
+            return None;
+        }
+        thousands.first_unclear.as_ref()
+    }
+
     /// Returns the decimal sign, or a cell that leaves it open.
     pub(crate) fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
+        // A few cells with a mistyped decimal sign must not multiply the others by 1,000.
+        if let Some(example) = self.unconfirmed_thousands()
+            && self.points.max(self.commas) < self.thousands().unclear
+        {
+            return Err(example.clone());
+        }
+
         if self.has_decimal_commas() {
             return Ok(',');
         }

@@ -155,6 +155,10 @@ impl Time {
             [_, _] if suffix.starts_with('-') && !written.starts_with('T') => return None,
             [hour, minute] => (hour, minute, "00", None),
             [hour, minute, second] => (hour, minute, second, None),
+            // A colon precedes a count of milliseconds, so `10:00:00:5` is not half a second.
+            [_, _, _, last] if last.len() != 3 && clock.ends_with(&format!(":{last}")) => {
+                return None;
+            }
             [hour, minute, second, fraction] => (hour, minute, second, Some(fraction)),
             _ => return None,
         };

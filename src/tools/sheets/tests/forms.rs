@@ -65,6 +65,38 @@ fn a_point_that_may_separate_thousands_is_never_read_silently() {
 }
 
 #[test]
+fn a_stray_decimal_sign_does_not_turn_fractions_into_thousands() {
+    for cells in ["1.250|2.375|2,5", "1,250|2,375|2.5"] {
+        assert_fails(&column(cells, ""), "line 2*different numbers*--locale");
+    }
+
+    for (cells, words, want, has_note) in [
+        ("1.250|2,5", "", "1250 2.5", true),
+        ("1,250|2.5|3.5", "", "1250 2.5 3.5", true),
+        ("1.250|2.375|1.000,5", "", "1250 2375 1000.5", false),
+        ("1,250|2,375|1,000.5", "", "1250 2375 1000.5", false),
+        ("1.250|2.375|2.5", "", "1.250 2.375 2.5", false),
+        ("1.250|2.375|2,5", "locale=de", "1250 2375 2.5", false),
+    ] {
+        assert_eq!(column(cells, words).join(" "), want);
+        let file = format!("id;x\nk;{}", cells.replace('|', "\nk;"));
+        assert_eq!(notes(file, words).contains("thousands"), has_note);
+    }
+}
+
+#[test]
+fn a_second_header_is_skipped_only_if_it_has_the_same_order() {
+    let file = |row: &str| format!("id,v,w\n1,a,b\n{row}\n2,c,d");
+    assert_eq!(read(file("ID, V,w"), ""), read(file(""), ""));
+    for row in ["id,w,v", "W,ID,V", "id,w", "id,x,v,w"] {
+        assert_fails(&read(file(row), ""), "line 3: *second header*line 1");
+    }
+    for row in ["id,ID,x", "id,v,x", "3,v,w", "v,w,"] {
+        assert!(read(file(row), "")[1].starts_with("c/"), "{row}");
+    }
+}
+
+#[test]
 fn only_amounts_become_numbers_without_a_stated_type() {
     for (cells, want) in [
         ("+1.250,00|+50,00|-800,00", "number"),
@@ -107,6 +139,7 @@ fn the_locale_decides_a_date_and_a_stated_date_has_further_forms() {
         ("20261304", ""),
         ("4 jui 2026", "locale=fr"),
         ("2026-03-04 25:00", ""),
+        ("2026-03-04 10:00:00:5", ""),
         ("2026-03-04 09:30-10:30", ""),
         ("2026-03-04 09:30 CST", ""),
     ] {
@@ -139,6 +172,7 @@ fn a_time_gets_the_form_that_rules_accept() {
         ),
         ("2026-03-14 09:30:00-03", "", "09:30:00-03:00"),
         ("2026-03-14T09:30:00.123456", "", "09:30:00.123456Z"),
+        ("2026-03-14 09:30:00:005", "", "09:30:00.005Z"),
         ("14 Mar 2026 09:30 CET", "", "09:30:00+01:00"),
         ("14.3.2026 9.30", "x:date", "09:30:00Z"),
         ("20260314093000", "x:date", "09:30:00Z"),
