@@ -304,9 +304,30 @@ impl<'a> Analysis<'a> {
         }
     }
 
+    /// Notes if `field` is a date or a time, and `other` is a string that does not begin like one.
+    fn note_misordered(&mut self, field: &Term, values: &[Shape<'a>], other: &Term) {
+        let (Term::Field(_, name), Term::Text(text)) = (field, other) else {
+            return;
+        };
+        let Some(form) = values.iter().find_map(form_of_time) else {
+            return;
+        };
+
+        // A prefix such as "2028" sorts properly among dates.
+        let mut pairs = text.chars().zip("0000-00-00".chars());
+        if !pairs.all(|(got, want)| got == want || (want == '0' && got.is_ascii_digit())) {
+            self.notes.doubts.push(format!(
+                "compares {name} with \"{text}\", which is not {form}"
+            ));
+        }
+    }
+
     fn order(&mut self, [left, right]: &'a [Term; 2]) -> Shapes<'a> {
         let a = self.contents(left);
         let b = self.contents(right);
+        self.note_misordered(left, &a, right);
+        self.note_misordered(right, &b, left);
+
         let has_order = |a: &Shape<'_>, b: &Shape<'_>| {
             matches!(
                 (a, b),

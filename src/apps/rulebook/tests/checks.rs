@@ -133,6 +133,7 @@ fn a_doubtful_rule_gets_a_warning_and_a_proper_one_gets_none() {
     for (settings, rule, part) in [
         (FIELDS, "new.status != 'payed'", "did you mean 'paid'?"),
         (FIELDS, "new.who != 'bob'", "not one of its values"),
+        (FIELDS, "new.due < '31.12.2027'", "not a date"),
         (FIELDS, "old == null || !has(old.m) || old.m > 0", "'m'"),
         (FIELDS, "new.n / 2 > 1", "drops the remainder"),
         ("", "signed('bob')", "nowhere else"),
