@@ -14,6 +14,7 @@ use crate::cli::shell::next_step::{next, on_ledger};
 use crate::cli::shell::target::Targets;
 use crate::cli::shell::terminal;
 use crate::client::entries::Error;
+use crate::membership::register::LimitRefusal;
 
 /// The advice for a field that may not have had its expected value.
 pub(crate) const UNEXPECTED: &str = "read the record again. --if NAME=TEXT matches only text, so \
@@ -48,9 +49,16 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         Error::Erased { field, .. } => Failure::refused(
             what,
             format!(
-                "read the record again. To fill the field on purpose, use `consortium submit set` \
-                 with --if {field}:=null"
+                "read the record again. To fill the field on purpose, use `set` with --if \
+                 {field}:=null"
             ),
+        ),
+        Error::Rejected { code, .. } if code == LimitRefusal::Limited.code() => Failure::refused(
+            what,
+            next![
+                "sign with another key, or see its limit with ",
+                on_ledger("client list")
+            ],
         ),
         Error::NeverWritten { .. } => Failure::refused(
             what,

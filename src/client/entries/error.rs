@@ -4,6 +4,7 @@ use bytes::Bytes;
 use consortium_api::{CLOSED_CODE, Submitted};
 use consortium_application::code_name;
 use consortium_application::records::FieldError;
+use consortium_membership::register::LimitRefusal;
 
 use super::Content;
 use crate::confidential::ConfidentialError;
@@ -169,6 +170,10 @@ impl Error {
 }
 
 pub(super) fn describe_rejection(code: u16, reason: &str) -> String {
+    if code == LimitRefusal::Limited.code() {
+        return LimitRefusal::Limited.to_string();
+    }
+
     let name = code_name(code).map_or_else(|| format!("code {code}"), str::to_owned);
     if reason.is_empty() {
         return name;

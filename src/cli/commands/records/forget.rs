@@ -173,10 +173,10 @@ fn note_kept(all: Vec<Kept>) {
                 "note: a document's key is erased, but {}",
                 how_to_erase(&at)
             )),
-            Kept::Unclaimed { at } => say(format!(
-                "note: an earlier `forget` may have left a document, and {}. First check that it \
-                 is not an upload in progress, or in use by an open agreement, another record or \
-                 another company's version",
+            Kept::Unclaimed { at } => warn(&format!(
+                "an earlier `forget` may have left a document, and {}. First check that it is not \
+                 an upload in progress, or in use by an open agreement, another record or another \
+                 company's version",
                 how_to_erase(&at)
             )),
             Kept::Shared => say(

@@ -354,8 +354,8 @@ impl Opening {
                 && let Some(name) = self.restored_field(key, number, new).await?
             {
                 let message = format!(
-                    "{name} has been erased, and the terms could restore it. To fill it on \
-                     purpose, propose a set that expects it to be null"
+                    "{name} has been erased, and the terms could restore it, so propose the change \
+                     again. To fill the field on purpose, use a set that expects it to be null"
                 );
                 return Err(Error::record(key, Mismatch::new(Some(name), message)));
             }
@@ -487,6 +487,35 @@ pub(super) fn refuse_refills(
         let expected = expected.unwrap_or_default();
         for name in erased {
             if stated.filled(name).is_some() && !expected.has(name) {
+                return Err(Error::Erased {
+                    key: key.clone(),
+                    field: name.clone(),
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a proposal that turns `old` into `new` fills an erased field without expecting it. The
+/// other parties would refuse such terms in [`Opening::refuse_restorations`].
+pub(super) fn refuse_proposed_refill(
+    space: &Space,
+    key: &Bytes,
+    old: &Record,
+    new: &Record,
+) -> Result<(), Error> {
+    for group in &space.groups {
+        let Some(reference) = new.references.get(&group.name) else {
+            continue;
+        };
+        let is_kept = old.references.get(&group.name) == Some(reference);
+        if !group.is_erasable || is_kept || has_seen_erasure(&reference.key(key)) {
+            continue;
+        }
+
+        for name in &group.fields {
+            if new.fields.filled(name).is_some() && old.is_erased_in(group, name) {
                 return Err(Error::Erased {
                     key: key.clone(),
                     field: name.clone(),

@@ -20,7 +20,7 @@ use consortium_rulebook::{Group, Mismatch, Rulebook, Space};
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::erasure::refuse_refills;
+use super::erasure::{refuse_proposed_refill, refuse_refills};
 use super::object::Object;
 use super::open::{Opening, Record, read_boxed};
 use super::pending::Current;
@@ -219,6 +219,10 @@ impl Splitter<'_> {
                 current
                     .check_unread_former_fields(self.space_of(key)?, stated, &split.record)
                     .map_err(|mismatch| Error::record(key, mismatch))?;
+                if matches!(form, Form::Propose(_)) {
+                    let space = self.space_of(key)?;
+                    refuse_proposed_refill(space, key, &current.record, &split.record)?;
+                }
             }
 
             for company in new_parties(&current.record, &split.record) {

@@ -45,7 +45,7 @@ fn replaced_identity(company: &str) -> String {
     format!(
         "the new identity key of {company} cannot use the private fields of its former key. Each \
          of its partners must get the new key from {company}, and run `consortium client accept \
-         {company} KEY --dir MEMBER_DIR`. For fields without a partner, see \
+         {company} KEY --dir PARTNER_DIR`. For fields without a partner, see \
          docs/use/private-fields.md#if-an-identity-key-is-lost"
     )
 }
