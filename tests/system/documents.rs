@@ -554,6 +554,7 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     ledger.done("space close invoices/2 --archive books --as alice");
     let notes = ledger.notes("forget invoices/2 --as carol");
     assert!(notes.contains("only alice, bob can erase"), "{notes}");
+    assert!(notes.contains("ask alice, bob to run this"), "{notes}");
     assert_eq!(notes.matches("file erase --pieces").count(), 1, "{notes}");
 
     an_interrupted_write_is_finished_by_repeating_it(&ledger, &log);

@@ -157,6 +157,14 @@ async fn forget_fields(
          any values that were written before their field became erasable",
     );
     say(ERASING);
+
+    // The client has warned of these versions, but above the result, where that is easy to miss.
+    if !parts.other_companies.is_empty() {
+        let others = Vec::from_iter(parts.other_companies).join(", ");
+        say(terminal::line(&format!(
+            "next: the erasure may be incomplete, so ask {others} to run this command too"
+        )));
+    }
     Ok(())
 }
 
