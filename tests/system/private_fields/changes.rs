@@ -223,7 +223,11 @@ fn an_added_reader_gets_a_value_only_from_a_write_that_passes(shell: &Shell) {
     let rules = "[spaces.invoices.rules]";
     let with_final = format!("{rules}\nfinal = 'old == null || old.status != \"paid\"'");
     shell.adopt(&rulebook(r#""seller", "carol""#).replace(rules, &with_final));
-    shell.says("get invoices/5 --as carol", 0, &["must write that field again"]);
+    shell.says(
+        "get invoices/5 --as carol",
+        0,
+        &["must write that field again"],
+    );
 
     // The terms share their part with the cost, so they are written again too.
     let set = "submit set invoices/5 cost=low --as alice";
