@@ -219,8 +219,8 @@ impl Header {
             && pairs.all(|(cell, heading)| is_same_heading(cell, heading))
     }
 
-    /// Returns whether `row`, which is no repetition, is a header with moved, added or missing
-    /// columns. It must have the first heading, because others such as `2026` can also be data.
+    /// Returns whether `row` is a header with moved, added or missing columns. It must have the
+    /// first heading, because others such as `2026` can also be data.
     fn is_changed_in(&self, row: &Row) -> bool {
         let is_filled = |cell: &&str| !cell.trim().is_empty();
         let Some(first) = self.cells.iter().map(String::as_str).find(is_filled) else {
