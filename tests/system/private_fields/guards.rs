@@ -445,7 +445,7 @@ async fn parties_check_before_they_accept(alice: &Company, bob: &Company, carol:
     let checked = bob.entries.refuse_erased_terms(&take_over).await;
     checked.expect("terms that respect the erasure");
 
-    // Nobody could accept a refill that does not expect the erasure, so it is not proposed.
+    // The client does not propose a refill that ignores the erasure, because bob would refuse it.
     let blind = propose(alice, &["bob"], contact(r#"{"buyer":"bob"}"#)).await;
     assert_refused(blind, "has been erased, so nothing was sent");
 
