@@ -150,6 +150,16 @@ impl Problem {
         Self::new(422, "private_field", message, help)
     }
 
+    /// Returns the error for a write with a value that the rulebook does not declare.
+    #[doc(hidden)]
+    pub fn undeclared(reason: &consortium_application::records::Undeclared) -> Self {
+        let message = format!("a key of this write was refused, because {reason}");
+        let help = "Nothing was submitted, but this member has seen the value. Compare the key \
+                    and its fields with `consortium rulebook show`, and write private fields \
+                    with a current client or through a desk.";
+        Self::new(422, "undeclared", message, help)
+    }
+
     pub(super) fn slow_reader() -> Self {
         let help =
             "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";

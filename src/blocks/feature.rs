@@ -71,6 +71,10 @@ pub enum Feature {
     Rulebooks,
     /// A record can have fields that only the companies which it names can read.
     PrivateFields,
+    /// A rulebook can have edition 2, which refuses undeclared values and makes erasures final.
+    Editions,
+    /// An id belongs to its signer's name, so a retry executes once whichever key signs it.
+    NamedIds,
 }
 
 impl Feature {
@@ -108,6 +112,7 @@ impl Feature {
             | Self::Updates
             | Self::ManyClients
             | Self::LargeStates => 5,
+            Self::Editions | Self::NamedIds => 6,
         }
     }
 }

@@ -31,7 +31,7 @@ use super::view_rules::{ViewRules, ViewRulesError};
 /// [`FORMAT_VERSION`] for headers and frames.
 ///
 /// Versions 1 to 5 are frozen, so a change to what a ledger computes must raise this number.
-pub const GENESIS_VERSION: u8 = 5;
+pub const GENESIS_VERSION: u8 = 6;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
 /// the next certified block in a single catch-up response. The limit is low enough that those

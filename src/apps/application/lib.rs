@@ -192,6 +192,19 @@ pub trait Reader: Send + Sync {
         false
     }
 
+    /// Returns whether a rulebook of edition 2 is in effect or proposed. It is called for every
+    /// submission.
+    #[doc(hidden)]
+    fn has_declarations(&self) -> bool {
+        false
+    }
+
+    /// Returns why such a rulebook does not let `operation` be ordered.
+    #[doc(hidden)]
+    fn undeclared(&self, _operation: &[u8], _now_us: u64) -> Option<records::Undeclared> {
+        None
+    }
+
     /// Returns the prefix of a space whose private fields `operation` may have as plain text. It
     /// should not read the disk.
     #[doc(hidden)]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use consortium_application::records::{Declarations, PARTS_FIELD};
+
 use crate::error::Error;
 use crate::read::{self, Values};
 use crate::space::Space;
@@ -13,9 +15,21 @@ pub const SPACES_MAX: usize = 64;
 /// The maximum size of the stored rules of all spaces together.
 pub const COMPILED_BYTES_MAX: usize = 60 << 10;
 
+/// The set of guarantees that a rulebook asks for with its setting `edition`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Edition {
+    /// Keys outside the rulebook are public, and an erased value can be written again.
+    #[default]
+    First,
+    /// Undeclared values are refused, and erasures are final. It needs a ledger of format 6.
+    Second,
+}
+
 /// A consortium's spaces, with their compiled rules and their test cases.
 #[derive(Clone, Debug)]
 pub struct Rulebook {
+    pub(crate) edition: Edition,
     pub(crate) title: Option<String>,
     pub(crate) members: BTreeSet<String>,
     pub(crate) spaces: Vec<Space>,
@@ -32,6 +46,33 @@ impl Rulebook {
     /// Returns the first [`Error`] that it finds. Call [`Rulebook::check`] for the remaining ones.
     pub fn parse(text: &str) -> Result<Self, Error> {
         read::rulebook(text)
+    }
+
+    /// Returns the edition.
+    pub fn edition(&self) -> Edition {
+        self.edition
+    }
+
+    /// Returns what members and clients check each value against, from edition 2.
+    pub fn declarations(&self) -> Option<Declarations> {
+        if self.edition == Edition::First {
+            return None;
+        }
+
+        let mut declared = Vec::new();
+        for space in &self.spaces {
+            let public = space.fields.iter().filter(|field| !field.is_private());
+            let mut names = Vec::from_iter(public.map(|field| field.name.clone()));
+            if space.has_private_fields() {
+                names.push(PARTS_FIELD.into());
+            }
+            declared.push((space.prefix.clone(), names));
+
+            if let Some(prefix) = space.documents_prefix() {
+                declared.push((prefix.into(), Vec::new()));
+            }
+        }
+        Some(Declarations::new(declared))
     }
 
     /// Returns the title, which is one line of text.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use consortium_rules::is_deceptive;
 
+use crate::book::Edition;
 use crate::field::{Field, Kind};
 use crate::key::KeyTemplate;
 use crate::space::Space;
@@ -16,8 +17,25 @@ use crate::space::Space;
 /// The longest message that a rule can have.
 const MESSAGE_BYTES_MAX: usize = 200;
 
+/// What a generated rule checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RuleKind {
+    /// A field is present and has its type.
+    Type,
+    /// The record has no undeclared field.
+    NoOtherFields,
+    /// The key follows its template.
+    Key,
+    /// A fixed field stays, a reference exists, or the record is not deleted.
+    Change,
+    /// The right companies have signed, and private fields are encrypted for them.
+    Access,
+}
+
 /// A generated rule.
+#[derive(Clone, Debug)]
 pub(crate) struct Generated {
+    pub(crate) kind: RuleKind,
     pub(crate) message: String,
     pub(crate) expression: String,
     /// The field of the record that the rule is about.
@@ -28,11 +46,13 @@ pub(crate) struct Generated {
 pub(crate) struct Compiler<'a> {
     pub(crate) spaces: &'a [Space],
     pub(crate) members: &'a BTreeSet<String>,
+    pub(crate) edition: Edition,
 }
 
 /// Returns the rule of a space whose entries cannot be deleted.
 pub(crate) fn no_deletion() -> Generated {
     Generated {
+        kind: RuleKind::Change,
         message: "a record cannot be deleted".into(),
         expression: "new != null".into(),
         field: None,
@@ -46,7 +66,12 @@ impl Compiler<'_> {
         for field in &space.fields {
             let name = &field.name;
             let message = self.type_message(name, field);
-            rules.push(rule(Some(field), message, &self.fits("new", field)));
+            rules.push(rule(
+                RuleKind::Type,
+                Some(field),
+                message,
+                &self.fits("new", field),
+            ));
 
             let Kind::Lines(columns) = &field.kind else {
                 continue;
@@ -54,16 +79,21 @@ impl Compiler<'_> {
             for column in columns {
                 let message = self.type_message(&format!("{} in {name}", column.name), column);
                 let condition = each_line(field, &self.fits("l", column));
-                rules.push(rule(Some(field), message, &condition));
+                rules.push(rule(RuleKind::Type, Some(field), message, &condition));
             }
             let message = others_message(&format!("a line of {name}"), columns);
             let condition = each_line(field, &has_no_others("l", columns));
-            rules.push(rule(Some(field), message, &condition));
+            rules.push(rule(RuleKind::Type, Some(field), message, &condition));
         }
 
         if !space.fields.is_empty() {
             let message = others_message("a record", &space.fields);
-            rules.push(rule(None, message, &has_no_others("new", &space.fields)));
+            rules.push(rule(
+                RuleKind::NoOtherFields,
+                None,
+                message,
+                &has_no_others("new", &space.fields),
+            ));
         }
         if let Some(template) = &space.key {
             rules.extend(self.key_rules(space, template));
@@ -83,7 +113,7 @@ impl Compiler<'_> {
                     is_absent("old", field)
                 );
                 let message = format!("{name} cannot change");
-                rules.push(rule(Some(field), message, &condition));
+                rules.push(rule(RuleKind::Change, Some(field), message, &condition));
             }
 
             // A lookup takes over 100 steps and one of an operation's 4,096 keys.
@@ -91,7 +121,7 @@ impl Compiler<'_> {
             if let Some((target, exists)) = self.reference("new", field) {
                 let message = format!("{name} must exist in {target}");
                 let condition = format!("{is_unchanged} || {exists}");
-                rules.push(rule(Some(field), message, &condition));
+                rules.push(rule(RuleKind::Change, Some(field), message, &condition));
             }
 
             let Kind::Lines(columns) = &field.kind else {
@@ -101,7 +131,7 @@ impl Compiler<'_> {
                 if let Some((target, exists)) = self.reference("l", column) {
                     let message = format!("{} in {name} must exist in {target}", column.name);
                     let condition = format!("{is_unchanged} || {}", each_line(field, &exists));
-                    rules.push(rule(Some(field), message, &condition));
+                    rules.push(rule(RuleKind::Change, Some(field), message, &condition));
                 }
             }
         }
@@ -154,7 +184,12 @@ impl Compiler<'_> {
 
             if field.kind == Kind::Text {
                 let message = format!("{name} must not be empty");
-                rules.push(rule(Some(field), message, &format!("{value} != \"\"")));
+                rules.push(rule(
+                    RuleKind::Key,
+                    Some(field),
+                    message,
+                    &format!("{value} != \"\""),
+                ));
             }
             // A date always has ten characters, so its end can be found without a separator.
             if let Some(separator) = separator
@@ -162,7 +197,7 @@ impl Compiler<'_> {
             {
                 let message = format!("{name} must not contain {separator}");
                 let condition = format!("!{value}.contains({})", literal(&separator.to_string()));
-                rules.push(rule(Some(field), message, &condition));
+                rules.push(rule(RuleKind::Key, Some(field), message, &condition));
             }
 
             operands.extend([literal(&format!("{start}{}", part.before)), value]);
@@ -177,7 +212,7 @@ impl Compiler<'_> {
             "the key must follow its template".into(),
         );
         let condition = format!("key == {}", operands.join(" + "));
-        rules.push(rule(None, message, &condition));
+        rules.push(rule(RuleKind::Key, None, message, &condition));
         rules
     }
 
@@ -267,8 +302,9 @@ pub(crate) fn is_in_key(space: &Space, field: &Field) -> bool {
 }
 
 /// Returns a rule that a deletion always meets.
-fn rule(field: Option<&Field>, message: String, condition: &str) -> Generated {
+fn rule(kind: RuleKind, field: Option<&Field>, message: String, condition: &str) -> Generated {
     Generated {
+        kind,
         message,
         expression: format!("new == null || {condition}"),
         field: field.map(|field| field.name.clone()),

@@ -26,11 +26,12 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-pub use self::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
+pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
 pub use self::error::Error;
 pub use self::export::{ExistingSpace, ExportError, export};
 pub use self::field::{Field, Kind};
 pub use self::key::KeyTemplate;
+pub use self::private::compile::is_generated_for_private_fields;
 pub use self::private::{Group, PrivateRule, PrivateWrite, Verdict, View};
 pub use self::space::{Mismatch, Space};

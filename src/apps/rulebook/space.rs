@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_application::records::{Rules, Who};
 use consortium_confidential::PRIVATE;
+use consortium_rules::Record;
 use consortium_rules::{Context, Reason, RuleSet, Scratch, Steps, Stopped, Stored};
 
+use crate::compile::{Generated, RuleKind};
 use crate::field::Field;
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
@@ -26,6 +28,9 @@ pub struct Space {
     pub owner: Who,
     /// The writers, the mode and the retention.
     pub settings: Rules,
+    /// The fields that name the companies which may write a record. If there are any, a generated
+    /// rule narrows the writers in `settings`.
+    pub writer_fields: Vec<String>,
     /// The readers, if the space is confidential. They include the owner, or each joint owner.
     pub readers: Option<BTreeSet<Who>>,
     /// Whether the ledger stores a hash in place of the rest of each key after the prefix.
@@ -47,8 +52,8 @@ pub struct Space {
     pub(crate) whole_rules: RuleSet,
     /// The generated rules that need only a key and its value, even if the ledger lacks them.
     pub(crate) type_rules: RuleSet,
-    /// The field that each of `type_rules` is about.
-    pub(crate) type_rule_fields: Vec<Option<String>>,
+    /// The generated rules, beginning with those of `type_rules`.
+    pub(crate) generated: Vec<Generated>,
     pub(crate) cases: Vec<TestCase>,
     pub(crate) line: usize,
     /// The line of each written rule.
@@ -118,9 +123,37 @@ impl Space {
         }
 
         Err(Mismatch {
-            field: self.type_rule_fields[rejection.index].clone(),
+            field: self.generated[rejection.index].field.clone(),
             message: rejection.message,
         })
+    }
+
+    /// Returns the message of the rule for `writer_fields`, which says who may write a record.
+    pub fn writers_rule(&self) -> Option<&str> {
+        let rule = self
+            .generated
+            .iter()
+            .find(|rule| rule.kind == RuleKind::Access)?;
+        Some(&rule.message)
+    }
+
+    /// Returns the field that the rule with this `message` is about, if there is exactly one.
+    pub fn field_of_rule(&self, message: &str) -> Option<String> {
+        if let Some(rule) = self.generated.iter().find(|rule| rule.message == message) {
+            return rule.field.clone();
+        }
+
+        let rules = self.whole_rules.rules();
+        let index = rules.iter().position(|rule| rule.message() == message)?;
+        let uses = self.whole_rules.field_uses(&self.prefix).swap_remove(index);
+        let mut used = self
+            .fields
+            .iter()
+            .filter(|field| uses.contains(&(Record::New, field.name.clone())));
+        match (used.next(), used.next()) {
+            (Some(only), None) => Some(only.name.clone()),
+            _ => None,
+        }
     }
 
     /// Returns how many rules at the start of `whole_rules` are generated.

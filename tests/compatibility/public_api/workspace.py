@@ -74,6 +74,8 @@ class Workspace:
         while modules:
             prefix, module = modules.popleft()
             for name, item in sorted(self.children(module), key=lambda entry: entry[0]):
+                if name == "unstable":
+                    continue
                 found.append((f"{prefix}::{name}", item))
                 if item is not None and "module" in item["inner"] and item["id"] not in seen:
                     seen.add(item["id"])

@@ -34,6 +34,7 @@ const BEYOND: [&str; 19] = [
     "not_listed",
     "not_ready",
     "private_field",
+    "undeclared",
     "pruned",
     "rate_limited",
     "slow_body",

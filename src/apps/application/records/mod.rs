@@ -28,6 +28,8 @@ mod encoding;
 mod features;
 mod queries;
 mod state;
+#[doc(hidden)]
+pub mod unstable;
 
 #[cfg(test)]
 mod tests;
@@ -52,6 +54,7 @@ pub use self::encoding::closing::{
 };
 pub use self::encoding::closing_request::ClosingRequest;
 pub use self::encoding::code::{Code, code_name};
+pub use self::encoding::declarations::{Declarations, Undeclared};
 #[doc(hidden)]
 pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};
 pub use self::encoding::fields::FieldError;
@@ -91,6 +94,7 @@ pub use self::encoding::space::{
 };
 pub use self::encoding::space_terms::SpaceTerms;
 pub use self::encoding::summary::{EqualChanges, FieldChange, FieldValue};
+pub use self::encoding::table_keys::TABLES;
 pub use self::encoding::title::TITLE_BYTES_MAX;
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 pub use self::encoding::update::{FieldSet, UPDATE_RECORDS_MAX, Update};
@@ -99,9 +103,9 @@ use self::features::budget::{Budget, Limits, Meter};
 pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
 use self::features::closer::{self, Closer};
 use self::features::removals::Remover;
-pub use self::features::reserved::{Effect, TABLES};
+pub use self::features::reserved::Effect;
 use self::features::step::Step;
-use self::queries::early_writes::{ProposalCache, Proposals};
+use self::queries::first_edition::early_writes::{ProposalCache, Proposals};
 #[doc(hidden)]
 pub use self::queries::open_rulebooks::RulebookDeadlines;
 #[doc(hidden)]
@@ -435,6 +439,7 @@ impl Application for Records {
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
             usage: self.usage(),
+            admission: Default::default(),
             proposals: Proposals::new(self.proposal_cache.clone()),
             derived: Some(Derived::of(
                 &self.draft.counters,

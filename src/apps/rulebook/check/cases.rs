@@ -4,6 +4,7 @@ use consortium_application::records::{Mode, Who};
 use consortium_rules::{Case, Example, Rule, names_signer};
 
 use super::{Finding, Report};
+use crate::book::Edition;
 use crate::book::Rulebook;
 use crate::private::Group;
 use crate::space::Space;
@@ -14,7 +15,7 @@ pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
         case.example.state = book.case_state.clone();
         case.example.state.extend(test.case.example.state.clone());
 
-        match outcome(&mut case, space) {
+        match outcome(&mut case, space, book.edition) {
             Ok(()) => report.passed += 1,
             Err(reason) => {
                 let message = format!("case \"{}\": {reason}", case.name);
@@ -33,10 +34,10 @@ pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
     }
 }
 
-fn outcome(case: &mut Case, space: &Space) -> Result<(), String> {
+fn outcome(case: &mut Case, space: &Space, edition: Edition) -> Result<(), String> {
     let Some(expected) = &case.rejected else {
         case.run(&space.whole_rules)?;
-        return match refusal(&case.example, space) {
+        return match refusal(&case.example, space, edition) {
             Some(why) => Err(format!("expected the write to be accepted, but {why}")),
             None => Ok(()),
         };
@@ -55,7 +56,7 @@ fn outcome(case: &mut Case, space: &Space) -> Result<(), String> {
 
 /// Returns why the ledger would refuse the write before it comes to the rules. A case that names no
 /// signers leaves open who writes.
-fn refusal(write: &Example, space: &Space) -> Option<&'static str> {
+fn refusal(write: &Example, space: &Space, edition: Edition) -> Option<&'static str> {
     if write.forgetting.is_some() {
         return None;
     }
@@ -66,6 +67,17 @@ fn refusal(write: &Example, space: &Space) -> Option<&'static str> {
     };
     if !write.signers.is_empty() && !space.settings.writers.iter().any(has_signed) {
         return Some("none of its signers is a writer of the space");
+    }
+
+    if edition >= Edition::Second
+        && !write.signers.is_empty()
+        && let (None, Some(new)) = (&write.old, &write.new)
+        && !space
+            .groups
+            .iter()
+            .all(|group| group.may_begin(new, &write.signers))
+    {
+        return Some("only a reader of a private field can give it its first value");
     }
 
     let old = write.old.as_deref()?;

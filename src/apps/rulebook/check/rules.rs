@@ -7,12 +7,16 @@ use consortium_rules::{Read, Rule, Term, outline};
 use super::shapes::{Analysis, Notes, Write, can_sign};
 use super::types::simplify;
 use super::{Finding, Report};
+use crate::book::Edition;
 use crate::book::Rulebook;
 use crate::private::is_key;
 use crate::space::Space;
 
 const KEY_IN_PRIVATE_RULE: &str = "uses a private field, so it cannot name a key in signed(). \
     Readers see only the signers' names, so use MEMBER or MEMBER/CLIENT";
+
+const PRIVATE_ERASURE_RULE: &str =
+    "is about erasure, which the members decide, so it cannot use a private field";
 
 pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     let set = &space.whole_rules;
@@ -33,6 +37,9 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let mut notes = Analysis::notes(book, space, term);
         if is_private(space, rule) && signers.iter().copied().any(is_key) {
             notes.mistakes.push(KEY_IN_PRIVATE_RULE.into());
+        }
+        if is_private(space, rule) && rule.is_for_forget() && book.edition >= Edition::Second {
+            notes.mistakes.push(PRIVATE_ERASURE_RULE.into());
         }
         notes.doubts.extend(signer_doubts(book, &signers));
         let simplified = simplify(space, rule);
@@ -151,7 +158,9 @@ fn other_warnings(space: &Space, rule: &Rule) -> Vec<String> {
         found.push(warnings::hidden_contents(rule));
     }
 
-    let keeps_erasable = space.settings.is_forgettable && space.settings.keep == Keep::default();
+    let has_erasable_fields = space.groups.iter().any(|group| group.is_erasable);
+    let is_erasable = space.settings.is_forgettable || has_erasable_fields;
+    let keeps_erasable = is_erasable && space.settings.keep == Keep::default();
     if rule.is_for_forget() && !keeps_erasable {
         found.push(format!(
             "rule \"{}\" is about erasure, so it needs a forgettable space that keeps all versions",

@@ -6,14 +6,27 @@
 use std::collections::BTreeSet;
 
 use consortium_application::records::{PARTS_FIELD, PublicFields};
+use consortium_rules::RuleSet;
 
 use super::Group;
-use crate::compile::{Generated, detailed_or, is_absent, list, literal};
+use crate::compile::{Generated, RuleKind, detailed_or, is_absent, list, literal};
 use crate::field::{Field, Kind};
 use crate::space::Space;
 
+/// The message of the last generated rule of a space with private fields.
+const LAST_MESSAGE: &str = "former private fields must be kept";
+
+/// Returns whether the rule at `index` of a ledger's `rules` was generated for a space with private
+/// fields. The ledger stores no kinds, but such rules precede all written ones.
+pub fn is_generated_for_private_fields(rules: &RuleSet, index: usize) -> bool {
+    let mut all = rules.rules().iter();
+    let last = all.position(|rule| rule.message() == LAST_MESSAGE);
+    last.is_some_and(|last| index <= last)
+}
+
 fn generated(message: String, expression: String) -> Generated {
     Generated {
+        kind: RuleKind::Access,
         message,
         expression,
         field: None,
@@ -67,7 +80,7 @@ pub(crate) fn other_groups(space: &Space) -> Generated {
          && (old == null || !has(old.{PARTS_FIELD}) \
          || old.{PARTS_FIELD}.all(g, {is_kept} || {is_by_party}))"
     );
-    generated("former private fields must be kept".into(), expression)
+    generated(LAST_MESSAGE.into(), expression)
 }
 
 /// Returns the two rules of the group with this `number`, counted from 1.
@@ -110,6 +123,31 @@ pub(crate) fn group_rules(space: &Space, group: &Group, number: usize) -> [Gener
         generated(is_bound_message, is_bound),
         generated(is_by_reader_message, is_by_reader),
     ]
+}
+
+/// Returns the rule of edition 2 that covers what [`group_rules`] leaves open, which is a record
+/// that had no parties before this write.
+pub(crate) fn first_value(space: &Space, group: &Group, number: usize) -> Generated {
+    let terms = Terms { space, group };
+    let mut had_parties = "old != null".to_owned();
+    for field in terms.fields(&group.reader_fields) {
+        if !field.is_optional {
+            had_parties += &format!(" && has(old.{})", field.name);
+        }
+    }
+
+    let expression = format!(
+        "new == null || {had_parties} || !has(new.{PARTS_FIELD}) || {} \
+         || ({}).exists(c, signed(c))",
+        terms.lacks_reference("new"),
+        terms.parties("new")
+    );
+    let fields = group.fields.join(", ");
+    let message = detailed_or(
+        format!("only a reader of {fields} can give them their first values"),
+        format!("only a reader can give the private fields of group {number} their first values"),
+    );
+    generated(message, expression)
 }
 
 /// The parts of a group's rules.

@@ -43,6 +43,13 @@ impl Group {
         parties
     }
 
+    /// Returns whether edition 2 lets `signers` create the whole record `new`.
+    pub(crate) fn may_begin(&self, new: &str, signers: &[String]) -> bool {
+        let mut fields = raw_fields(new.as_bytes()).unwrap_or_default().into_iter();
+        let has_value = fields.any(|(name, value)| self.fields.contains(&name) && value != "null");
+        !has_value || self.may_change(new, None, signers)
+    }
+
     /// Returns whether the ledger lets `signers` make this change of a whole record.
     pub(crate) fn may_change(&self, old: &str, new: Option<&str>, signers: &[String]) -> bool {
         let concerned = |record: &str| {

@@ -9,6 +9,7 @@ mod item;
 mod private;
 mod rules;
 mod settings;
+mod writers;
 
 use std::collections::BTreeSet;
 
@@ -20,6 +21,7 @@ use toml::de::DeTable;
 pub(crate) use self::cases::{TestCase, Values};
 use self::item::{Item, Table};
 pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
+use crate::book::Edition;
 use crate::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 use crate::compile::Compiler;
 use crate::error::Error;
@@ -49,23 +51,39 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         Error::at(text, offset, error.message())
     })?;
     let top = Table::new(text, document.get_ref());
-    let top = top.only(&["title", "members", "spaces", "case_state"])?;
+    let top = top.only(&["edition", "title", "members", "spaces", "case_state"])?;
 
+    let edition = top.read("edition", edition)?.unwrap_or_default();
     let items = top.entries("spaces")?;
     let mut spaces = declared_spaces(&items)?;
     if let Some((index, reason)) = crate::documents::find_obstacle(&spaces) {
         return Err(items[index].key_error(&reason));
     }
+    if edition >= Edition::Second {
+        for (item, space) in items.iter().zip(&mut spaces) {
+            writers::take_fields(space).map_err(|flaw| item.key_error(&flaw))?;
+        }
+    }
+
     let members = members(&top, &spaces)?;
-    compile(&items, &mut spaces, &members)?;
+    compile(&items, &mut spaces, &members, edition)?;
 
     let case_state = top.read("case_state", |item| cases::values(item, &spaces))?;
     Ok(Rulebook {
+        edition,
         title: top.read("title", Item::prose)?,
         case_state: case_state.unwrap_or_default(),
         members,
         spaces,
     })
+}
+
+fn edition(item: Item<'_>) -> Result<Edition, Error> {
+    match item.integer(1, 2) {
+        Ok(1_u32) => Ok(Edition::First),
+        Ok(_) => Ok(Edition::Second),
+        Err(_) => Err(item.must_be("2, or 1 for a rulebook from before that edition")),
+    }
 }
 
 /// Removes what editors on Windows add to a text.
@@ -135,10 +153,12 @@ fn compile(
     items: &[Item<'_>],
     spaces: &mut [Space],
     members: &BTreeSet<String>,
+    edition: Edition,
 ) -> Result<(), Error> {
     let declared = spaces.to_vec();
     let compiler = Compiler {
         spaces: &declared,
+        edition,
         members,
     };
 

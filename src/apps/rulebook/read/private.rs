@@ -1,10 +1,11 @@
 //! Groups the private fields of a space, and divides its rules between the ledger and the readers.
 
 use consortium_application::records::{Keep, Mode, PRIVATE_FIELDS_MARK, WRITERS_MAX, Who};
-use consortium_rules::{FieldUses, Record, Revision, Rule, RuleSet};
+use consortium_rules::{FieldUses, Record, Revision, RuleSet};
 
 use super::item::Item;
-use crate::compile::{Compiler, Generated, others_message};
+use crate::book::Edition;
+use crate::compile::{Compiler, Generated, RuleKind};
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
 use crate::private::{Group, PrivateRule, compile};
@@ -59,6 +60,11 @@ fn add_to_group(
     compiler: &Compiler<'_>,
 ) -> Result<(), String> {
     check_field(field, space)?;
+    if compiler.edition >= Edition::Second && field.is_fixed && field.is_erasable {
+        let flaw = "a field cannot be both fixed and erasable, because nobody could compare a new \
+                    value with an erased one: remove one of the two settings";
+        return Err(flaw.into());
+    }
 
     let mut name = field.readers.join(",");
     if field.is_erasable {
@@ -190,27 +196,17 @@ fn check_rule(space: &Space, uses: &FieldUses, compiler: &Compiler<'_>) -> Resul
 
 /// Builds the ledger's rules and the private ones from `whole_rules`, which have these `uses`.
 fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> Result<(), String> {
-    let mut generated = compiler.type_rules(space);
-    let type_rule_count = generated.len();
-    generated.extend(compiler.change_rules(space));
-    let no_others = others_message("a record", &space.fields);
+    let mut first = vec![compile::public_fields(space)];
+    first.extend(compile::members(space, compiler.members));
 
-    let mut public = Vec::from([compile::public_fields(space)]);
-    public.extend(compile::members(space, compiler.members));
+    let mut public = Vec::new();
     let mut written = Vec::new();
     let mut private = Vec::new();
 
     for (index, (rule, uses)) in space.whole_rules.rules().iter().zip(uses).enumerate() {
-        let is_written = index >= space.generated_count();
-        let name = generated.get(index).and_then(|rule| rule.field.as_ref());
-        let field = space.fields.iter().find(|field| Some(&field.name) == name);
-
-        // The first rules stand for these. A key's own rules about a member have other messages.
-        let is_replaced = index < type_rule_count
-            && (rule.message() == no_others
-                || field.is_some_and(compile::is_required_member)
-                    && rule.message().contains(" must be one of "));
-        if is_replaced {
+        let generated = space.generated.get(index);
+        let is_written = generated.is_none();
+        if generated.is_some_and(|generated| is_replaced(generated, space)) {
             continue;
         }
 
@@ -222,36 +218,48 @@ fn divide(space: &mut Space, uses: Vec<FieldUses>, compiler: &Compiler<'_>) -> R
                     expression: rule.expression().to_owned(),
                     is_written,
                     field: is_own.then_some(used),
-                    compiled: compiled([as_generated(rule)])?,
+                    compiled: compiled([(rule.message(), rule.expression())])?,
                     uses,
                 });
             }
-            None if is_written => written.push(as_generated(rule)),
-            None => public.push(as_generated(rule)),
+            None if is_written => written.push((rule.message(), rule.expression())),
+            None => public.push((rule.message(), rule.expression())),
         }
     }
 
+    let mut of_groups = Vec::new();
     for (index, group) in space.groups.iter().enumerate() {
-        public.extend(compile::group_rules(space, group, index + 1));
+        of_groups.extend(compile::group_rules(space, group, index + 1));
+        if compiler.edition >= Edition::Second {
+            of_groups.push(compile::first_value(space, group, index + 1));
+        }
     }
-    public.push(compile::other_groups(space));
-    space.rule_set = compiled(public.into_iter().chain(written))?;
+    of_groups.push(compile::other_groups(space));
+
+    let all = first.iter().map(texts).chain(public);
+    let all = all.chain(of_groups.iter().map(texts)).chain(written);
+    space.rule_set = compiled(all)?;
     space.private_rules = private;
     Ok(())
 }
 
-fn as_generated(rule: &Rule) -> Generated {
-    Generated {
-        message: rule.message().to_owned(),
-        expression: rule.expression().to_owned(),
-        field: None,
-    }
+/// Returns whether the first rules of a space with private fields stand for `rule`.
+fn is_replaced(rule: &Generated, space: &Space) -> bool {
+    let is_about_member = space.fields.iter().any(|field| {
+        rule.field.as_ref() == Some(&field.name) && compile::is_required_member(field)
+    });
+    rule.kind == RuleKind::NoOtherFields || rule.kind == RuleKind::Type && is_about_member
 }
 
-fn compiled(rules: impl IntoIterator<Item = Generated>) -> Result<RuleSet, String> {
+fn texts(rule: &Generated) -> (&str, &str) {
+    (&rule.message, &rule.expression)
+}
+
+/// Compiles rules from their messages and expressions.
+fn compiled<'a>(rules: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<RuleSet, String> {
     let mut set = RuleSet::large(Revision::Second);
-    for rule in rules {
-        let added = set.add(&rule.message, &rule.expression);
+    for (message, expression) in rules {
+        let added = set.add(message, expression);
         added.map_err(|error| error.message.to_string())?;
     }
     Ok(set)

@@ -4,6 +4,7 @@ use consortium_rules::{LARGE_RULES_MAX, RuleSet};
 
 use super::item::{Item, Table};
 use super::private;
+use super::writers;
 use crate::compile::{Compiler, Generated, is_in_key, no_deletion};
 use crate::error::Error;
 use crate::field::{Field, Kind};
@@ -36,18 +37,23 @@ pub(super) fn add_rules(
             ))
         })
     };
-    for rule in compiler.type_rules(space) {
-        add(&mut space.type_rules, &rule)?;
-        space.type_rule_fields.push(rule.field);
+    space.generated = compiler.type_rules(space);
+    for rule in &space.generated {
+        add(&mut space.type_rules, rule)?;
     }
+
+    let mut further = Vec::new();
     if space.is_enforced() {
         space.rule_set = space.type_rules.clone();
-        for rule in compiler.change_rules(space) {
-            add(&mut space.rule_set, &rule)?;
-        }
+        further = compiler.change_rules(space);
     }
     if !is_deletable(space, &table)? {
-        add(&mut space.rule_set, &no_deletion())?;
+        further.push(no_deletion());
+    }
+    further.extend(writers::widen(space, compiler.members));
+    for rule in further {
+        add(&mut space.rule_set, &rule)?;
+        space.generated.push(rule);
     }
 
     let generated_count = space.rule_set.rules().len();

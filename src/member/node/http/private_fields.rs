@@ -1,9 +1,8 @@
-//! Keeps a private field that a client has sent as plain text out of the pool, and so out of the
-//! blocks.
+//! Keeps a value that could publish a secret out of the pool, and so out of the blocks.
 //!
-//! Clients of earlier releases and plain HTTP callers can send one at any time. Every client sends
-//! private fields and forgettable values as plain text while their rulebook still waits for
-//! approvals, so those are refused too if the signer's company supports that rulebook.
+//! Clients of earlier releases and plain HTTP callers can send one at any time. Edition 2 refuses
+//! whatever its rulebook does not declare. Edition 1 refuses private fields, and the values that a
+//! proposed rulebook would protect if the signer's company supports it.
 //!
 //! The check depends on this member's newest state, so it applies only to the member's own callers
 //! and never to another member's batch.
@@ -57,7 +56,7 @@ impl Guard {
             };
         }
 
-        if company.is_none() && !state.has_private_fields() {
+        if company.is_none() && !state.has_private_fields() && !state.has_declarations() {
             return None;
         }
         Some(Self {
@@ -68,6 +67,11 @@ impl Guard {
     }
 
     fn problem(&self, operation: &[u8]) -> Option<Problem> {
+        if self.state.has_declarations()
+            && let Some(reason) = self.state.undeclared(operation, self.now_us)
+        {
+            return Some(Problem::undeclared(&reason));
+        }
         if self.state.has_private_fields()
             && let Some(prefix) = self.state.exposes_private_field(operation)
         {

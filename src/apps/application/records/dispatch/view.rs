@@ -2,7 +2,7 @@
 //! state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
@@ -10,6 +10,7 @@ use consortium_crypto::{Digest, PublicKey};
 use super::dry_run::Derived;
 use crate::kv::view::{malformed, requested_key};
 use crate::map::KEY;
+use crate::records::encoding::declarations::{Admission, Undeclared};
 use crate::records::encoding::operation::Operation;
 use crate::records::encoding::private_fields::{FieldSpace, is_for_fields};
 use crate::records::encoding::query::Query;
@@ -17,11 +18,13 @@ use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::space::Who;
 use crate::records::encoding::transaction::Transaction;
 use crate::records::queries::closed::{Source, describe_missing};
-use crate::records::queries::early_writes::Proposals;
+use crate::records::queries::first_edition::early_writes::Proposals;
+use crate::records::queries::first_edition::slips;
 use crate::records::queries::open_rulebooks::{self, RulebookDeadlines};
 use crate::records::queries::owner_requests::{self, OwnerRequest};
-use crate::records::queries::{slips, wanted};
+use crate::records::queries::{admission, wanted};
 use crate::records::state::draft::State;
+use crate::records::state::spaces::Spaces;
 use crate::{Block, Outcome, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
 
 /// The past states that are retained for proofs, by height.
@@ -35,6 +38,8 @@ pub(crate) struct View {
     /// The usage in the newest state. It is empty in a view of a past state.
     pub(crate) usage: Usage,
     pub(crate) proposals: Proposals,
+    /// What writers may send. It is read when it is first needed.
+    pub(crate) admission: OnceLock<Admission>,
     /// What a dry run needs. A view of a past state lacks it.
     pub(crate) derived: Option<Derived>,
 }
@@ -44,6 +49,20 @@ impl View {
         let mut newest_first = self.sealed.iter().rev();
         let (height, (_, state)) = newest_first.find(|(_, (sealed, _))| sealed == root)?;
         Some((*height, state))
+    }
+
+    fn admission(&self) -> Option<&Admission> {
+        let spaces = &self.derived.as_ref()?.spaces;
+        Some(
+            self.admission
+                .get_or_init(|| admission::read(&self.state, spaces)),
+        )
+    }
+
+    /// Returns the spaces of the newest state, unless its rulebook has edition 2.
+    fn spaces_of_first_edition(&self) -> Option<&Spaces> {
+        let spaces = &self.derived.as_ref()?.spaces;
+        spaces.declarations.is_none().then_some(spaces)
     }
 
     fn source(&self) -> Source {
@@ -115,6 +134,7 @@ impl Reader for View {
             sealed: [(height, (*root, state.clone()))].into(),
             usage: Usage::default(),
             proposals: Proposals::default(),
+            admission: OnceLock::new(),
             derived: None,
         }))
     }
@@ -136,13 +156,23 @@ impl Reader for View {
         self.derived.as_ref()?.dry_run(&self.state, block, signers)
     }
 
+    fn has_declarations(&self) -> bool {
+        self.admission()
+            .is_some_and(|admission| !admission.is_open())
+    }
+
+    fn undeclared(&self, operation: &[u8], now_us: u64) -> Option<Undeclared> {
+        let spaces = &self.derived.as_ref()?.spaces;
+        admission::undeclared(self.admission()?, spaces, operation, now_us)
+    }
+
     fn has_private_fields(&self) -> bool {
         let derived = self.derived.as_ref();
         derived.is_some_and(|derived| derived.spaces.have_private_fields())
     }
 
     fn exposes_private_field(&self, operation: &[u8]) -> Option<Bytes> {
-        slips::slipped_space(&self.derived.as_ref()?.spaces, operation)
+        slips::slipped_space(self.spaces_of_first_edition()?, operation)
     }
 
     fn has_proposed_protection(&self, now_us: u64) -> bool {
@@ -150,7 +180,7 @@ impl Reader for View {
     }
 
     fn precedes_rulebook(&self, operation: &[u8], company: &str, now_us: u64) -> Option<Bytes> {
-        let spaces = &self.derived.as_ref()?.spaces;
+        let spaces = self.spaces_of_first_edition()?;
         self.proposals
             .exposed_space(&self.state, spaces, operation, company, now_us)
     }

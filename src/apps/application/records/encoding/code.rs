@@ -48,9 +48,13 @@ pub enum Code {
     /// The key or prefix is closed, so it cannot be written again. Once the members have begun to
     /// drop it, operations cannot read it either.
     Closed = 20,
+    /// The rulebook has edition 2, and the key lies in none of its spaces.
+    Undeclared = 21,
+    /// The record has been erased, and the write does not state that its author knew this.
+    Erased = 22,
 }
 
-const CODES: [(Code, &str); 15] = [
+const CODES: [(Code, &str); 17] = [
     (Code::Denied, "denied"),
     (Code::Fixed, "fixed"),
     (Code::Unmet, "unmet"),
@@ -66,6 +70,8 @@ const CODES: [(Code, &str); 15] = [
     (Code::StaleEpoch, "stale_epoch"),
     (Code::Agreement, "agreement"),
     (Code::Closed, "closed"),
+    (Code::Undeclared, "undeclared"),
+    (Code::Erased, "erased"),
 ];
 
 impl TryFrom<u16> for Code {

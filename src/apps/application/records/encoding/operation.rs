@@ -48,6 +48,7 @@ const CHANGE_SIGNED_READERS: u8 = 0x38;
 const ACCEPT_UPDATE: u8 = 0x39;
 const PROPOSE_RULEBOOK: u8 = 0x3a;
 const ANSWER_RULEBOOK: u8 = 0x3b;
+const PROPOSE_WITH_DECLARATIONS: u8 = 0x3c;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -210,6 +211,7 @@ impl Operation {
             Some(AGREE_TO_CLOSING..=CANCEL_CLOSING) => Some(5),
             Some(UPDATE | PROPOSE_UPDATE | ACCEPT_UPDATE) => Some(5),
             Some(PROPOSE_RULEBOOK..=ANSWER_RULEBOOK) => Some(5),
+            Some(PROPOSE_WITH_DECLARATIONS) => Some(6),
             Some(0x30..=0x3f) => Some(4),
             _ => None,
         }
@@ -384,7 +386,10 @@ impl Operation {
                 PREFIX.write(prefix, &mut out)?;
             }
             Self::ProposeRulebook(proposal) => {
-                out.push(PROPOSE_RULEBOOK);
+                out.push(match proposal.declarations {
+                    Some(_) => PROPOSE_WITH_DECLARATIONS,
+                    None => PROPOSE_RULEBOOK,
+                });
                 proposal.write(&mut out)?;
             }
             Self::AnswerRulebook(answer) => {
@@ -494,6 +499,11 @@ impl Operation {
             AGREE_TO_CLOSING => Self::AgreeToClosing(copy(cursor, PREFIX)?),
             CANCEL_CLOSING => Self::CancelClosing(copy(cursor, PREFIX)?),
             PROPOSE_RULEBOOK => Self::ProposeRulebook(Box::new(RulebookProposal::read(cursor)?)),
+            PROPOSE_WITH_DECLARATIONS => {
+                let mut proposal = RulebookProposal::read(cursor)?;
+                proposal.read_declarations(cursor)?;
+                Self::ProposeRulebook(Box::new(proposal))
+            }
             ANSWER_RULEBOOK => Self::AnswerRulebook(Box::new(RulebookAnswer::read(cursor)?)),
             REMOVE_ACCOUNT => match str::from_utf8(ACCOUNT.read(cursor)?) {
                 Ok(name) if name.is_empty() || consortium_blocks::is_name(name) => {

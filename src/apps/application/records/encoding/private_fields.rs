@@ -275,14 +275,19 @@ impl PublicFields {
     /// Returns whether `json` is an object that has only these fields, and nothing but references
     /// in [`PARTS_FIELD`].
     pub fn admits(&self, json: &[u8]) -> bool {
-        let Some(fields) = fields_of(json) else {
-            return false;
-        };
-
-        fields.iter().all(|field| {
-            self.has(&field.name) && (field.name != PARTS_FIELD || has_only_references(field.value))
-        })
+        has_only_fields(json, &self.0)
     }
+}
+
+/// Like [`PublicFields::admits`], for the fields with these `names`.
+pub(super) fn has_only_fields(json: &[u8], names: &[String]) -> bool {
+    let Some(fields) = fields_of(json) else {
+        return false;
+    };
+    fields.iter().all(|field| {
+        names.iter().any(|name| *name == field.name)
+            && (field.name != PARTS_FIELD || has_only_references(field.value))
+    })
 }
 
 fn has_only_references(parts: &str) -> bool {

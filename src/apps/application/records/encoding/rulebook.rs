@@ -13,6 +13,7 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher, Signature};
 use serde::{Deserialize, Serialize};
 
+use super::declarations::{DECLARATIONS, Declarations};
 use super::form::{FormError, copy, read_flag, read_name, require, write_name};
 use super::reader_operations::{NewConfidential, READERS_MAX, ReaderChange};
 use super::rows::Version;
@@ -51,6 +52,8 @@ pub struct RulebookProposal {
     pub text: String,
     /// The spaces that the text declares, sorted by prefix.
     pub spaces: Vec<SpaceTerms>,
+    /// The fields of those spaces, if the text has edition 2. That requires format 6.
+    pub declarations: Option<Declarations>,
 }
 
 /// A member's approval or rejection of a proposal. It replaces that member's earlier answer.
@@ -116,6 +119,7 @@ impl RulebookProposal {
             basis,
             text,
             spaces,
+            declarations: None,
         }
     }
 
@@ -142,6 +146,14 @@ impl RulebookProposal {
         });
         require(are_apart, "spaces must be sorted and must not overlap")?;
 
+        if let Some(declarations) = &self.declarations {
+            let prefixes = spaces.iter().map(|space| &space.prefix);
+            require(
+                declarations.prefixes().eq(prefixes),
+                "each space must have a declaration",
+            )?;
+        }
+
         let rule_bytes: usize = spaces.iter().map(|space| space.rule_set.len()).sum();
         let is_small = rule_bytes <= RULES_BYTES_MAX;
         require(is_small, "the rules of a rulebook can have at most 60 KiB")
@@ -153,7 +165,19 @@ impl RulebookProposal {
         out.extend_from_slice(self.basis.as_bytes());
         TEXT.write(self.text.as_bytes(), out)?;
         out.push(self.spaces.len() as u8);
-        self.spaces.iter().try_for_each(|space| space.write(out))
+        for space in &self.spaces {
+            space.write(out)?;
+        }
+        if let Some(declarations) = &self.declarations {
+            declarations.write(out)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the declarations that follow a proposal of edition 2.
+    pub(crate) fn read_declarations(&mut self, cursor: &mut Cursor<'_>) -> Result<(), FormError> {
+        self.declarations = Some(Declarations::read(cursor)?);
+        self.check()
     }
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
@@ -170,6 +194,7 @@ impl RulebookProposal {
             basis,
             text: text.to_owned(),
             spaces,
+            declarations: None,
         };
         proposal.check()?;
         Ok(proposal)
@@ -320,7 +345,7 @@ impl OpenRulebook {
         };
 
         let cursor = &mut cursor_over(value);
-        let open = Self {
+        let mut open = Self {
             id: Self::id_of(value),
             proposer: read_name(cursor)?.to_owned(),
             deadline_us: cursor.u64()?,
@@ -328,6 +353,9 @@ impl OpenRulebook {
             consent: RulebookConsent::read(cursor)?,
             proposal: RulebookProposal::read(cursor)?,
         };
+        if !cursor.rest().is_empty() {
+            open.proposal.read_declarations(cursor)?;
+        }
         check_end(cursor.rest())?;
         Ok(Some(open))
     }
@@ -390,5 +418,7 @@ impl RulebookParties {
 
 /// Returns whether all versions of `key` must stay, even if a vote removes their writer's account.
 pub(crate) fn is_rulebook_history(key: &[u8]) -> bool {
-    key == RULEBOOK.as_bytes() || key == RULEBOOK_PARTIES.as_bytes()
+    key == RULEBOOK.as_bytes()
+        || key == RULEBOOK_PARTIES.as_bytes()
+        || key == DECLARATIONS.as_bytes()
 }

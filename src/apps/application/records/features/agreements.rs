@@ -148,7 +148,7 @@ impl Step<'_, '_> {
         for (key, new) in &transaction.changes {
             self.check_write(key, new.as_deref())?;
         }
-        Ok(())
+        self.check_erasures(transaction)
     }
 
     /// Records the signer's acceptance, and executes the `terms` if no other one is missing. The

@@ -217,7 +217,8 @@ impl<'a> Closer<'a> {
         let low = closed_range(&closing.prefix, pinned.key_length).start;
         let before = self.draft.state.tree.pin_at(&low);
 
-        let keeps_times = closing.is_forgettable
+        // From format 6, a rule about erasure can also protect private fields.
+        let keeps_times = (closing.is_forgettable || self.draft.has(Feature::Editions))
             && self.draft.has(Feature::LastingWriteTimes)
             && self.spaces.needs_write_time(&closing.prefix);
 

@@ -282,7 +282,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn is_dropped(&self, key: &[u8]) -> bool {
+    pub(super) fn is_dropped(&self, key: &[u8]) -> bool {
         let closing = self.spaces.closings.of(key);
         closing.is_some_and(|(_, phase)| phase >= Phase::Dropping)
     }

@@ -10,6 +10,8 @@ pub(super) mod closer;
 mod closing_requests;
 mod closings;
 mod confidential;
+mod editions;
+mod erasures;
 mod field_spaces;
 mod history;
 pub(super) mod removals;

@@ -10,25 +10,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use consortium_confidential::PRIVATE;
-
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::rows::first_segment;
+use crate::records::encoding::table_keys::{TABLES, is_reserved};
 use crate::{Outcome, Signer, Signers};
-
-/// The prefix of all keys of shared tables.
-pub const TABLES: &str = "_tables/";
-
-pub(crate) fn is_reserved(key: &[u8]) -> bool {
-    key.starts_with(TABLES.as_bytes())
-}
-
-/// Returns whether `key` lies under `_private/MEMBER/_tables/`, where a member shares tables with
-/// some readers only. From format 3, such keys are written like those under [`TABLES`].
-pub(crate) fn is_private_table(key: &[u8]) -> bool {
-    let rest = key.strip_prefix(PRIVATE.as_bytes()).unwrap_or_default();
-    first_segment(rest).is_some_and(|member| is_reserved(&rest[member.len() + 1..]))
-}
 
 /// Checks the prefix of a new space (owned key prefix). It may overlap `_tables/` only if it is
 /// exactly `_tables/MEMBER/`, where MEMBER is the member that the signer belongs to.

@@ -25,6 +25,7 @@ use super::rulebook_changes::Approvals;
 use super::step::{Growth, Step};
 use crate::map::VALUE_BYTES_MAX;
 use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::declarations::DECLARATIONS;
 use crate::records::encoding::rows::{self, Head, Version};
 use crate::records::encoding::rulebook::{
     OpenRulebook, RULEBOOK, RULEBOOK_LIFETIME_US, RULEBOOK_PARTIES, RULEBOOK_PROPOSALS,
@@ -71,7 +72,11 @@ impl Step<'_, '_> {
             proposal,
         };
         let value = open.to_value();
+        let reserved = self.reserved_by(&open.proposer)?;
         self.store_charged(&key, &value)?;
+
+        // The reservation is far smaller than the proposal, so it needs no room of its own.
+        self.reserve(&open.proposer, reserved, self.reservation(&open));
 
         Ok(OpenRulebook::id_of(&value).to_string().into())
     }
@@ -85,7 +90,9 @@ impl Step<'_, '_> {
             if member == open.proposer {
                 let key = proposal_key(&member);
                 let head = self.entry_to_write(&key)?;
+                let reserved = self.reserved_by(&member)?;
                 self.write_entry(&key, head, self.signer, None);
+                self.reserve(&member, reserved, None);
             } else {
                 self.store_answer(&member, answer)?;
             }
@@ -125,6 +132,11 @@ impl Step<'_, '_> {
         let proposal_head = self.entry_to_write(&key)?;
         let parties_head = self.entry_to_write(RULEBOOK_PARTIES)?;
         let text_head = self.entry_to_write(RULEBOOK)?;
+        let reserved = self.reserved_by(&open.proposer)?;
+        let declarations = match &open.proposal.declarations {
+            Some(declarations) => Some((declarations, self.entry_to_write(DECLARATIONS)?)),
+            None => None,
+        };
 
         let spaces = &open.proposal.spaces;
         let named = spaces.iter().flat_map(SpaceTerms::named_members);
@@ -163,9 +175,39 @@ impl Step<'_, '_> {
             Some(parties.as_bytes()),
         );
 
+        self.reserve(&open.proposer, reserved, None);
+        if let Some((declarations, head)) = declarations {
+            let value = declarations.to_value(u64::MAX);
+            self.write_entry(DECLARATIONS, head, proposer, Some(&value));
+            self.spaces.declarations = Some(declarations.clone());
+        }
+
         let stored = self.draft.head(RULEBOOK.as_bytes());
         let number = stored.expect("the text was just stored").version.number;
         Ok(format!("in effect as version {number}").into())
+    }
+
+    /// Returns the entry with the prefixes that the proposal of `proposer` reserves.
+    fn reserved_by(&mut self, proposer: &str) -> Result<Option<Head>, Outcome> {
+        if !self.has(Feature::Editions) {
+            return Ok(None);
+        }
+        self.entry_to_write(&reservation_key(proposer))
+    }
+
+    /// Replaces or deletes that entry.
+    fn reserve(&mut self, proposer: &str, head: Option<Head>, value: Option<Vec<u8>>) {
+        let had_value = head
+            .as_ref()
+            .is_some_and(|head| head.version.value.is_some());
+        if had_value || value.is_some() {
+            self.write_entry(
+                &reservation_key(proposer),
+                head,
+                self.signer,
+                value.as_deref(),
+            );
+        }
     }
 
     /// Checks that the rulebook lets the space at `prefix` be removed, or lose its private fields.
@@ -243,10 +285,14 @@ impl Step<'_, '_> {
         let existing = transitions.iter();
         let existing = existing.filter_map(|transition| transition.current.as_ref());
         let voters = self.signers.members().iter().map(|name| &**name).collect();
+
+        // Edition 2 also stops the writes of members that the rulebook does not name.
+        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
+        consent.needs_vote |= self.check_edition(proposal)?;
         Ok(Plan {
             number,
             basis: RulebookProposal::basis_of(number, existing),
-            consent: RulebookConsent::of(proposer, &transitions, &bound, &voters),
+            consent,
             transitions,
         })
     }
@@ -395,6 +441,10 @@ fn check_secrets(
 
 fn proposal_key(proposer: &str) -> String {
     format!("{RULEBOOK_PROPOSALS}{proposer}")
+}
+
+fn reservation_key(proposer: &str) -> String {
+    format!("{DECLARATIONS},{proposer}")
 }
 
 fn answer_key(proposer: &str, member: &str) -> String {

@@ -12,13 +12,13 @@ use consortium_blocks::Feature;
 use consortium_rules::{Revision, Rule, RuleSet};
 
 use super::budget::LaterWrites;
-use super::reserved::is_reserved;
 use super::step::{Growth, Step};
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{self, APPROVALS};
 use crate::records::encoding::rule_rows::RuleVersion;
 use crate::records::encoding::space::{Keep, Space, Who};
+use crate::records::encoding::table_keys::is_reserved;
 use crate::records::state::draft::Draft;
 use crate::records::state::rule_sets::{decode, memory, newest};
 use crate::records::state::spaces::Spaces;
@@ -209,7 +209,9 @@ impl Step<'_, '_> {
     fn check_erasure_rules(&self, space: &Space, rules: &RuleSet) -> Result<(), Outcome> {
         let has_any = rules.rules().iter().any(Rule::is_for_forget);
         let had_any = self.has_erasure_rule(&space.prefix);
-        let is_effective = space.rules.is_forgettable && space.rules.keep == Keep::default();
+        let has_parts = space.rules.has_private_fields() && self.has(Feature::Editions);
+        let is_erasable = space.rules.is_forgettable || has_parts;
+        let is_effective = is_erasable && space.rules.keep == Keep::default();
         if has_any && !had_any && !is_effective && *self.signer != Signer::Vote {
             return Err(refused(Code::BadRules, NEEDS_ALL_VERSIONS));
         }

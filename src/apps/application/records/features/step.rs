@@ -12,13 +12,13 @@ use consortium_blocks::quota::Resource;
 use consortium_crypto::{Digest, Domain};
 
 use super::budget::Meter;
-use super::reserved::{self, is_reserved};
 use crate::read::cursor_over;
 use crate::records::encoding::closing::{Phase, marker};
 use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, Head};
 use crate::records::encoding::space::Space;
+use crate::records::encoding::table_keys::{is_private_table, is_reserved};
 use crate::records::state::counters::{class_refund, key_charge, version_charge};
 use crate::records::state::draft::{Draft, versions_to_drop};
 use crate::records::state::removals::{Kind, Removals};
@@ -83,8 +83,7 @@ impl Step<'_, '_> {
     /// Returns whether `key` belongs to a shared table, which only transactions may write.
     pub(crate) fn is_table_key(&self, key: &[u8]) -> bool {
         key.first() == Some(&b'_')
-            && (is_reserved(key)
-                || self.has(Feature::ConfidentialSpaces) && reserved::is_private_table(key))
+            && (is_reserved(key) || self.has(Feature::ConfidentialSpaces) && is_private_table(key))
     }
 
     /// Returns the newest version of `key`, after counting the work of reading or changing it.

@@ -16,13 +16,14 @@ use consortium_blocks::Feature;
 use consortium_confidential::PRIVATE;
 use consortium_crypto::{Digest, PublicKey};
 
-use super::reserved::{self, Effect, is_reserved};
+use super::reserved::{self, Effect};
 use super::step::{Growth, Step};
 use crate::kv::{self, outcome};
 use crate::map::value_digest;
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::person::{self, person_in};
 use crate::records::encoding::rows::{self, Head, Version};
+use crate::records::encoding::table_keys::is_reserved;
 use crate::records::encoding::transaction::{Condition, Transaction};
 use crate::records::state::counters::is_stand_in;
 use crate::records::state::draft::versions_to_drop;
@@ -74,6 +75,9 @@ impl Step<'_, '_> {
         };
 
         self.check_rules(std::iter::once((key, new)))?;
+        if new.is_some() {
+            self.check_put_after_erasure(key)?;
+        }
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
         self.take_room(growth)?;
@@ -188,6 +192,7 @@ impl Step<'_, '_> {
 
         let changes = transaction.changes.iter();
         self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
+        self.check_erasures(&transaction)?;
         self.take_room(growth)?;
 
         let mut keys = transaction.changes.iter();
@@ -217,23 +222,6 @@ impl Step<'_, '_> {
         Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
     }
 
-    /// Marks all values of `key` as erased.
-    pub(crate) fn forget(&mut self, key: &[u8]) -> Result<(), Outcome> {
-        if !self.may_forget_part(key) {
-            self.spaces.check_forget(key, self.signer)?;
-        }
-        if let Some((prefix, _)) = self.spaces.closings.of(key) {
-            return self.forget_frozen(key, &prefix.clone());
-        }
-
-        let head = self.head(key, true)?;
-        let head = head.ok_or(bare_outcome(kv::Code::Absent))?;
-        self.check_forget_rules(key, head.version.time_us)?;
-
-        self.draft.forget(key, head);
-        Ok(())
-    }
-
     /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.
     pub(crate) fn check_write(
         &mut self,
@@ -246,6 +234,9 @@ impl Step<'_, '_> {
 
         if self.is_tried_part(key) {
             return Ok(head);
+        }
+        if new.is_some() {
+            self.check_declared(key)?;
         }
 
         if let Some(space) = self.spaces.of(key) {

@@ -276,6 +276,7 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
 
     spaces.closings = Closings::load(tree, |_| ())?;
     spaces.requests = ClosingRequests::load(tree)?;
+    spaces.load_declarations(tree)?;
     Ok(spaces)
 }
 

@@ -13,10 +13,13 @@ use super::counters::Tally;
 use super::draft::Draft;
 use super::readers::ConfidentialSpaces;
 use super::rule_sets::RuleSets;
+use crate::read::{ReadError, unknown};
+use crate::records::encoding::declarations::{DECLARATIONS, Declarations};
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, CONFIDENTIAL, PAYER, RULE_SET, SPACE};
 use crate::records::encoding::space::Space;
+use crate::tree::Tree;
 
 /// The limit on the number of spaces in a ledger. Below format 3, creating another fails with
 /// `Full`. From format 3, it is divided between the members.
@@ -36,6 +39,8 @@ pub(crate) struct Spaces {
     pub(crate) requests: ClosingRequests,
     pub(crate) ruled: RuleSets,
     pub(crate) confidential: ConfidentialSpaces,
+    /// What the rulebook in effect declares, if it has edition 2.
+    pub(crate) declarations: Option<Declarations>,
 }
 
 impl Spaces {
@@ -125,6 +130,22 @@ impl Spaces {
             draft.set(rows::row(PAYER, &space.prefix), Some(payer.clone().into()));
         }
         self.insert(space, payer);
+    }
+
+    /// Reads the declarations of the rulebook in effect.
+    pub(crate) fn load_declarations(&mut self, tree: &Tree) -> Result<(), ReadError> {
+        let Some(body) = tree.get(&rows::row(rows::ENTRY, DECLARATIONS.as_bytes())) else {
+            return Ok(());
+        };
+
+        let value = rows::Head::from_body(&body)?
+            .version
+            .value
+            .unwrap_or_default();
+        let (declarations, _) =
+            Declarations::from_value(&value).or(Err(unknown("row", rows::ENTRY)))?;
+        self.declarations = Some(declarations);
+        Ok(())
     }
 
     /// Takes note of a paid row that was loaded or written.

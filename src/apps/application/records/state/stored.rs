@@ -266,6 +266,7 @@ impl<'a> StateBuilder<'a> {
         for request in self.spaces.requests.iter() {
             used.add(&request.account, request.charge());
         }
+        self.spaces.load_declarations(&tree)?;
         size_classes::recount(&tree, &mut self.counters);
 
         Ok(Loaded {

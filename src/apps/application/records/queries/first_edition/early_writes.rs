@@ -17,14 +17,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use super::open_rulebooks::{newest, stored_answer};
-use super::slips::find_in_values;
 use crate::records::encoding::fields::fields_of;
 use crate::records::encoding::forgettable::digest_in;
 use crate::records::encoding::private_fields::PublicFields;
 use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::rulebook::{OpenRulebook, RULEBOOK, RULEBOOK_PROPOSALS};
 use crate::records::encoding::space_terms::SpaceTerms;
+use crate::records::queries::open_rulebooks::{newest, stored_answer};
+use crate::records::queries::values::find_in_values;
 use crate::records::state::draft::State;
 use crate::records::state::spaces::Spaces;
 

@@ -1,0 +1,238 @@
+//! The spaces and fields that a rulebook of edition 2 declares, and the check of a value against
+//! them. Clients run that check before they sign, and members before they order.
+//!
+//! A rejected write stays in its block, so a mistyped key or field must be stopped before it is
+//! sent. Instead of guessing what the writer meant, the check refuses whatever is not declared.
+//! `docs/reference/rulebook.md` specifies the encoding.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_confidential::PRIVATE;
+
+use super::forgettable::digest_in;
+use super::form::{FormError, copy, read_name, require, write_name};
+use super::private_fields::{PARTS_FIELD, has_only_fields, is_for_fields};
+use super::space::PREFIX;
+use super::table_keys::{is_private_table, is_reserved};
+use crate::read::{Cursor, check_end, cursor_over};
+
+/// The key of the [`Declarations`] in effect. Until there are any, the same key followed by a comma
+/// and a member's name has the prefixes that its proposal reserves.
+pub const DECLARATIONS: &str = "_tables/rulebook,terms";
+
+/// The spaces of a rulebook of edition 2, each with the fields that members may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declarations(Arc<[Declaration]>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Declaration {
+    prefix: Bytes,
+    /// If there are none, the space takes values of any form.
+    fields: Vec<String>,
+}
+
+/// Why a value must not be sent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Undeclared {
+    /// The prefix is mistyped, or its space is retired or has been removed.
+    #[error("it lies in no space of the rulebook in effect")]
+    Space,
+    /// The value has another field than those of its space, or is not a JSON object.
+    #[error("its value is not a JSON object with only the fields that its space declares")]
+    Field,
+    /// Like `Field`, in a space whose private fields must be encrypted first.
+    #[error("its value is not a JSON object with only the public fields of its space")]
+    PrivateField,
+    /// The first rulebook of edition 2 declares the space, but still needs approvals.
+    #[error("its space is in a rulebook that {proposer} has proposed, and is not in effect yet")]
+    Proposed {
+        /// The member that can withdraw the proposal.
+        proposer: String,
+    },
+}
+
+impl Declarations {
+    /// Declares the spaces at these prefixes with the names of their public fields, which must
+    /// include [`PARTS_FIELD`] if there are private ones.
+    pub fn new(spaces: impl IntoIterator<Item = (Bytes, Vec<String>)>) -> Self {
+        let mut all = Vec::new();
+        for (prefix, fields) in spaces {
+            all.push(Declaration { prefix, fields });
+        }
+        all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+        Self(all.into())
+    }
+
+    /// Returns the prefixes of the spaces in ascending order.
+    pub fn prefixes(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().map(|space| &space.prefix)
+    }
+
+    /// Returns the public fields of the space of `key`, or `None` if that is not declared.
+    pub fn fields_of(&self, key: &[u8]) -> Option<&[String]> {
+        self.space_of(key).map(|space| &space.fields[..])
+    }
+
+    fn space_of(&self, key: &[u8]) -> Option<&Declaration> {
+        let after = self.0.partition_point(|space| space.prefix[..] <= *key);
+        let space = self.0[..after].last()?;
+        key.starts_with(&space.prefix).then_some(space)
+    }
+
+    /// Returns whether `key` may get a value. Shared tables and the parts of records have spaces
+    /// that programs create, and that no rulebook lists.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.space_of(key).is_some()
+            || is_reserved(key)
+            || is_private_table(key)
+            || is_for_fields(key)
+    }
+
+    fn check_fields(&self, key: &[u8], value: &[u8]) -> Result<(), Undeclared> {
+        let fields = self.fields_of(key).unwrap_or_default();
+        let is_hidden = key.starts_with(PRIVATE.as_bytes()) || digest_in(value).is_some();
+        if fields.is_empty() || is_hidden || has_only_fields(value, fields) {
+            return Ok(());
+        }
+
+        if fields.iter().any(|field| field == PARTS_FIELD) {
+            return Err(Undeclared::PrivateField);
+        }
+        Err(Undeclared::Field)
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+        let count =
+            |length| u8::try_from(length).or(Err(FormError::Rule("a rulebook declares too much")));
+
+        out.push(count(self.0.len())?);
+        for space in self.0.iter() {
+            PREFIX.write(&space.prefix, out)?;
+            out.push(count(space.fields.len())?);
+            for field in &space.fields {
+                count(field.len())?;
+                write_name(field, out);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        let mut all = Vec::new();
+        for _ in 0..cursor.u8()? {
+            let prefix = copy(cursor, PREFIX)?;
+            let mut fields = Vec::new();
+            for _ in 0..cursor.u8()? {
+                fields.push(read_name(cursor)?.to_owned());
+            }
+            all.push(Declaration { prefix, fields });
+        }
+
+        let ascend = all.is_sorted_by(|one, next| one.prefix < next.prefix);
+        require(ascend, "declarations must be sorted")?;
+        Ok(Self(all.into()))
+    }
+
+    /// Returns the value of an entry under [`DECLARATIONS`] that holds until `deadline_us`.
+    pub(crate) fn to_value(&self, deadline_us: u64) -> Vec<u8> {
+        let mut value = deadline_us.to_le_bytes().to_vec();
+        let written = self.write(&mut value);
+        written.expect("decoded declarations must encode");
+        value
+    }
+
+    /// Reverses [`Declarations::to_value`].
+    pub(crate) fn from_value(value: &[u8]) -> Result<(Self, u64), FormError> {
+        let cursor = &mut cursor_over(value);
+        let deadline_us = cursor.u64()?;
+        let declarations = Self::read(cursor)?;
+        check_end(cursor.rest())?;
+        Ok((declarations, deadline_us))
+    }
+}
+
+/// What the entries under [`DECLARATIONS`] allow a writer to send.
+#[derive(Clone, Debug, Default)]
+pub struct Admission {
+    pub(crate) in_effect: Option<Declarations>,
+    reservations: Vec<Reservation>,
+}
+
+#[derive(Clone, Debug)]
+struct Reservation {
+    proposer: String,
+    deadline_us: u64,
+    spaces: Declarations,
+}
+
+impl Admission {
+    /// Takes note of an entry under [`DECLARATIONS`].
+    ///
+    /// # Errors
+    /// Returns [`FormError`] if the value is invalid, which a correct ledger prevents.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), FormError> {
+        let (spaces, deadline_us) = Declarations::from_value(value)?;
+        match key.get(DECLARATIONS.len() + 1..) {
+            Some(proposer) => self.reservations.push(Reservation {
+                proposer: String::from_utf8_lossy(proposer).into_owned(),
+                deadline_us,
+                spaces,
+            }),
+            None => self.in_effect = Some(spaces),
+        }
+        Ok(())
+    }
+
+    /// Returns the declarations of the rulebook in effect, if that has edition 2.
+    pub fn in_effect(&self) -> Option<&Declarations> {
+        self.in_effect.as_ref()
+    }
+
+    /// Returns whether every value passes.
+    pub fn is_open(&self) -> bool {
+        self.in_effect.is_none() && self.reservations.is_empty()
+    }
+
+    /// Returns the declared or reserved prefix of `key`.
+    pub(crate) fn prefix_of(&self, key: &[u8]) -> Option<&Bytes> {
+        let reserved = self.reservations.iter().map(|each| &each.spaces);
+        let mut all = self.in_effect.iter().chain(reserved);
+        all.find_map(|spaces| Some(&spaces.space_of(key)?.prefix))
+    }
+
+    /// Checks a `value` that is written to `key` or compared with it. `has_space` says whether the
+    /// ledger has a space that contains the key.
+    ///
+    /// # Errors
+    /// Returns why the value must not be sent.
+    pub fn check(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        has_space: bool,
+        now_us: u64,
+    ) -> Result<(), Undeclared> {
+        if let Some(declarations) = &self.in_effect {
+            // A dry run has placeholders for parts whose space may not exist yet.
+            let is_placed = has_space || is_for_fields(key);
+            if !is_placed || !declarations.covers(key) {
+                return Err(Undeclared::Space);
+            }
+            return declarations.check_fields(key, value);
+        }
+
+        // A proposal must not block a space that has been created since.
+        if has_space {
+            return Ok(());
+        }
+        for reservation in &self.reservations {
+            if now_us < reservation.deadline_us && reservation.spaces.space_of(key).is_some() {
+                let proposer = reservation.proposer.clone();
+                return Err(Undeclared::Proposed { proposer });
+            }
+        }
+        Ok(())
+    }
+}
