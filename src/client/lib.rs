@@ -74,6 +74,8 @@ mod keystore;
 mod mutex;
 mod private_prefix;
 mod read;
+#[doc(hidden)]
+pub mod unstable;
 mod verify;
 mod write;
 

@@ -3,6 +3,7 @@
 use consortium_datadir::books::BookError;
 use consortium_offline::{ArchiveQueryError, ReadArchiveError};
 
+use super::rejection::REWRITE_ERASED;
 use crate::application::QueryError;
 use crate::application::records::FieldError;
 use crate::cli::shared::closing::book::REPAIR;
@@ -48,14 +49,7 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             "check the spelling of the key. A value can be erased only if its field was erasable \
              when it was written",
         ),
-        Error::Erased { field, .. } => Failure::refused(
-            ErrorName::FieldErased,
-            what,
-            format!(
-                "read the record again. To fill the field on purpose, use `set` with --if \
-                 {field}:=null"
-            ),
-        ),
+        Error::Erased { .. } => Failure::refused(ErrorName::FieldErased, what, REWRITE_ERASED),
         Error::Rejected { code, .. } if code == LimitRefusal::Limited.code() => Failure::refused(
             ErrorName::Limited,
             what,

@@ -19,6 +19,10 @@ use crate::client::Client;
 use crate::crypto::PublicKey;
 use crate::membership::register::LimitRefusal;
 
+/// What to do about a write that could undo an erasure.
+pub(crate) const REWRITE_ERASED: &str = "leave the erased data out. If somebody has decided to \
+    store it again, use `submit` or `agreement propose` with --rewrite-erased";
+
 /// How to choose another signer.
 const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
 
@@ -130,6 +134,8 @@ fn explain(rejection: &Rejection) -> Failure {
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
         Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
         Code::Rule => broken_rule(&rejection.operation),
+        Code::Erased => REWRITE_ERASED.into(),
+        Code::Undeclared => next!["see the declared spaces with ", on_ledger("rulebook show")],
         Code::Closed => next!["see the closed prefixes with ", spaces()],
         Code::Unmet if expects_fields(&rejection.operation) => UNEXPECTED.into(),
         Code::Unmet => "read the keys in the conditions again, then retry".into(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clap::Args;
 
 use crate::api::{Submitted, Wait};
 use crate::cli::shared::entry_advice;
@@ -13,6 +14,14 @@ use crate::cli::shell::packaged;
 use crate::cli::shell::target::Targets;
 use crate::client::entries::{Checked, Entries, Error};
 use crate::client::{Client, Keystore};
+
+/// The option that lets a write follow an erasure.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct Rewrite {
+    /// Write erasable values although the record has been erased.
+    #[arg(long)]
+    rewrite_erased: bool,
+}
 
 /// The entries of a client, with what is needed to explain their errors.
 pub(crate) struct Writer {
@@ -35,6 +44,14 @@ impl Writer {
             targets: targets.clone(),
             signer: signing.name().unwrap_or("the default key").to_owned(),
         }
+    }
+
+    /// Applies the option `--rewrite-erased`.
+    pub(crate) fn with(mut self, rewrite: Rewrite) -> Self {
+        if rewrite.rewrite_erased {
+            self.entries = self.entries.rewriting_erased();
+        }
+        self
     }
 
     /// Makes the entries read closed keys from the archive at `url`.

@@ -190,6 +190,7 @@ pub(crate) enum ErrorName {
     ValueUnavailable,
     Forgotten,
     FieldErased,
+    ErasureIncomplete,
     NothingToErase,
     NotForgettable,
     NoAgreement,

@@ -23,6 +23,17 @@ pub(crate) enum Form {
     Accept(Digest, Vec<FieldSet>),
 }
 
+impl Form {
+    /// Returns the sets of an update, or of its proposal or acceptance.
+    pub(crate) fn sets(&self) -> &[FieldSet] {
+        match self {
+            Self::Update(sets) | Self::Accept(_, sets) => sets,
+            Self::Propose(proposal) => proposal.update.as_ref().map_or(&[], |update| &update.sets),
+            Self::Get | Self::Write | Self::Transact => &[],
+        }
+    }
+}
+
 /// Takes `operation` apart. Returns `None` if it has neither conditions nor changes.
 #[expect(
     clippy::wildcard_enum_match_arm,

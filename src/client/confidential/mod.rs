@@ -58,7 +58,8 @@ pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 pub use self::disclosure::{Disclosed, DisclosureFile};
 pub use self::error::ConfidentialError;
 #[cfg(feature = "confidential")]
-pub(crate) use self::forms::{Form, is_private_write, join, split};
+pub(crate) use self::forms::is_private_write;
+pub(crate) use self::forms::{Form, join, split};
 pub(crate) use self::opening::Name;
 pub(crate) use self::place::Place;
 #[cfg(feature = "confidential")]

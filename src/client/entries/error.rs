@@ -68,9 +68,8 @@ pub enum Error {
         /// The key.
         key: Bytes,
     },
-    /// A write that requires a record's version would fill a private field that is erased in that
-    /// version, so nothing was sent. An erasure does not change the version, so the value may have
-    /// been read before it. To fill the field on purpose, use a set that expects it to be `null`.
+    /// The write could bring back a private field that has been erased, so nothing was sent. To
+    /// fill the field on purpose, use [`rewriting_erased`](super::Entries::rewriting_erased).
     #[error("the field {field} of '{}' has been erased, so nothing was sent", key.escape_ascii())]
     #[non_exhaustive]
     Erased {

@@ -14,14 +14,14 @@
 
 use bytes::Bytes;
 use consortium_api::Submitted;
-use consortium_application::records::{
-    Code, Condition, FieldError, FieldSet, Operation, Query, Update,
-};
+use consortium_application::records::unstable::Cause;
+use consortium_application::records::{Condition, FieldError, FieldSet, Operation, Query, Update};
 use consortium_crypto::sha256;
 
 use super::write::Action;
 use super::{Content, Entries, Error, Written};
 use crate::confidential::is_private;
+use crate::write::failed_key::rejection_of;
 use crate::write::first_attempt::{FirstAttempt, id_in_use};
 
 /// The most rounds of one write. Each lost round means that another write to the record succeeded.
@@ -130,7 +130,9 @@ impl Entries {
 
         let sets = Update::new(Default::default(), split.public.sets.clone());
         let operation = Operation::Update(sets).to_bytes().map_err(Error::invalid)?;
-        self.writer()?.client.expire_spaces();
+        self.writer()?
+            .client
+            .expire_spaces_before(self.facts_since());
         let checked = self.check(operation.into()).await?;
 
         let spaces = checked.forgettable_spaces();
@@ -263,14 +265,10 @@ pub(super) fn unmet_condition(submitted: &Submitted) -> Option<usize> {
 
 /// Like [`unmet_condition`], for the result of a write or a dry run.
 pub(super) fn unmet_index(result: &consortium_api::Outcome) -> Option<usize> {
-    if result.code != Code::Unmet as u16 {
+    let Cause::Condition(index) = rejection_of(result, &[]).cause else {
         return None;
-    }
-
-    let reason = result.encoding.read(&result.value)?;
-    let reason = String::from_utf8_lossy(&reason);
-    let rest = reason.strip_prefix("condition ")?;
-    rest.split(' ').next()?.parse().ok()
+    };
+    Some(index)
 }
 
 fn id_of_round(id: &str, round: u32) -> String {

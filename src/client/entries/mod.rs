@@ -30,6 +30,7 @@
 //! build the calls on these two, and `records` adds private fields above them.
 
 mod entry;
+mod erasure_counts;
 mod error;
 mod fields;
 mod follow;
@@ -55,11 +56,13 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use consortium_application::kv;
 use consortium_application::records::Moment;
 use consortium_committee::Height;
 use consortium_crypto::SecretKey;
+use tokio::time::Instant;
 
 pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 pub use self::error::Error;
@@ -93,6 +96,9 @@ pub use self::writer::Checked;
 use self::writer::Writer;
 use crate::{Client, Keystore, Members, TrustRoot};
 
+/// A write that takes longer than this reads its facts again, so that it notices a new rulebook.
+const SHARED_FACTS_AGE: Duration = Duration::from_secs(1);
+
 /// The entries of one ledger, at its members or in an archive.
 ///
 /// Create it once with [`Client::entries`] or [`Members::entries`], and keep it. Clones are cheap,
@@ -104,6 +110,9 @@ pub struct Entries {
     writer: Option<Arc<Writer>>,
     at: Option<Moment>,
     fetching: Fetching,
+    /// When the write began, if this clone is for only one. Its steps share what is read after that.
+    began_at: Option<Instant>,
+    rewrites_erased: bool,
     /// The reader of the whole archive, if `reader` is that of one closed book.
     root: Option<Arc<Reader>>,
     #[cfg(feature = "confidential")]
@@ -146,6 +155,8 @@ impl Entries {
             writer: None,
             at: None,
             fetching: Fetching::All,
+            began_at: None,
+            rewrites_erased: false,
             root: None,
             #[cfg(feature = "confidential")]
             depth: Depth::Checked,
@@ -209,6 +220,36 @@ impl Entries {
         Self {
             fetching: Fetching::Nothing,
             ..self.clone()
+        }
+    }
+
+    /// Returns a clone whose writes may give erasable values to records that have been erased.
+    ///
+    /// Use it only for a value that somebody has decided to store again, and never for one from a
+    /// queue, a file or an earlier read, which may be older than the erasure.
+    #[must_use]
+    pub fn rewriting_erased(&self) -> Self {
+        Self {
+            rewrites_erased: true,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone for one write that begins now. Its dry run, its plan and its checks share
+    /// one read of the spaces and of the rulebook.
+    #[must_use]
+    pub fn for_one_write(&self) -> Self {
+        Self {
+            began_at: self.began_at.or(Some(Instant::now())),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the time after which the facts of a write must have been read.
+    fn facts_since(&self) -> Instant {
+        match self.began_at {
+            Some(began_at) if began_at.elapsed() < SHARED_FACTS_AGE => began_at,
+            Some(_) | None => Instant::now(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The calls that write entries. `writer` decides how their values are stored.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use crate::ClientError;
 /// - [`Error::Client`] if it would publish a secret (see `docs/use/safeguards.md`), or if its
 ///   outcome is unknown. In that case, only a write with an id is safe to repeat.
 /// - [`Error::Record`] if a record breaks a rule or a field's type that the ledger cannot check.
-/// - [`Error::Erased`] if it requires a version, and would fill a field that is erased in it.
+/// - [`Error::Erased`] if it could bring back a private field that has been erased.
 /// - [`Error::Confidential`] if a key under `_private/` is in no space that the client may read.
 #[must_use = "a write does nothing until it is awaited"]
 pub struct PendingWrite {
@@ -58,6 +59,9 @@ pub struct Written {
     /// it. The ledger accepts the erasure of any closed key, so check in an archive that it was not
     /// mistyped.
     pub is_key_unchecked: bool,
+    /// If this is an erasure of private fields, the companies that must repeat it, because some
+    /// versions are only theirs. It is complete if there are none.
+    pub unerased_by: BTreeSet<String>,
 }
 
 impl Entries {
@@ -230,6 +234,7 @@ impl Entries {
             height: submitted.as_ref().map(|submitted| submitted.height),
             submitted,
             is_key_unchecked,
+            unerased_by: BTreeSet::new(),
         })
     }
 
@@ -263,7 +268,9 @@ impl Entries {
         };
 
         // Another client may have created a forgettable space a moment ago.
-        self.writer()?.client.expire_spaces();
+        self.writer()?
+            .client
+            .expire_spaces_before(self.facts_since());
         for (key, value) in action.values() {
             self.refuse_lookalike(key, value).await?;
         }
@@ -363,6 +370,7 @@ impl IntoFuture for PendingWrite {
             id,
         } = self;
         Box::pin(async move {
+            let entries = entries.for_one_write();
             let write = Box::pin(async {
                 let action = action?;
                 if let Action::Update(update) = action {

@@ -233,7 +233,10 @@ impl Writer {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, Error> {
-        let submitted = self.keyring()?.submit(operation, id, wait).await;
+        let submitted = self
+            .keyring()?
+            .submit_with_known_spaces(operation, id, wait)
+            .await;
         submitted.map_err(Error::of_confidential)
     }
 
@@ -325,6 +328,7 @@ impl Entries {
     /// the last call of [`Client::expire_spaces`].
     pub async fn check(&self, operation: Bytes) -> Result<Checked, Error> {
         let client = &self.writer()?.client;
+        let operation = Box::pin(self.with_erasure_counts(operation)).await?;
         let checked = Checked::of(client, operation).await?;
         #[cfg(feature = "confidential")]
         Box::pin(self.refuse_misplaced_records(&checked.operation)).await?;
@@ -397,18 +401,23 @@ impl Entries {
     /// Returns `operation` with its confidential keys and values encrypted. Pass the result only to
     /// [`Client::dry_run`], which checks it and salts its other values.
     pub async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
-        let client = &self.writer()?.client;
-        client.expire_spaces();
-        let checked = Checked::of(client, operation).await?;
-        Box::pin(self.refuse_misplaced_records(&checked.operation)).await?;
-        if let Some((key, mismatch)) = Box::pin(self.mistyped_record(&checked)).await {
-            return Err(Error::record(&key, mismatch));
-        }
-
+        let checked = Box::pin(self.check_for_trial(operation)).await?;
         if checked.has_private_fields() {
             return Box::pin(self.split_for_dry_run(&checked)).await;
         }
         self.seal_values_for_dry_run(checked.operation).await
+    }
+
+    /// Like [`Entries::check`] with current spaces, for an operation that is no retry.
+    pub(super) async fn check_for_trial(&self, operation: Bytes) -> Result<Checked, Error> {
+        self.writer()?
+            .client
+            .expire_spaces_before(self.facts_since());
+        let checked = self.check(operation).await?;
+        match &checked.mistyped {
+            Some((key, mismatch)) => Err(Error::record(key, mismatch.clone())),
+            None => Ok(checked),
+        }
     }
 
     pub(super) async fn seal_values_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {

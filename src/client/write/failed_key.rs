@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{DryRun, Outcome, Submitted};
-use consortium_application::kv::KEY_BYTES_MAX;
+use consortium_application::records::unstable::{Cause, Rejection};
 use consortium_application::records::{Code, Operation, Transaction};
 use consortium_blocks::proof::Proof;
 
@@ -91,50 +91,31 @@ fn choose(transaction: &Transaction, suspects: &[&Bytes], tried: Option<&DryRun>
 
 /// Returns the keys that can have caused `result`.
 fn suspects<'a>(transaction: &'a Transaction, result: &Outcome) -> Vec<&'a Bytes> {
-    let Transaction {
-        conditions,
-        changes,
-    } = transaction;
-    let reason = result.encoding.read(&result.value).unwrap_or_default();
-    let code = Code::try_from(result.code).ok();
-
-    if code == Some(Code::Unmet) {
-        let number = result
-            .value
-            .split(' ')
-            .nth(1)
-            .and_then(|word| word.parse().ok());
-        let found = number.and_then(|index: usize| Some(&conditions.get(index)?.0));
-        return Vec::from_iter(found);
+    let changes = transaction.changes.iter().map(|(key, _)| key);
+    let rejection = rejection_of(result, &Vec::from_iter(changes.clone().cloned()));
+    if let Cause::Condition(index) = rejection.cause {
+        return Vec::from_iter(transaction.conditions.get(index).map(|(key, _)| key));
     }
 
-    let changes = changes.iter().map(|(key, _)| key);
-    let named = match reason.strip_prefix(b"space ") {
-        Some(named) if code.is_some() => named,
-        _ if matches!(
+    let code = Code::try_from(result.code).ok();
+    let Some(prefix) = rejection.space else {
+        let is_about_a_key = matches!(
             code,
-            Some(Code::Reserved | Code::NoSpace | Code::Confidential)
-        ) =>
-        {
-            return changes.collect();
-        }
-        _ => return Vec::new(),
+            Some(Code::Reserved | Code::NoSpace | Code::Confidential | Code::Undeclared)
+        );
+        return changes.filter(|_| is_about_a_key).collect();
     };
 
-    // The text continues with `PREFIX of OWNER`, and the prefix may itself contain " of ".
-    let ends = (1..named.len().min(KEY_BYTES_MAX + 1)).rev();
-    for end in ends.filter(|end| named[*end..].starts_with(b" of ")) {
-        let inside = changes.clone().filter(|key| key.starts_with(&named[..end]));
-        // A signer that may not write in a space fails at its first key there.
-        let most = if code == Some(Code::Denied) {
-            1
-        } else {
-            usize::MAX
-        };
-        let inside = Vec::from_iter(inside.take(most));
-        if !inside.is_empty() {
-            return inside;
-        }
+    // A signer that may not write in a space fails at its first key there.
+    let mut inside = Vec::from_iter(changes.filter(|key| key.starts_with(&prefix)));
+    if code == Some(Code::Denied) {
+        inside.truncate(1);
     }
-    Vec::new()
+    inside
+}
+
+/// Decodes the `result` of an operation that changes these `keys`.
+pub fn rejection_of(result: &Outcome, keys: &[Bytes]) -> Rejection {
+    let text = result.encoding.read(&result.value).unwrap_or_default();
+    Rejection::decode(result.code, &text, keys)
 }

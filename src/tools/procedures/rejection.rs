@@ -8,6 +8,7 @@ use consortium_api::{Outcome, Submitted};
 use consortium_application::records::{Code, Operation, Query, Range, Space};
 use consortium_application::{code_name, kv};
 use consortium_client::Client;
+use consortium_client::unstable::rejection_of;
 use consortium_crypto::PublicKey;
 
 /// A transaction that executed without an effect.
@@ -104,17 +105,12 @@ fn written_keys(operation: &[u8]) -> Vec<Bytes> {
 
 /// Looks up the space (a key prefix with access rules) whose rules denied a write to one of `keys`.
 async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> Option<Space> {
-    // The reason is part of the certified result, so it always has the form
-    // `space PREFIX of OWNER: WHY`.
-    let reason = outcome.encoding.read(&outcome.value)?;
-    let named = reason.strip_prefix(b"space ")?;
-
-    let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();
-    let key = keys.into_iter().max_by_key(shared)?;
-    // The rest of the key may be a hidden name, which must not be sent.
-    let key = key.slice(..shared(&key));
-
-    let page = client.query(Query::Spaces(Range::of(key))).await.ok()?;
+    // The rest of a key may be a hidden name, so only the prefix is sent.
+    let prefix = rejection_of(outcome, &keys).space?;
+    let page = client
+        .query(Query::Spaces(Range::of(prefix.clone())))
+        .await
+        .ok()?;
     let mut spaces = page.answer.spaces.into_iter();
-    spaces.find(|space| named.starts_with(&space.prefix))
+    spaces.find(|space| space.prefix == prefix)
 }

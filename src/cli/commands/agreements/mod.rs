@@ -34,7 +34,7 @@ use crate::cli::shared::field_sets::SetOptions;
 use crate::cli::shared::reads::reader::Reader;
 use crate::cli::shared::reads::source::ArchiveOption;
 use crate::cli::shared::signers::{note_unknown_signers, signers};
-use crate::cli::shared::writer::Writer;
+use crate::cli::shared::writer::{Rewrite, Writer};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::next_step::{next, on_ledger, on_member};
 use crate::cli::shell::options::{Common, Signing};
@@ -104,6 +104,8 @@ pub(crate) struct ProposeArgs {
     signing: Signing,
     #[command(flatten)]
     near_miss: NearMiss,
+    #[command(flatten)]
+    rewrite: Rewrite,
     /// The operation to agree on (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     words: Vec<String>,

@@ -16,7 +16,7 @@ use crate::cli::shared::operations::{operation_in, operation_of_json};
 use crate::cli::shared::writer::Writer;
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
-use crate::cli::shell::output::warn;
+use crate::cli::shell::output::{say, warn};
 use crate::client::{Client, Keystore};
 
 pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
@@ -40,7 +40,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         near_miss: &args.near_miss,
     };
     let (targets, client) = proposer.connect_unchecked(common).await?;
-    let writer = Writer::new(&targets, &client, &args.signing);
+    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
     if let Some(requested) = requested_set {
         terms = requested.with_keys(&writer).await?.into();
     }
@@ -57,6 +57,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     let mut operation = public_proposal(args, &writer, trial).await?;
     refuse_forgettable(&client, &operation).await?;
     let warning = try_first(args, &client, &writer, &operation, must_pass).await?;
+    name_readers(&writer, &operation).await;
 
     if let Some(attachments) = &mut attachments {
         // The trial only warns of a broken private rule, which would waste the upload.
@@ -86,6 +87,19 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         warn(&warning);
     }
     Ok(())
+}
+
+/// Says who can read the private fields of the proposal `operation`, before it is sent.
+async fn name_readers(writer: &Writer, operation: &Bytes) {
+    // Submitting makes the same plan, and reports its errors unless this is a retry.
+    let readers = writer.entries.readers_of(operation.clone()).await;
+    let readers = Vec::from_iter(readers.unwrap_or_default());
+    if !readers.is_empty() {
+        say(format!(
+            "note: {} can read its private fields at once, even if it is rejected or withdrawn",
+            readers.join(", ")
+        ));
+    }
 }
 
 /// Tries the proposal `operation`. If it would be rejected, this fails if it `must_pass`, and

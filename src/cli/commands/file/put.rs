@@ -12,7 +12,7 @@ use crate::cli::commands::file::print;
 use crate::cli::shared::agreements::{self, Proposer};
 use crate::cli::shared::document_report::printer;
 use crate::cli::shared::rejection::judge;
-use crate::cli::shared::writer::Writer;
+use crate::cli::shared::writer::{Rewrite, Writer};
 use crate::cli::shell::failure::Failure;
 use crate::cli::shell::options::{Common, Signing};
 use crate::cli::shell::signing::NearMiss;
@@ -41,6 +41,8 @@ pub(crate) struct PutArgs {
     signing: Signing,
     #[command(flatten)]
     near_miss: NearMiss,
+    #[command(flatten)]
+    rewrite: Rewrite,
 }
 
 pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> {
@@ -66,7 +68,7 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
         proposer.connect(common, &trial).await?
     };
 
-    let writer = Writer::new(&targets, &client, &args.signing);
+    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
     let put = Put::new(&writer.entries, request);
     let result = consortium_procedures::run(put, &mut printer(common)).await;
     let Outcome {

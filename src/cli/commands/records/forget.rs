@@ -2,6 +2,7 @@
 
 use clap::Args;
 use consortium_procedures::documents::erase::{self, Gap, Kept};
+use consortium_rulebook::Edition;
 
 use crate::api::Wait;
 use crate::cli::shared::document_report::how_to_erase;
@@ -145,7 +146,8 @@ async fn forget_fields(
 
     let documents = erase::erasable_in(&writer.entries, key, Some(&parts)).await;
     let written = writer.entries.forget(key).await;
-    if let Some(submitted) = written.map_err(|error| writer.failure(error))?.submitted {
+    let written = written.map_err(|error| writer.failure(error))?;
+    if let Some(submitted) = written.submitted {
         let chance = error_probability::current(targets).await;
         error_probability::print(common, &submitted, chance, || {
             table_with(&submitted, Some("ok".into()))
@@ -159,14 +161,21 @@ async fn forget_fields(
     );
     say(ERASING);
 
-    // The client has warned of these versions, but above the result, where that is easy to miss.
-    if !parts.other_companies.is_empty() {
-        let others = Vec::from_iter(parts.other_companies).join(", ");
-        say(terminal::line(&format!(
-            "next: the erasure may be incomplete, so ask {others} to run this command too"
-        )));
+    if written.unerased_by.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    // Scripts for edition 1 rely on the exit status 0.
+    let others = terminal::line(&Vec::from_iter(written.unerased_by).join(", "));
+    let next = format!("ask {others} to run this command too");
+    let book = writer.entries.rulebook().await.ok().flatten();
+    if book.is_some_and(|book| book.edition() == Edition::First) {
+        say(format!("next: the erasure may be incomplete, so {next}"));
+        return Ok(());
+    }
+
+    let what = "the erasure is incomplete, because other companies have versions of their own";
+    Err(Failure::refused(ErrorName::ErasureIncomplete, what, next))
 }
 
 /// Says which pieces of the record's documents stay, and who can erase them.

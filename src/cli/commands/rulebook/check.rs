@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_rulebook::{Finding, Report, Rulebook};
+use consortium_rulebook::{Edition, Finding, Report, Rulebook};
 use serde_json::{Value, json};
 
 use crate::cli::shared::rules::file;
@@ -52,8 +52,19 @@ pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
         )
     })?;
 
+    note_edition(&book);
     print_findings("note", path, &report.uncovered);
     require_ok(path, &report)
+}
+
+/// Says what a rulebook of edition 1 does not prevent.
+pub(super) fn note_edition(book: &Rulebook) {
+    if book.edition() == Edition::First {
+        say(
+            "note: without `edition = 2`, a mistyped key can publish a secret, and an erased value \
+             can return",
+        );
+    }
 }
 
 /// Prints what `report` has found, and fails if that is a reason to refuse the rulebook.

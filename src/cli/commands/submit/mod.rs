@@ -31,7 +31,7 @@ use crate::cli::shared::operations::{operation_of_json, operation_with};
 use crate::cli::shared::outcome::{Kind, describe, persistence, table_with};
 use crate::cli::shared::rejection::judge;
 use crate::cli::shared::rules::revision;
-use crate::cli::shared::writer::Writer;
+use crate::cli::shared::writer::{Rewrite, Writer};
 use crate::cli::shared::{error_probability, quota};
 use crate::cli::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
 use crate::cli::shell::options::{Common, Signing, WaitFor};
@@ -136,7 +136,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         None => None,
     };
 
-    let writer = Writer::new(&targets, &client, &args.signing);
+    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
     if let Some(saved) = &value
         && let Some(record) = decoded_record(&writer, args, saved).await
     {
@@ -181,7 +181,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let Some(operation) = operation else {
         let sender = Sender {
             // Each line is checked when it is read.
-            writer: Writer::new(&targets, &client.without_lookups(), &args.signing),
+            writer: Writer::new(&targets, &client.without_lookups(), &args.signing)
+                .with(args.rewrite),
             client,
             chance,
             wait: args.wait.into(),
@@ -391,6 +392,8 @@ pub(crate) struct SubmitArgs {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) near_miss: NearMiss,
+    #[command(flatten)]
+    rewrite: Rewrite,
     /// The operation to submit (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     pub(crate) words: Vec<String>,

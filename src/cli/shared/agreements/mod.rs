@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_client::PageContents;
+use consortium_client::unstable::rejection_of;
 use serde_json::json;
 
 use crate::api::Submitted;
@@ -203,7 +204,8 @@ pub(crate) async fn result_of(
     let failure = at_key(failure, client.failed_key(operation, submitted).await);
 
     let show = |id| on_ledger(format!("agreement show {id}"));
-    let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
+    let is_about_signer =
+        result.code == Code::Denied as u16 && rejection_of(result, &[]).space.is_none();
     // The advice is the same for both kinds of acceptance.
     let mut decoded = Operation::from_bytes(operation);
     if let Ok(Operation::AcceptUpdate(id, update)) = decoded {

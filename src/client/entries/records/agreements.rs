@@ -77,7 +77,7 @@ impl Entries {
         });
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
-        Box::pin(opening.refuse_restorations(terms, &records)).await
+        Box::pin(opening.refuse_erased(terms, &records)).await
     }
 
     /// Fails if the terms of `agreement` break a private rule, would restore an erased value, or
@@ -94,7 +94,7 @@ impl Entries {
         });
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
-        Box::pin(opening.refuse_restorations(terms, &records)).await?;
+        Box::pin(opening.refuse_erased(terms, &records)).await?;
 
         let sets = agreement
             .update

@@ -4,19 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::records::unstable::{erasure_count_key, stated_erasures};
 use consortium_application::records::{
-    Condition, FieldSet, FieldSpace, LIMIT_MAX, Query, Range, Transaction, Version, record_of_part,
-    references_in,
+    FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part, references_in,
 };
 use consortium_crypto::sha256;
-use consortium_machine::business_mutants::Bug;
-use consortium_rulebook::{Mismatch, Space};
+use consortium_rulebook::{Edition, Mismatch, Space};
+use futures_util::FutureExt;
 
-use super::object::Object;
 use super::open::{Opening, Record, block_of, read_boxed, stored_value};
-use super::pending::Current;
 use super::rulebooks::FUTURE;
-use super::split::has_seen_erasure;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
 use crate::entries::write::Action;
@@ -34,6 +31,8 @@ pub struct ErasableParts {
     pub own: BTreeSet<Bytes>,
     /// The companies that can erase the other parts, for example those from before a hand-over.
     pub other_companies: BTreeSet<String>,
+    /// Those of them whose parts have not been erased yet.
+    pub pending_companies: BTreeSet<String>,
     /// The companies that may have further parts, which are closed and could not be looked up.
     pub unchecked_companies: BTreeSet<String>,
 }
@@ -78,9 +77,9 @@ impl Entries {
 
         // The request for the versions names the key, which could be a mistyped hidden name.
         let opening = Opening::new(&self.withholding());
-        let parts = match opening.ledger.has_had_erasable_fields(key).await {
-            Ok(true) => Box::pin(self.parts_of_versions(&opening, key)).await?,
-            Ok(false) => None,
+        let parts = match opening.ledger.ever_erasable(key).await {
+            Ok(fields) if fields.is_empty() => None,
+            Ok(_) => Box::pin(self.parts_of_versions(&opening, key)).await?,
             Err(Error::Read(error)) if error.is_beyond_scopes() => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -158,16 +157,40 @@ impl Entries {
         self.warn_of_agreements(key).await?;
 
         let mut parts = ErasableParts::default();
-        for reference in references {
-            let companies = reference.space.companies();
-            if companies.contains(company) {
-                parts.own.insert(reference.key(key));
-            } else {
-                let others = companies.into_iter().map(str::to_owned);
-                parts.other_companies.extend(others);
-            }
+        let by_key = references
+            .into_iter()
+            .map(|reference| (reference.key(key), reference.space));
+        for (part, space) in BTreeMap::from_iter(by_key) {
+            opening
+                .ledger
+                .add_part(&mut parts, part, &space, company)
+                .await;
         }
         Ok(Some(parts))
+    }
+
+    /// Adds a `part` in `space` to those that `company` or others have to erase. It belongs to its
+    /// parties, and not to a company that has written it in order to hand the record over.
+    async fn add_part(
+        &self,
+        parts: &mut ErasableParts,
+        part: Bytes,
+        space: &FieldSpace,
+        company: &str,
+    ) {
+        if space.parties.contains(company) {
+            parts.own.insert(part);
+            return;
+        }
+        parts.other_companies.extend(space.parties.clone());
+
+        // A failed read must not stop an erasure, so that part counts as remaining.
+        if !space.parties.is_subset(&parts.pending_companies) {
+            let entry = read_boxed(self, part).await;
+            if !entry.is_ok_and(|entry| entry.content == Content::Forgotten) {
+                parts.pending_companies.extend(space.parties.clone());
+            }
+        }
     }
 
     /// Finds the erasable parts of a record that the members no longer have, because it is closed.
@@ -178,17 +201,16 @@ impl Entries {
 
         let mut parts = ErasableParts::default();
         for space in Box::pin(self.erasable_spaces()).await? {
-            let companies = space.companies();
-            let is_own = companies.contains(company);
-            let names = Vec::from_iter(companies.into_iter().map(str::to_owned));
-
+            let is_own = space.parties.contains(company);
             match Box::pin(self.parts_in(&space, key)).await {
-                Ok(found) if is_own => parts.own.extend(found),
-                Ok(found) if found.is_empty() => {}
-                Ok(_) => parts.other_companies.extend(names),
+                Ok(found) => {
+                    for part in found {
+                        self.add_part(&mut parts, part, &space, company).await;
+                    }
+                }
                 Err(error) if !error.claims_closed() => return Err(error),
                 Err(_) if is_own => return Err(Error::invalid(NO_BOOK)),
-                Err(_) => parts.unchecked_companies.extend(names),
+                Err(_) => parts.unchecked_companies.extend(space.parties),
             }
         }
 
@@ -255,16 +277,16 @@ impl Entries {
         Ok(keys)
     }
 
-    /// Returns whether any rulebook has given erasable private fields to the space of `key`.
-    async fn has_had_erasable_fields(&self, key: &[u8]) -> Result<bool, Error> {
+    /// Returns the fields of the space of `key` that any rulebook has declared as erasable.
+    pub(super) async fn ever_erasable(&self, key: &[u8]) -> Result<BTreeSet<String>, Error> {
+        let mut names = BTreeSet::new();
         let mut block = FUTURE;
         while let Some((adopted, groups)) = self.groups_before(key, block).await? {
-            if groups.iter().any(|group| group.is_erasable) {
-                return Ok(true);
-            }
+            let erasable = groups.iter().filter(|group| group.is_erasable);
+            names.extend(erasable.flat_map(|group| group.fields.clone()));
             block = adopted;
         }
-        Ok(false)
+        Ok(names)
     }
 
     /// Warns of each open agreement of the signer's company that has an erasable value or part for
@@ -311,13 +333,15 @@ impl Entries {
             let id = id.map(|id| format!("part {}", sha256(&[id.as_bytes(), &part])));
             last = Some(Box::pin(self.execute(Action::Forget(part), id.as_deref())).await?);
         }
-        let Some(written) = last else {
+        let Some(mut written) = last else {
             return Err(Error::invalid(format!(
                 "only {others} can erase the private fields of '{key}', so nothing was sent"
             )));
         };
 
-        if !others.is_empty() {
+        written.unerased_by = &parts.pending_companies | &parts.unchecked_companies;
+        if !parts.pending_companies.is_empty() {
+            let others = Vec::from_iter(parts.pending_companies).join(", ");
             self.writer()?.client.shared.warn(&format!(
                 "some versions of '{key}' have private fields that only {others} can erase"
             ));
@@ -327,127 +351,45 @@ impl Entries {
 }
 
 impl Opening {
-    /// Fails if the sealed `terms` of an agreement require a version that has been erased, and
-    /// write its values again. An erasure keeps the version, so the ledger would execute them.
-    /// `records` are the records with private fields in the terms.
-    pub(super) async fn refuse_restorations(
+    /// Fails if the sealed `terms` of an agreement could restore an erased value. `records` are the
+    /// records with private fields in them. In edition 2, this only tells a party in advance what
+    /// the ledger would answer.
+    pub(super) async fn refuse_erased(
         &self,
         terms: &Transaction,
         records: &BTreeMap<Bytes, Record>,
     ) -> Result<(), Error> {
-        let mut checked = BTreeSet::new();
-        for (key, condition) in &terms.conditions {
-            let Condition::Version(number @ 1..) = *condition else {
-                continue;
-            };
-            if !checked.insert((key, number)) {
-                continue;
-            }
+        let changed = terms.changes.iter().map(|(key, _)| key);
+        let erasable = changed.filter(|key| has_erasable_value(terms, key));
+        let keys = BTreeSet::from_iter(
+            erasable.map(|key| key.slice_ref(record_of_part(key).unwrap_or(key))),
+        );
+        if keys.is_empty() {
+            return Ok(());
+        }
 
-            if has_erasable_value(terms, key) && self.is_forgotten(key, number).await? {
-                let message = "the terms require a version that has been erased, and could restore \
-                               it. To write the record again on purpose, delete it first";
-                return Err(Error::record(key, Mismatch::new(None, message.into())));
-            }
+        let book = match self.ledger.rulebook().await {
+            Err(Error::Read(error)) if error.is_beyond_scopes() => None,
+            book => book?,
+        };
+        if book.is_none_or(|book| book.edition() == Edition::First) {
+            return self.refuse_restorations(terms, records).boxed().await;
+        }
 
-            if has_erasable_part(terms, key)
-                && let Some(new) = records.get(key)
-                && let Some(name) = self.restored_field(key, number, new).await?
-            {
-                let message = format!(
-                    "{name} has been erased, and the terms could restore it, so propose the change \
-                     again. To fill the field on purpose, use a set that expects it to be null"
-                );
-                return Err(Error::record(key, Mismatch::new(Some(name), message)));
+        let stated = stated_erasures(terms);
+        for key in keys {
+            let known = stated.get(&erasure_count_key(&key)).copied().unwrap_or(0);
+            if self.ledger.erasure_count(&key).await? != known {
+                let message = "it has been erased since these terms were proposed, so reject them";
+                return Err(Error::record(&key, Mismatch::new(None, message.into())));
             }
         }
         Ok(())
     }
-
-    async fn is_forgotten(&self, key: &Bytes, number: u64) -> Result<bool, Error> {
-        if let Some(version) = self.raw_version(key, number).await? {
-            return Ok(version.is_forgotten);
-        }
-
-        // An erasure of the newest version covers all earlier ones.
-        match read_boxed(&self.ledger, key.clone()).await {
-            Ok(newest) => Ok(newest.content == Content::Forgotten),
-            Err(Error::Read(error)) if error.is_beyond_scopes() => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns a field that is erased in the version `number`, and that `new` may fill although its
-    /// proposer may not have known that. The reader need not be able to read either of them.
-    async fn restored_field(
-        &self,
-        key: &Bytes,
-        number: u64,
-        new: &Record,
-    ) -> Result<Option<String>, Error> {
-        let Some(version) = self.raw_version(key, number).await? else {
-            return Ok(None);
-        };
-        let stored = version.value.unwrap_or_default();
-        let block = (version.time_us, version.height);
-        let opening = Self::finding_erasures(&self.ledger);
-        let old = opening.record(key, &stored, block).await?;
-        let old = old.unwrap_or_default();
-        let Some((_, groups)) = self.ledger.groups_before(key, FUTURE).await? else {
-            return Ok(None);
-        };
-
-        for group in groups.iter() {
-            let Some(reference) = new.references.get(&group.name) else {
-                continue;
-            };
-            let is_kept = old.references.get(&group.name) == Some(reference);
-            if is_kept || has_seen_erasure(&reference.key(key)) {
-                continue;
-            }
-
-            for name in &group.fields {
-                let is_unread = new.hidden.get(name) == Some(&Hidden::NotParty);
-                let may_be_filled = is_unread || new.fields.filled(name).is_some();
-                if may_be_filled && old.is_erased_in(group, name) {
-                    return Ok(Some(name.clone()));
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns a version of the stored `key`, unless it is provably gone or beyond the scopes.
-    async fn raw_version(&self, key: &Bytes, number: u64) -> Result<Option<Version>, Error> {
-        let query = Query::History {
-            key: key.clone(),
-            from: Some(number),
-            limit: 1,
-        };
-        let origin = self.ledger.ledger_reader().origin();
-        let page = match Box::pin(origin.page(query.clone())).await {
-            Ok(page) => page,
-            // No agreement can write a closed key, but a faulty member can call any key closed.
-            Err(error) if error.claims_closed() => {
-                let closing = Box::pin(origin.closing_at(&query)).await;
-                return if closing.is_some() {
-                    Ok(None)
-                } else {
-                    Err(error)
-                };
-            }
-            Err(Error::Read(error)) if error.is_beyond_scopes() => return Ok(None),
-            Err(error) => return Err(error),
-        };
-
-        let first = page.answer.entries.first();
-        let version = first.and_then(|entry| entry.version.clone());
-        Ok(version.filter(|version| version.number == number))
-    }
 }
 
 /// Returns whether the sealed `terms` give a forgettable value to the stored `key`.
-fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
+pub(super) fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
     terms.changes.iter().any(|(changed, value)| {
         let is_digest = |value: &Bytes| StoredForm::of(key, value) == StoredForm::Digest;
         changed == key && value.as_ref().is_some_and(is_digest)
@@ -455,74 +397,9 @@ fn has_erasable_value(terms: &Transaction, key: &Bytes) -> bool {
 }
 
 /// Returns whether the sealed `terms` have an erasable part of the record at `key`.
-fn has_erasable_part(terms: &Transaction, key: &Bytes) -> bool {
+pub(super) fn has_erasable_part(terms: &Transaction, key: &Bytes) -> bool {
     terms.changes.iter().any(|(changed, _)| {
         record_of_part(changed) == Some(&key[..])
             && FieldSpace::of(changed).is_some_and(|(space, _)| space.is_erasable)
     })
-}
-
-/// Fails if `all` requires the `current` version of a record, and gives a value to a field that is
-/// erased in it. An erasure leaves the version as it is, so the ledger would accept a value that
-/// was read before. A set that expects the field is exempt, because only `null` matches there.
-pub(super) fn refuse_refills(
-    all: &Transaction,
-    sets: &BTreeMap<Bytes, FieldSet>,
-    current: &BTreeMap<Bytes, Current>,
-) -> Result<(), Error> {
-    for (key, value) in &all.changes {
-        let (Some(value), Some(now)) = (value, current.get(key)) else {
-            continue;
-        };
-        let hidden = now.record.hidden.keys();
-        let erased = Vec::from_iter(hidden.filter(|name| now.is_erased(name)));
-        let pin = (key.clone(), Condition::Version(now.version));
-        if erased.is_empty() || !all.conditions.contains(&pin) || Bug::Refill.is_planted() {
-            continue;
-        }
-
-        let set = sets.get(key);
-        let stated = set.map_or(&value[..], |set| set.fields.as_bytes());
-        let stated = Object::parse(stated).unwrap_or_default();
-        let expected = set.and_then(|set| Object::parse(set.expected.as_bytes()));
-        let expected = expected.unwrap_or_default();
-        for name in erased {
-            if stated.filled(name).is_some() && !expected.has(name) {
-                return Err(Error::Erased {
-                    key: key.clone(),
-                    field: name.clone(),
-                });
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Fails if a proposal that turns `old` into `new` fills an erased field without expecting it. The
-/// other parties would refuse such terms in [`Opening::refuse_restorations`].
-pub(super) fn refuse_proposed_refill(
-    space: &Space,
-    key: &Bytes,
-    old: &Record,
-    new: &Record,
-) -> Result<(), Error> {
-    for group in &space.groups {
-        let Some(reference) = new.references.get(&group.name) else {
-            continue;
-        };
-        let is_kept = old.references.get(&group.name) == Some(reference);
-        if !group.is_erasable || is_kept || has_seen_erasure(&reference.key(key)) {
-            continue;
-        }
-
-        for name in &group.fields {
-            if new.fields.filled(name).is_some() && old.is_erased_in(group, name) {
-                return Err(Error::Erased {
-                    key: key.clone(),
-                    field: name.clone(),
-                });
-            }
-        }
-    }
-    Ok(())
 }

@@ -1,22 +1,28 @@
 //! Records with private fields, as `docs/reference/private-fields.md` specifies them.
 //!
 //! A caller writes and reads whole records. The ledger has a public record, and an encrypted *part*
-//! for each group of private fields. `split` turns the former into the latter, and `open` reverses
-//! that. `rules` checks the rules that the ledger cannot, for writers, parties and readers alike.
+//! for each group of private fields. A write gathers its `facts`, makes a `plan` of them without
+//! any I/O, and then only executes that plan (`write`). `open` joins the record and its parts
+//! again. `rules` checks the rules that the ledger cannot, for writers, parties and readers alike.
 
 mod agreements;
 mod breach;
 mod erasure;
-mod misplaced;
+mod facts;
+mod first_edition;
 pub(super) mod object;
 pub(super) mod open;
-mod operation;
 mod pending;
+mod plan;
+mod request;
 mod rulebooks;
 mod rules;
 mod split;
 mod types;
 mod write;
+
+#[cfg(test)]
+mod tests;
 
 use consortium_application::records::{PARTS_FIELD, references_in};
 

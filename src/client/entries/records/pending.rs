@@ -23,7 +23,7 @@ use crate::write::first_attempt::id_in_use;
 #[derive(Default)]
 pub(super) struct Current {
     pub(super) version: u64,
-    stored: Option<Bytes>,
+    pub(super) stored: Option<Bytes>,
     pub(super) record: Record,
     /// The values in the record's parts whose fields the rulebook no longer keeps private.
     pub(super) former_fields: Object,
@@ -31,6 +31,8 @@ pub(super) struct Current {
     pub(super) unread_former_fields: Vec<(String, String)>,
     /// The block in which the record was written.
     pub(super) block: Block,
+    /// The count of its erasures, which only edition 2 keeps.
+    pub(super) erasures: u64,
 }
 
 impl Current {
@@ -163,30 +165,9 @@ impl Opening {
             record: record.unwrap_or_default(),
             former_fields: Object::default(),
             unread_former_fields: Vec::new(),
+            erasures: 0,
             block,
         })
-    }
-
-    /// Adds to `current` the erasures of the parts that the writer cannot read. A proposal must
-    /// show that its writer knew of them, or else the other parties refuse it.
-    pub(super) async fn find_erased_groups(
-        &self,
-        key: &Bytes,
-        current: &mut Current,
-    ) -> Result<(), Error> {
-        let mut reasons = current.record.hidden.values();
-        if !reasons.any(|reason| *reason == Hidden::NotParty) {
-            return Ok(());
-        }
-        let Some(stored) = &current.stored else {
-            return Ok(());
-        };
-
-        let opening = Self::finding_erasures(&self.ledger);
-        if let Some(record) = opening.record(key, stored, current.block).await? {
-            current.record.erased_groups.extend(record.erased_groups);
-        }
-        Ok(())
     }
 
     /// Returns what `sets` do to the records whose private rules can depend on that.

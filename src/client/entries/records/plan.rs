@@ -1,36 +1,33 @@
-//! Rewrites an operation on whole records into one on public records and parts.
+//! Decides what a write of whole records sends, without any I/O.
 //!
-//! Each record is read first, and is written on the condition that its version is still the same. A
-//! retry reads the versions that its earlier attempt names, and so builds the same operation.
+//! The command line, agreements, the desk, the outbox and `import` all execute this one plan. Each
+//! record is written on the condition that its version is still the one in the facts.
 //!
 //! Invariants:
-//! - No value, condition or set for a space with private fields passes unexamined. Enforced by
-//!   `space_of`, which fails if the rulebook does not explain the space.
+//! - What is sent as plain text has only public fields. Asserted in `plan`.
+//! - A plan states a count of erasures by itself only if each of its erasable values could still be
+//!   read after that count. Enforced by `erasure_guard`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::records::unstable::{erasure_count_key, stated_erasures};
 use consortium_application::records::{
-    Condition, FieldSet, Operation, Proposal, Transaction, Update, Who,
+    Condition, FieldSet, FieldSpace, Proposal, Transaction, Update, Who,
 };
-use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Group, Mismatch, Rulebook, Space};
-use futures_util::future::try_join;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use consortium_crypto::sha256;
+use consortium_rulebook::{Edition, Mismatch, Space};
 
-use super::erasure::{refuse_proposed_refill, refuse_refills};
+use super::facts::Facts;
+use super::first_edition::refills::refuse_proposed_refill;
 use super::object::Object;
-use super::open::{Opening, Record, read_boxed};
-use super::pending::Current;
-use super::rules::Seen;
-use super::split::{Write, check_names, is_declared_in, is_deletion, is_private_in};
-use crate::confidential::{ConfidentialError, Form, is_private, join, split};
-use crate::entries::listing::FETCHES_MAX;
-use crate::entries::reader::Fetching;
-use crate::entries::{Entries, Error};
-use crate::write::first_attempt::id_in_use;
+use super::open::Record;
+use super::pending::{Current, Effect};
+use super::request::{Request, Terms, is_marked};
+use super::split::{Split, Write, is_deletion, is_private_in};
+use crate::confidential::{ConfidentialError, Form, is_private, join};
+use crate::entries::Error;
 
 /// A condition that no key fulfils.
 const NEVER: Condition = Condition::Version(u64::MAX);
@@ -40,18 +37,27 @@ const ORDINARY_KEYS_MAX: usize = 256;
 
 /// An operation without any private field in plain text, apart from its parts.
 #[derive(Clone)]
-pub(super) struct SplitOperation {
-    form: Form,
-    transaction: Transaction,
-    /// The keys and the plain text of the parts.
+pub(super) struct Plan {
+    pub(super) form: Form,
+    pub(super) transaction: Transaction,
+    /// The keys and the plain text of the parts. The erasable ones are uploaded instead of signed.
     pub(super) parts: Vec<(Bytes, Bytes)>,
     /// The positions of the conditions that the records are unchanged.
     pub(super) guards: Range<usize>,
-    /// The key of an existing record that gets a new party.
-    pub(super) handed_over: Option<Bytes>,
+    /// A record for which a dry run must pass first, because a company that is not to read a failed
+    /// write could decrypt it.
+    pub(super) needs_dry_run: Option<Bytes>,
+    /// The changes of whole records, which the private rules must allow.
+    pub(super) effects: Vec<Effect>,
 }
 
-impl SplitOperation {
+impl Plan {
+    /// Returns the companies that can decrypt a part, whether or not the write succeeds.
+    pub(super) fn readers(&self) -> BTreeSet<String> {
+        let spaces = self.parts.iter().filter_map(|(key, _)| FieldSpace::of(key));
+        spaces.flat_map(|(space, _)| space.parties).collect()
+    }
+
     /// Encodes the operation with its `parts`, which must be sealed before it is signed.
     pub(super) fn encode(self) -> Result<Bytes, Error> {
         let mut transaction = self.transaction;
@@ -62,423 +68,295 @@ impl SplitOperation {
     }
 }
 
-/// The state of splitting one operation.
-pub(super) struct Splitter<'a> {
-    opening: Opening,
-    book: Arc<Rulebook>,
-    /// The prefixes of the operation's spaces that have private fields.
-    marked: &'a BTreeSet<Bytes>,
-    writer: Who,
-    seed: Digest,
-    /// The transaction of an earlier attempt, whose versions are used again.
-    earlier: Option<Transaction>,
-    /// The keys whose fields that attempt has left to the members to set.
-    earlier_set_keys: BTreeSet<Bytes>,
-}
+/// Returns what must be sent for `request`, or why nothing may be.
+pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> {
+    let mut all = request.transaction.clone();
+    hide_compared_values(&mut all, &facts.records);
+    let planner = Planner {
+        request,
+        facts,
+        pinned: pinned_keys(&all),
+        stated: stated_erasures(&all),
+        stated_earlier: request.earlier.as_ref().map(stated_erasures),
+    };
 
-impl Entries {
-    /// Splits the records that `operation` has for the spaces in `marked`. The same `seed` and the
-    /// `earlier` operation give the same result again.
-    pub(super) async fn split_operation(
-        &self,
-        operation: &[u8],
-        marked: &BTreeSet<Bytes>,
-        seed: Digest,
-        earlier: Option<&[u8]>,
-    ) -> Result<SplitOperation, Error> {
-        let (form, transaction) =
-            split(operation).ok_or_else(|| Error::invalid("the operation is malformed"))?;
-        let opening = Opening::new(&Self {
-            fetching: Fetching::All,
-            ..self.clone()
-        });
-
-        // Reading ahead lets the first record share a round trip with the rulebook.
-        let first = transaction.changes.first().map(|(key, _)| key.clone());
-        let first = first.filter(|key| is_marked(marked, key) && earlier.is_none());
-        let read_first = async {
-            match first {
-                Some(key) => read_boxed(&opening.ledger, key).await.map(Some),
-                None => Ok(None),
-            }
-        };
-        let about_writer = try_join(opening.ledger.rulebook(), self.writer()?.own_name());
-        let ((book, writer), first) = try_join(about_writer, read_first).await?;
-
-        let mut earlier = earlier.and_then(split);
-        let earlier_sets = earlier.iter_mut().flat_map(|(form, _)| take_sets(form));
-        let earlier_set_keys = earlier_sets.flat_map(|set| set.keys).collect();
-
-        let splitter = Splitter {
-            book: book.ok_or_else(|| undeclared(&Bytes::new()))?,
-            opening,
-            marked,
-            writer,
-            seed,
-            earlier: earlier.map(|(_, transaction)| transaction),
-            earlier_set_keys,
-        };
-        first
-            .into_iter()
-            .for_each(|entry| splitter.opening.supply(entry));
-        splitter.run(form, transaction).await
-    }
-}
-
-fn is_marked(marked: &BTreeSet<Bytes>, key: &[u8]) -> bool {
-    marked.iter().any(|prefix| key.starts_with(prefix))
-}
-
-fn undeclared(key: &Bytes) -> Error {
-    let message = "the space has private fields, but the rulebook in effect does not declare them, \
-                   or needs a later release";
-    Error::record(key, Mismatch::new(None, message.into()))
-}
-
-impl Splitter<'_> {
-    fn space_of(&self, key: &Bytes) -> Result<&Space, Error> {
-        let space = self.book.space_of(key);
-        let space = space.filter(|space| space.has_private_fields());
-        space.ok_or_else(|| undeclared(key))
-    }
-
-    async fn run(&self, mut form: Form, mut all: Transaction) -> Result<SplitOperation, Error> {
-        let mut signers = vec![self.writer.to_string()];
-        if let Form::Propose(proposal) = &form {
-            signers.extend(proposal.parties.iter().map(ToString::to_string));
-        }
-
-        // The members set public fields themselves. Any other set becomes a put.
-        let mut sets = take_sets(&mut form);
-        let mut own_sets = BTreeMap::new();
-        let mut set_sizes = BTreeMap::new();
-        let mut undecided = BTreeMap::new();
-        for (index, set) in sets.iter_mut().enumerate() {
-            let keys_count = set.keys.len();
-            for key in self.keys_to_rewrite(set)? {
-                // Only the record shows whether a change of its readers needs a new part. A single
-                // record is always put, because a put starts again if another writer is faster.
-                if keys_count > 1 && !names_private_field(self.space_of(&key)?, set) {
-                    if self.earlier_set_keys.contains(&key) {
-                        continue;
-                    }
-                    if self.earlier.is_none() {
-                        undecided.insert(key.clone(), index);
-                    }
-                }
-
-                set.keys.remove(&key);
-                let own = FieldSet::new([key.clone()], &set.fields).only_if(&set.expected);
-                all.changes.push((key.clone(), Some(Bytes::new())));
-                set_sizes.insert(key.clone(), keys_count);
-                own_sets.insert(key, own);
-            }
-        }
-
-        let mut current = self.read_records(&all).await?;
-        if matches!(form, Form::Propose(_)) {
-            for (key, now) in &mut current {
-                Box::pin(self.opening.find_erased_groups(key, now)).await?;
-            }
-        }
-        if self.earlier.is_none() {
-            refuse_refills(&all, &own_sets, &current)?;
-        }
-        self.hide_compared_values(&mut all, &current);
-
-        let pinned = pinned_keys(&all);
-
-        let mut parts = Vec::new();
-        let mut guards = Vec::new();
-        let mut handed_over = None;
-        let mut without_parts = BTreeMap::new();
-        let mut writes = Vec::new();
-        let mut changes = BTreeMap::new();
-        for (key, value) in &mut all.changes {
-            let Some(value) = value else {
-                changes.insert(key.clone(), Seen::Absent);
-                continue;
-            };
-            let Some(current) = current.get(key) else {
-                changes.insert(key.clone(), Seen::plain(value));
-                continue;
-            };
-
-            let company = self.writer.member().unwrap_or_default();
-            let approved = self.opening.ledger.approved_groups(key, company).await?;
-            let set = own_sets.get(key);
-            let mut write = self.write(key, value, set, current, &approved)?;
-            write.records_count = set_sizes.get(key).copied().unwrap_or(1);
-            write.is_pinned = pinned.contains(key);
-            write.is_proposed = matches!(form, Form::Propose(_));
-            let mut split = write
-                .split()
-                .map_err(|mismatch| Error::record(key, mismatch))?;
-            if self.earlier.is_none() {
-                let stated = set.map_or(&value[..], |set| set.fields.as_bytes());
-                current
-                    .check_unread_former_fields(self.space_of(key)?, stated, &split.record)
-                    .map_err(|mismatch| Error::record(key, mismatch))?;
-                if matches!(form, Form::Propose(_)) {
-                    let space = self.space_of(key)?;
-                    refuse_proposed_refill(space, key, &current.record, &split.record)?;
-                }
-            }
-
-            for company in new_parties(&current.record, &split.record) {
-                require_party(&form, &self.writer, company, key)?;
-                handed_over = Some(key.clone());
-            }
-            if split.adds_reader {
-                handed_over = Some(key.clone());
-            }
-
-            // If the record gets a part in the meantime, the ledger's rules reject the set.
-            match undecided.get(key) {
-                Some(index) if split.parts.is_empty() => {
-                    without_parts.insert(key.clone(), *index);
-                }
-                Some(_) | None => guards.push((key.clone(), Condition::Version(current.version))),
-            }
-            *value = split.public;
-            parts.append(&mut split.parts);
-            writes.push((key.clone(), current.seen(), split.record.seen()));
-            changes.insert(key.clone(), split.record.seen());
-        }
-
-        if self.earlier.is_none() {
-            writes.extend(self.opening.effects_of_sets(&self.book, &sets).await?);
-            let checked = self
-                .opening
-                .check_pending(&self.book, writes, changes, &signers);
-            checked.await?;
-        }
-
-        all.changes
-            .retain(|(key, _)| !without_parts.contains_key(key));
-        for (key, index) in without_parts {
-            sets[index].keys.insert(key);
-        }
-        sets.retain(|set| !set.keys.is_empty());
-
-        // A title and other markers must remain the last conditions.
-        let is_marker = |key: &Bytes| key.starts_with(b"_") && !is_private(key);
-        let last = all.conditions.iter().rposition(|(key, _)| !is_marker(key));
-        let start = last.map_or(0, |last| last + 1);
-        let positions = start..start + guards.len();
-        all.conditions.splice(start..start, guards);
-
-        let form = with_sets(form, sets);
-        check_room(&form, &all, positions.len(), parts.len(), own_sets.len())?;
-        Ok(SplitOperation {
-            form,
-            transaction: all,
-            parts,
-            guards: positions,
-            handed_over,
-        })
-    }
-
-    /// Returns the keys of `set` whose fields the members cannot set.
-    fn keys_to_rewrite(&self, set: &FieldSet) -> Result<Vec<Bytes>, Error> {
-        let not_object = || Error::invalid("the fields to set must be a JSON object");
-        let fields = Object::parse(set.fields.as_bytes()).ok_or_else(not_object)?;
-        let expected = Object::parse(set.expected.as_bytes()).ok_or_else(not_object)?;
-
-        let mut keys = Vec::new();
-        let mut private_names = BTreeSet::new();
-        for key in set.keys.iter().filter(|key| is_marked(self.marked, key)) {
-            let space = self.space_of(key)?;
-            let names = fields.names().chain(expected.names());
-            private_names.extend(names.filter(|name| is_private_in(space, name)));
-
-            // Only the record shows whether an unknown name is a slip, or a field to be deleted.
-            let stated = fields.select(|name| !is_deletion(space, &fields, name));
-            let has_deletion = fields.names().any(|name| !stated.has(name));
-            let named = check_names(space, &stated).and_then(|()| check_names(space, &expected));
-            named.map_err(|mismatch| Error::record(key, mismatch))?;
-
-            let needs_reader = space.groups.iter().any(|group| {
-                let is_named = |name: &String| fields.has(name) || expected.has(name);
-                group.fields.iter().any(is_named)
-                    || group.reader_fields.iter().any(|name| fields.has(name))
-            });
-            if needs_reader || has_deletion {
-                keys.push(key.clone());
-            }
-        }
-
-        for name in private_names {
-            self.require_private_for_all(set, name)?;
-        }
-        Ok(keys)
-    }
-
-    /// Fails if `set` would publish, for one of its keys, a value that is private for another.
-    fn require_private_for_all(&self, set: &FieldSet, name: &str) -> Result<(), Error> {
-        for key in &set.keys {
-            let space = self.book.space_of(key);
-            if !is_marked(self.marked, key) || !space.is_some_and(|own| is_private_in(own, name)) {
-                let message =
-                    format!("{name} is private for another key, but would be public for this one");
-                return Err(Error::record(
-                    key,
-                    Mismatch::new(Some(name.into()), message),
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the records that `all` writes, or compares with a value.
-    async fn read_records(&self, all: &Transaction) -> Result<BTreeMap<Bytes, Current>, Error> {
-        let mut keys = BTreeSet::new();
-        for (key, condition) in &all.conditions {
-            if matches!(condition, Condition::Value(_)) {
-                keys.insert(key.clone());
-            }
-        }
-        let written = all.changes.iter().filter(|(_, value)| value.is_some());
-        keys.extend(written.map(|(key, _)| key.clone()));
-        keys.retain(|key| is_marked(self.marked, key));
-
-        // If the caller requires that a key was never written, the ledger checks that for us.
-        let mut current = BTreeMap::new();
-        for (key, condition) in &all.conditions {
-            if *condition == Condition::Version(0) && keys.remove(key) {
-                self.space_of(key)?;
-                current.insert(key.clone(), Current::default());
-            }
-        }
-
-        let mut reads = Vec::new();
-        for key in keys {
-            reads.push(self.read_record(key));
-        }
-        let read: Vec<_> = stream::iter(reads)
-            .buffered(FETCHES_MAX)
-            .try_collect()
-            .await?;
-        current.extend(read);
-        Ok(current)
-    }
-
-    async fn read_record(&self, key: Bytes) -> Result<(Bytes, Current), Error> {
-        let space = self.space_of(&key)?;
-        let mut current = self.read_version(&key).await?;
-        current.set_aside_former_fields(space);
-        let unread = self
-            .opening
-            .unread_former_fields(&key, &current.record, space, current.block);
-        let unread = Box::pin(unread).await?;
-        current.unread_former_fields = unread;
-        Ok((key, current))
-    }
-
-    async fn read_version(&self, key: &Bytes) -> Result<Current, Error> {
-        let Some(earlier) = &self.earlier else {
-            return self.opening.current(key, None).await;
+    let mut sets = request.sets.clone();
+    let mut parts = Vec::new();
+    let mut guards = Vec::new();
+    let mut effects = Vec::new();
+    let mut needs_dry_run = None;
+    let mut records_count = 0;
+    for (key, value) in std::mem::take(&mut all.changes) {
+        let (Some(whole), Some(current)) = (&value, facts.records.get(&key)) else {
+            all.changes.push((key, value));
+            continue;
         };
 
-        let mut conditions = earlier.conditions.iter();
-        match conditions.rfind(|(guarded, _)| guarded == key) {
-            Some((_, Condition::Version(0 | u64::MAX))) => Ok(Current::default()),
-            Some((_, Condition::Version(number))) => self.opening.current(key, Some(*number)).await,
-            Some(_) | None => Err(id_in_use().into()),
+        let split = planner.split(&key, whole, current)?;
+        effects.push((key.clone(), current.seen(), split.record.seen()));
+        if planner.needs_dry_run(&key, current, &split)? {
+            needs_dry_run = Some(key.clone());
         }
-    }
 
-    /// Replaces each condition on a record's value with one on its version.
-    fn hide_compared_values(&self, all: &mut Transaction, current: &BTreeMap<Bytes, Current>) {
-        for (key, condition) in &mut all.conditions {
-            if let Condition::Value(expected) = condition
-                && let Some(current) = current.get(key)
-            {
-                *condition = if current.has_value(expected) {
-                    Condition::Version(current.version)
-                } else {
-                    NEVER
-                };
-            }
-        }
-    }
-
-    fn write<'a>(
-        &'a self,
-        key: &'a Bytes,
-        value: &[u8],
-        set: Option<&'a FieldSet>,
-        current: &'a Current,
-        approved_groups: &'a [Group],
-    ) -> Result<Write<'a>, Error> {
-        let refuse = |field: Option<&String>, message: String| {
-            Error::record(key, Mismatch::new(field.cloned(), message))
-        };
-
-        // The answer would be wrong, because a hidden field looks like an absent one. An erased
-        // field is absent for everybody.
-        let expected = set.and_then(|set| Object::parse(set.expected.as_bytes()));
-        let hidden = current.record.hidden.keys();
-        let mut hidden = hidden.filter(|name| !current.is_erased(name));
-        if let Some(name) =
-            hidden.find(|name| expected.as_ref().is_some_and(|expected| expected.has(name)))
+        // If the record gets a part in the meantime, the ledger's rules reject the set.
+        if let Some(own) = request.own_sets.get(&key)
+            && let Some(index) = own.returns_to
+            && split.parts.is_empty()
         {
-            let message = format!("this key cannot read {name}, so it cannot compare it");
-            return Err(refuse(Some(name), message));
+            sets[index].keys.insert(key);
+            continue;
         }
 
-        let space = self.space_of(key)?;
-        let new = match set {
-            Some(set) => {
-                let after = current.after(key, set)?;
-                after.select(|name| !(current.may_have(name) && is_deletion(space, &after, name)))
-            }
-            None => {
-                let whole = Object::parse(value)
-                    .ok_or_else(|| refuse(None, "the value must be a JSON object".into()))?;
-                let is_given_up =
-                    |name: &str| current.is_unread_former(name) && is_deletion(space, &whole, name);
-                whole.select(|name| !is_given_up(name))
-            }
-        };
-        // A program that reads a record and writes it back must not publish what it has decrypted.
-        let former = &current.former_fields;
-        let is_copied =
-            |name: &&str| former.filled(name).is_some() && new.get(name) == former.get(name);
-        if let Some(name) = former.names().find(is_copied) {
-            let message = format!(
-                "{name} was private when it was written, and no longer is. Leave it out, or \
-                 publish it with a set of only that field"
-            );
-            return Err(refuse(Some(&name.to_owned()), message));
-        }
+        records_count += 1;
+        guards.push((key.clone(), Condition::Version(current.version)));
+        guards.extend(planner.erasure_guard(&key, current, &split)?);
+        parts.extend(split.parts);
+        all.changes.push((key, Some(split.public)));
+    }
 
-        Ok(Write {
-            book: &self.book,
+    sets.retain(|set| !set.keys.is_empty());
+    assert!(
+        is_public(&all, &sets, facts.terms)?,
+        "a plan must not have a private field as plain text"
+    );
+
+    let guards = insert_guards(&mut all, guards);
+    let form = with_sets(request.form.clone(), sets);
+    check_room(
+        &form,
+        &all,
+        records_count,
+        parts.len(),
+        request.own_sets.len(),
+    )?;
+    Ok(Plan {
+        form,
+        transaction: all,
+        parts,
+        guards,
+        needs_dry_run,
+        effects,
+    })
+}
+
+/// Makes the decisions about single records.
+struct Planner<'a> {
+    request: &'a Request,
+    facts: &'a Facts<'a>,
+    /// The keys whose version the caller requires.
+    pinned: BTreeSet<Bytes>,
+    /// The counts of erasures that the caller states, and those of the earlier attempt.
+    stated: BTreeMap<Bytes, u64>,
+    stated_earlier: Option<BTreeMap<Bytes, u64>>,
+}
+
+impl Planner<'_> {
+    fn edition(&self) -> Edition {
+        self.facts.terms.book.edition()
+    }
+
+    /// Divides the record that the request makes of `current`.
+    fn split(&self, key: &Bytes, value: &[u8], current: &Current) -> Result<Split, Error> {
+        let Self { request, facts, .. } = self;
+        let space = facts.terms.space_of(key)?;
+        let own = request.own_sets.get(key);
+        let set = own.map(|own| &own.set);
+        let write = Write {
+            book: facts.terms.book,
             space,
             key,
-            writer: self.writer.member().unwrap_or_default(),
-            approved_groups,
+            writer: facts.writer.member().unwrap_or_default(),
+            approved_groups: &facts.past_of(key).approved_groups,
             // An id can be used again after a day, and a part is written only once.
-            seed: sha256(&[&self.seed.0, &current.version.to_le_bytes()]),
+            seed: sha256(&[&request.seed.0, &current.version.to_le_bytes()]),
             old: &current.record,
-            former_fields: former,
-            new,
+            former_fields: &current.former_fields,
+            new: new_record(space, key, value, set, current)?,
             set,
-            records_count: 1,
-            is_pinned: false,
-            is_proposed: false,
-        })
+            records_count: own.map_or(1, |own| own.records_count),
+            is_pinned: self.pinned.contains(key),
+            cosigners: &request.cosigners,
+            rewrites_erased: self.stated.contains_key(&erasure_count_key(key)),
+        };
+        let refuse = |mismatch| Error::record(key, mismatch);
+        let split = write.split().map_err(refuse)?;
+
+        // A retry only has to reproduce its earlier attempt, which has passed these checks.
+        if request.earlier.is_some() {
+            return Ok(split);
+        }
+
+        let stated = set.map_or(value, |set| set.fields.as_bytes());
+        current
+            .check_unread_former_fields(space, stated, &split.record)
+            .map_err(refuse)?;
+        if self.edition() == Edition::First {
+            if request.requires(key, current.version) {
+                write.refuse_refill()?;
+            }
+            if write.is_proposed() {
+                refuse_proposed_refill(space, key, &current.record, &split.record)?;
+            }
+        }
+        Ok(split)
+    }
+
+    /// Returns whether the write must be tried first. Fails if not even that would be safe.
+    fn needs_dry_run(&self, key: &Bytes, current: &Current, split: &Split) -> Result<bool, Error> {
+        let newcomers = new_parties(&current.record, &split.record);
+        for company in &newcomers {
+            require_party(&self.request.form, &self.facts.writer, company, key)?;
+        }
+
+        // A proposal can be rejected after any dry run, so it names its readers beforehand.
+        let may_surprise = split.has_unnamed_reader
+            && self.edition() >= Edition::Second
+            && self.request.cosigners.is_empty();
+        Ok(!newcomers.is_empty() || split.adds_reader || may_surprise)
+    }
+
+    /// Returns the condition that lets an erased record get new parts. Fails if they have a value
+    /// that may be older than the erasure, unless the caller has stated the count itself.
+    fn erasure_guard(
+        &self,
+        key: &Bytes,
+        current: &Current,
+        split: &Split,
+    ) -> Result<Option<(Bytes, Condition)>, Error> {
+        let count_key = erasure_count_key(key);
+        if self.edition() == Edition::First
+            || split.parts.is_empty()
+            || self.stated.contains_key(&count_key)
+        {
+            return Ok(None);
+        }
+        if let Some(earlier) = &self.stated_earlier {
+            let count = earlier.get(&count_key).copied();
+            return Ok(count.map(|count| (count_key, Condition::Version(count))));
+        }
+
+        // An erasure from before edition 2 has left no count.
+        if current.erasures == 0 && current.record.erased_groups.is_empty() {
+            return Ok(None);
+        }
+
+        for name in &self.facts.past_of(key).erasable_fields {
+            let new = split.record.fields.filled(name);
+            if new.is_some() && new != current.record.fields.get(name) {
+                return Err(Error::Erased {
+                    key: key.clone(),
+                    field: name.clone(),
+                });
+            }
+        }
+        Ok(Some((count_key, Condition::Version(current.erasures))))
     }
 }
 
-/// Returns whether `set` sets or compares a private field of `space`, or deletes a former field.
-fn names_private_field(space: &Space, set: &FieldSet) -> bool {
-    let needs_reader = |name: &str| is_private_in(space, name) || !is_declared_in(space, name);
-    [&set.fields, &set.expected].into_iter().any(|json| {
-        let object = Object::parse(json.as_bytes());
-        object.is_none_or(|object| object.names().any(needs_reader))
-    })
+/// Returns the whole record that `set` makes of `current`, or else the one in `value`.
+fn new_record(
+    space: &Space,
+    key: &Bytes,
+    value: &[u8],
+    set: Option<&FieldSet>,
+    current: &Current,
+) -> Result<Object, Error> {
+    let refuse = |field: Option<&String>, message: String| {
+        Error::record(key, Mismatch::new(field.cloned(), message))
+    };
+
+    // The answer would be wrong, because a hidden field looks like an absent one. An erased
+    // field is absent for everybody.
+    let expected = set.and_then(|set| Object::parse(set.expected.as_bytes()));
+    let hidden = current.record.hidden.keys();
+    let mut hidden = hidden.filter(|name| !current.is_erased(name));
+    if let Some(name) =
+        hidden.find(|name| expected.as_ref().is_some_and(|expected| expected.has(name)))
+    {
+        let message = format!("this key cannot read {name}, so it cannot compare it");
+        return Err(refuse(Some(name), message));
+    }
+
+    let new = match set {
+        Some(set) => {
+            let after = current.after(key, set)?;
+            after.select(|name| !(current.may_have(name) && is_deletion(space, &after, name)))
+        }
+        None => {
+            let whole = Object::parse(value)
+                .ok_or_else(|| refuse(None, "the value must be a JSON object".into()))?;
+            let is_given_up =
+                |name: &str| current.is_unread_former(name) && is_deletion(space, &whole, name);
+            whole.select(|name| !is_given_up(name))
+        }
+    };
+    // A program that reads a record and writes it back must not publish what it has decrypted.
+    let former = &current.former_fields;
+    let is_copied =
+        |name: &&str| former.filled(name).is_some() && new.get(name) == former.get(name);
+    if let Some(name) = former.names().find(is_copied) {
+        let message = format!(
+            "{name} was private when it was written, and no longer is. Leave it out, or \
+                 publish it with a set of only that field"
+        );
+        return Err(refuse(Some(&name.to_owned()), message));
+    }
+
+    Ok(new)
+}
+
+/// Replaces each condition on a record's value with one on its version.
+fn hide_compared_values(all: &mut Transaction, current: &BTreeMap<Bytes, Current>) {
+    for (key, condition) in &mut all.conditions {
+        if let Condition::Value(expected) = condition
+            && let Some(current) = current.get(key)
+        {
+            *condition = if current.has_value(expected) {
+                Condition::Version(current.version)
+            } else {
+                NEVER
+            };
+        }
+    }
+}
+
+/// Returns whether all values for the spaces with private fields have only public ones.
+fn is_public(all: &Transaction, sets: &[FieldSet], terms: Terms<'_>) -> Result<bool, Error> {
+    let mut values: Vec<(&Bytes, &[u8])> = Vec::new();
+    for (key, condition) in &all.conditions {
+        if let Condition::Value(value) = condition {
+            values.push((key, value));
+        }
+    }
+    for (key, value) in &all.changes {
+        values.extend(value.as_deref().map(|value| (key, value)));
+    }
+    for set in sets {
+        for json in [&set.fields, &set.expected] {
+            values.extend(set.keys.iter().map(|key| (key, json.as_bytes())));
+        }
+    }
+
+    values.retain(|(key, _)| is_marked(terms.marked, key));
+    for (key, value) in values {
+        let space = terms.space_of(key)?;
+        let object = Object::parse(value).unwrap_or_default();
+        if object.names().any(|name| is_private_in(space, name)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Adds `guards` to the conditions, and returns their positions.
+fn insert_guards(all: &mut Transaction, guards: Vec<(Bytes, Condition)>) -> Range<usize> {
+    // A title and other markers must remain the last conditions.
+    let is_marker = |key: &Bytes| key.starts_with(b"_") && !is_private(key);
+    let last = all.conditions.iter().rposition(|(key, _)| !is_marker(key));
+    let start = last.map_or(0, |last| last + 1);
+    let positions = start..start + guards.len();
+    all.conditions.splice(start..start, guards);
+    positions
 }
 
 /// Explains why an operation that the caller has kept small is too large once it has been split.
@@ -546,18 +424,7 @@ fn pinned_keys(transaction: &Transaction) -> BTreeSet<Bytes> {
     on_versions.map(|(key, _)| key.clone()).collect()
 }
 
-fn take_sets(form: &mut Form) -> Vec<FieldSet> {
-    match form {
-        Form::Update(sets) => std::mem::take(sets),
-        Form::Propose(proposal) => proposal
-            .update
-            .take()
-            .map_or_else(Vec::new, |update| update.sets),
-        Form::Get | Form::Write | Form::Transact | Form::Accept(..) => Vec::new(),
-    }
-}
-
-/// Reverses [`take_sets`]. An update without sets becomes an ordinary transaction.
+/// Puts `sets` back into `form`. An update without sets becomes an ordinary transaction.
 fn with_sets(form: Form, sets: Vec<FieldSet>) -> Form {
     match form {
         Form::Update(_) if sets.is_empty() => Form::Transact,
@@ -572,14 +439,4 @@ fn with_sets(form: Form, sets: Vec<FieldSet>) -> Form {
         }
         Form::Get | Form::Write | Form::Transact | Form::Propose(_) | Form::Accept(..) => form,
     }
-}
-
-/// Returns the keys that `operation` writes.
-pub(super) fn written_keys(operation: &[u8]) -> BTreeSet<Bytes> {
-    let decoded = Operation::from_bytes(operation).ok();
-    let all = match decoded.as_ref().and_then(Operation::outline) {
-        Some(outline) => outline.into_owned(),
-        None => split(operation).map(|(_, all)| all).unwrap_or_default(),
-    };
-    all.changes.into_iter().map(|(key, _)| key).collect()
 }

@@ -138,7 +138,11 @@ impl Entries {
         &self,
         block: Block,
     ) -> Result<Option<(Block, Arc<Rulebook>)>, Error> {
-        let asked_at = Instant::now();
+        let asked_at = if block == FUTURE {
+            self.facts_since()
+        } else {
+            Instant::now()
+        };
         let reader = self.ledger_reader();
         let origin = reader.origin();
         let mut known = reader.rulebooks.0.lock().await;

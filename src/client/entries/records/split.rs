@@ -12,23 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
-use consortium_application::records::{FieldSet, FieldSpace, PARTS_FIELD, PartReference};
+use consortium_application::records::{FieldSet, FieldSpace, PARTS_FIELD, PartReference, Who};
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Field, Group, Mismatch, Rulebook, Space};
+use consortium_rulebook::{Edition, Field, Group, Mismatch, Rulebook, Space};
 
 use super::object::Object;
 use super::open::Record;
 use crate::entries::Hidden;
-
-/// The end of the id of a proposed part whose writer has seen the erasure of the part before it.
-/// The ledger does not record when a value was erased, so nothing else shows that to a party. The
-/// mark is in the id because a party that cannot read the part must see it too.
-const ERASURE_SEEN: [u8; 4] = *b"seen";
-
-/// Returns whether the part at `part_key` has the mark [`ERASURE_SEEN`].
-pub(super) fn has_seen_erasure(part_key: &[u8]) -> bool {
-    part_key.ends_with(hex::encode(ERASURE_SEEN).as_bytes())
-}
 
 /// One caller's write of one record.
 pub(super) struct Write<'a> {
@@ -53,8 +43,10 @@ pub(super) struct Write<'a> {
     pub(super) records_count: usize,
     /// Whether the caller requires a version of the record, and so has seen who its readers are.
     pub(super) is_pinned: bool,
-    /// Whether other companies will sign the write too.
-    pub(super) is_proposed: bool,
+    /// The parties that will sign the write too, if it is proposed.
+    pub(super) cosigners: &'a BTreeSet<Who>,
+    /// Whether the caller means to write the record although it has been erased.
+    pub(super) rewrites_erased: bool,
 }
 
 /// A record as the ledger will store it.
@@ -66,6 +58,8 @@ pub(super) struct Split {
     pub(super) record: Record,
     /// Whether a part has a field of the old record for a company that could not read it.
     pub(super) adds_reader: bool,
+    /// Whether a part is for a company that the caller has not named.
+    pub(super) has_unnamed_reader: bool,
 }
 
 fn mismatch(field: &str, message: String) -> Mismatch {
@@ -106,7 +100,7 @@ pub(super) fn check_names(space: &Space, object: &Object) -> Result<(), Mismatch
 }
 
 impl Write<'_> {
-    pub(super) fn split(self) -> Result<Split, Mismatch> {
+    pub(super) fn split(&self) -> Result<Split, Mismatch> {
         check_names(self.space, &self.new)?;
 
         let mut record = Record {
@@ -118,10 +112,12 @@ impl Write<'_> {
         };
         let mut parts = Vec::new();
         let mut adds_reader = false;
+        let mut has_unnamed_reader = false;
         for group in self.groups_to_write()? {
             let parties = group.parties(&self.new.to_json());
             let mut fields = group.fields.iter();
             adds_reader |= fields.any(|name| self.gains_reader(name, &parties));
+            has_unnamed_reader |= !self.unnamed_readers(group).is_empty();
 
             let reference = self.reference(group, parties)?;
             let part = self.fields_of(group, &self.new);
@@ -152,6 +148,7 @@ impl Write<'_> {
             parts,
             record,
             adds_reader,
+            has_unnamed_reader,
         })
     }
 
@@ -169,20 +166,6 @@ impl Write<'_> {
              have at most {limit}, so shorten it"
         );
         Err(Mismatch::new(None, message))
-    }
-
-    /// Returns whether the writer sees that `group` was erased, and either leaves the erased fields
-    /// empty or expects one of them in its set.
-    fn respects_erasure(&self, group: &Group) -> bool {
-        let fields = group.fields.iter();
-        let erased = Vec::from_iter(fields.filter(|name| self.old.is_erased_in(group, name)));
-        if erased.is_empty() {
-            return false;
-        }
-
-        let is_expected = |name: &str| self.set.is_some_and(|set| has_field(&set.expected, name));
-        erased.iter().all(|name| self.new.filled(name).is_none())
-            || erased.iter().any(|name| is_expected(name.as_str()))
     }
 
     /// Returns whether the set gives `null` to the former field `name`.
@@ -387,35 +370,76 @@ impl Write<'_> {
             self.check_stated(name, &parties)?;
         }
         self.check_readers_known(group)?;
-        self.check_may_begin(group)
+        self.check_party(group)
     }
 
-    /// Checks that the writer can give `group` its first part in a record that has other parts. The
-    /// ledger would reject that too, but could only say that the group's reference is missing.
-    fn check_may_begin(&self, group: &Group) -> Result<(), Mismatch> {
-        let old = self.old;
-        let is_first = !old.references.is_empty() && !old.references.contains_key(&group.name);
-        let has_parties = group.reader_fields.iter().all(|name| old.fields.has(name));
-        if !is_first || !has_parties || self.is_proposed {
+    pub(super) fn is_proposed(&self) -> bool {
+        !self.cosigners.is_empty()
+    }
+
+    /// Checks that the writer is a party, or proposes the write to companies that it has named. The
+    /// ledger would reject a stranger's write too, but the parties could then decrypt it.
+    fn check_party(&self, group: &Group) -> Result<(), Mismatch> {
+        let old = &self.old.fields;
+        let exists = old.names().next().is_some() || !self.old.references.is_empty();
+        let is_known = |name: &String| {
+            old.has(name) || self.field(name).is_some_and(|field| field.is_optional)
+        };
+        let has_parties = exists && group.reader_fields.iter().all(is_known);
+        if !has_parties && self.book.edition() == Edition::First {
             return Ok(());
         }
-        if group.parties(&old.fields.to_json()).contains(self.writer) {
+
+        let record = if has_parties { old } else { &self.new };
+        if group.parties(&record.to_json()).contains(self.writer) {
             return Ok(());
         }
 
         let fields = group.fields.join(", ");
-        let message = format!(
-            "only a reader of {fields} can change them or their readers, so one of them must make \
-             this write, or accept it as an agreement"
-        );
-        Err(Mismatch::new(None, message))
+        if !self.is_proposed() {
+            let message = format!(
+                "only a reader of {fields} can change them or their readers, so one of them must \
+                 make this write, or accept it as an agreement"
+            );
+            return Err(Mismatch::new(None, message));
+        }
+
+        if let Some(company) = self.unnamed_readers(group).first() {
+            let message = format!(
+                "{company} could read {fields} as soon as this is proposed. Check the key, or make \
+                 {company} a party to the agreement"
+            );
+            return Err(Mismatch::new(None, message));
+        }
+        Ok(())
+    }
+
+    /// Returns the companies that will read `group` only because the stored record names them.
+    fn unnamed_readers(&self, group: &Group) -> BTreeSet<String> {
+        let Some(set) = self.set else {
+            return BTreeSet::new();
+        };
+        let stated = self
+            .new
+            .select(|name| has_field(&set.fields, name) || has_field(&set.expected, name));
+
+        let mut unnamed = &group.parties(&self.new.to_json()) - &group.parties(&stated.to_json());
+        for signer in self
+            .cosigners
+            .iter()
+            .filter_map(Who::member)
+            .chain([self.writer])
+        {
+            unnamed.remove(signer);
+        }
+        unnamed
     }
 
     /// Checks that the writer can give a field to its present `group`, which the ledger lets only a
     /// reader of that group change.
     fn check_may_move(&self, name: &str, group: &Group) -> Result<(), Mismatch> {
         let parties = group.parties(&self.old.fields.to_json());
-        if self.is_proposed || parties.contains(self.writer) {
+        if self.is_proposed() || parties.contains(self.writer) {
             return Ok(());
         }
 
@@ -527,15 +551,14 @@ impl Write<'_> {
             .0
             .first_chunk()
             .expect("a digest is longer than an id");
-        if self.is_proposed && self.respects_erasure(group) {
-            let start = id.len() - ERASURE_SEEN.len();
-            id[start..].copy_from_slice(&ERASURE_SEEN);
+        if self.book.edition() == Edition::First {
+            self.mark_erasure_seen(group, &mut id);
         }
         Ok(PartReference::new(space, id))
     }
 }
 
-fn has_field(json: &str, name: &str) -> bool {
+pub(super) fn has_field(json: &str, name: &str) -> bool {
     Object::parse(json.as_bytes()).is_some_and(|object| object.has(name))
 }
 

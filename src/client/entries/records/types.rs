@@ -6,7 +6,8 @@
 //! checked, and other secrets are written as fast as on a ledger without one.
 
 use bytes::Bytes;
-use consortium_rulebook::{Mismatch, Rulebook};
+use consortium_application::records::Undeclared;
+use consortium_rulebook::{Edition, Mismatch, Rulebook};
 
 use crate::confidential::{Form, is_private, split};
 use crate::entries::{Checked, Entries, StoredForm};
@@ -90,6 +91,11 @@ fn looks_like_record(value: &[u8]) -> bool {
 
 fn first_mismatch(book: &Rulebook, values: &[(Bytes, Bytes)]) -> Option<(Bytes, Mismatch)> {
     for (key, value) in values {
+        // The guard checks no encrypted value, because that would cost such writes a request.
+        if book.edition() >= Edition::Second && is_private(key) && book.space_of(key).is_none() {
+            let message = Undeclared::Space.to_string();
+            return Some((key.clone(), Mismatch::new(None, message)));
+        }
         if let Some(space) = book.space_of(key)
             && !space.is_enforced()
             && !space.fields.is_empty()

@@ -1,4 +1,4 @@
-//! Submits an operation on whole records, and starts again if one of them has changed meanwhile.
+//! Executes the plan of a write, and starts again if one of its records has changed meanwhile.
 //!
 //! With an id, each round has an id of its own. A retry skips the rounds that lost, and repeats the
 //! one that took effect.
@@ -11,16 +11,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use consortium_api::{Problem, Submitted, Wait};
+use consortium_api::{DryRun, Problem, Submitted, Wait};
 use consortium_crypto::{Digest, sha256};
 use consortium_membership::register::LimitRefusal;
 use consortium_rulebook::Mismatch;
+use futures_util::FutureExt;
+use futures_util::future::try_join3;
 use tokio::sync::OwnedMutexGuard;
 
-use super::operation::{SplitOperation, written_keys};
+use super::open::{Opening, read_boxed};
+use super::plan::{Plan, plan};
+use super::request::{Request, Terms, is_marked, undeclared, written_keys};
+use super::rules::Seen;
 use crate::confidential::{join, split};
 use crate::entries::error::describe_rejection;
 use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
+use crate::entries::reader::Fetching;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
@@ -56,6 +62,95 @@ impl RecordLocks {
 }
 
 impl Entries {
+    /// Returns the result that an encoded write or proposal with plain values would have now.
+    /// Nothing is signed, and no secret is sent.
+    ///
+    /// # Errors
+    /// Fails like a [`PendingWrite`](crate::entries::PendingWrite), except that a rejection by the
+    /// ledger is part of the result.
+    pub async fn dry_run(&self, operation: Bytes) -> Result<DryRun, Error> {
+        let sealed = Box::pin(self.seal_for_dry_run(operation)).await?;
+        let client = &self.writer()?.client;
+        Ok(Box::pin(client.dry_run_with_known_spaces(&sealed)).await?)
+    }
+
+    /// Returns the companies that can decrypt private fields of an encoded write or proposal as
+    /// soon as it is sent, even if it never takes effect.
+    ///
+    /// # Errors
+    /// Fails like [`Entries::dry_run`].
+    pub async fn readers_of(&self, operation: Bytes) -> Result<BTreeSet<String>, Error> {
+        let checked = Box::pin(self.check_for_trial(operation)).await?;
+        if !checked.has_private_fields() {
+            return Ok(BTreeSet::new());
+        }
+
+        let marked = &checked.with_private_fields;
+        let plan = self.plan_write(checked.operation(), marked, Digest::ZERO, None);
+        Ok(Box::pin(plan).await?.readers())
+    }
+
+    /// Plans `operation`, which has records for the spaces in `marked`, and checks their private
+    /// rules. The same `seed` and the `earlier` operation give the same plan again.
+    async fn plan_write(
+        &self,
+        operation: &[u8],
+        marked: &BTreeSet<Bytes>,
+        seed: Digest,
+        earlier: Option<&[u8]>,
+    ) -> Result<Plan, Error> {
+        let opening = Opening::new(&Self {
+            fetching: Fetching::All,
+            ..self.for_one_write()
+        });
+
+        // Reading ahead lets the first record share a round trip with the rulebook.
+        let first = written_keys(operation)
+            .into_iter()
+            .find(|key| is_marked(marked, key));
+        let read_first = async {
+            if let Some(key) = first
+                && earlier.is_none()
+            {
+                opening.supply(read_boxed(&opening.ledger, key).await?);
+            }
+            Ok(())
+        };
+        let own_name = self.writer()?.own_name();
+        let (book, writer, ()) = try_join3(opening.ledger.rulebook(), own_name, read_first).await?;
+        let book = book.ok_or_else(|| undeclared(&Bytes::new()))?;
+
+        let terms = Terms {
+            book: &book,
+            marked,
+        };
+        let request = Request::new(operation, terms, seed, earlier)?;
+
+        // Erasing its type keeps the futures of callers within the compiler's recursion limit.
+        let facts = opening.facts(&request, terms, writer).boxed().await?;
+        let mut plan = plan(&request, &facts)?;
+        if earlier.is_some() {
+            return Ok(plan);
+        }
+
+        // A rule can read any key, so what it needs is known only while it runs.
+        let mut effects = std::mem::take(&mut plan.effects);
+        effects.extend(opening.effects_of_sets(&book, &request.sets).await?);
+        let mut changes = BTreeMap::new();
+        for (key, value) in &plan.transaction.changes {
+            changes.insert(
+                key.clone(),
+                value.as_ref().map_or(Seen::Absent, Seen::plain),
+            );
+        }
+        let signers = std::iter::once(&facts.writer).chain(&request.cosigners);
+        let signers = Vec::from_iter(signers.map(ToString::to_string));
+        opening
+            .check_pending(&book, effects, changes, &signers)
+            .await?;
+        Ok(plan)
+    }
+
     /// Like [`Entries::submit`], for an operation that has values for spaces with private fields.
     /// It always waits until the write is durable, so that the next one can read it.
     pub(crate) async fn submit_records(
@@ -80,10 +175,10 @@ impl Entries {
             };
 
             let signed = earlier.as_ref().map(|earlier| &earlier.operation[..]);
-            let divided = Box::pin(self.split_operation(operation, marked, seed, signed)).await?;
-            let guards = divided.guards.clone();
+            let plan = Box::pin(self.plan_write(operation, marked, seed, signed)).await?;
+            let guards = plan.guards.clone();
             if signed.is_none() {
-                Box::pin(self.try_handover(&divided)).await?;
+                Box::pin(self.try_first(&plan)).await?;
             }
 
             // Only the result says which condition failed, but a later round may have succeeded.
@@ -95,8 +190,8 @@ impl Entries {
                 continue;
             }
 
-            let divided = checked.with_operation(divided.encode()?);
-            let submitted = writer.submit(&divided, named, Wait::Durable).await?;
+            let planned = checked.with_operation(plan.encode()?);
+            let submitted = writer.submit(&planned, named, Wait::Durable).await?;
             let has_lost = unmet_condition(&submitted).is_some_and(|index| guards.contains(&index));
             if submitted.result.is_some() {
                 self.include(submitted.height);
@@ -113,22 +208,27 @@ impl Entries {
     pub(crate) async fn split_for_dry_run(&self, checked: &Checked) -> Result<Bytes, Error> {
         let seed = Digest(random_bytes()?);
         let marked = &checked.with_private_fields;
-        let divided = self.split_operation(checked.operation(), marked, seed, None);
-        self.with_placeholders(Box::pin(divided).await?).await
+        let plan = self.plan_write(checked.operation(), marked, seed, None);
+        self.with_placeholders(Box::pin(plan).await?).await
     }
 
-    /// Fails if the ledger would reject a write that gives a record a new party. A rejected write
-    /// stays in its block, where that company could decrypt it without ever becoming a party.
-    async fn try_handover(&self, divided: &SplitOperation) -> Result<(), Error> {
-        let Some(key) = &divided.handed_over else {
+    /// Fails if `plan` needs a dry run, and the ledger would reject it. A rejected write stays in
+    /// its block, where all its readers can decrypt it.
+    async fn try_first(&self, plan: &Plan) -> Result<(), Error> {
+        let Some(key) = &plan.needs_dry_run else {
             return Ok(());
         };
 
-        let operation = self.with_placeholders(divided.clone()).await?;
-        let result = self.writer()?.client.dry_run(&operation).await?.result;
+        let operation = self.with_placeholders(plan.clone()).await?;
+        let result = self
+            .writer()?
+            .client
+            .dry_run_with_known_spaces(&operation)
+            .await?
+            .result;
 
         // If the record has just changed, the write loses its round, and the next one is tried too.
-        let has_lost = unmet_index(&result).is_some_and(|index| divided.guards.contains(&index));
+        let has_lost = unmet_index(&result).is_some_and(|index| plan.guards.contains(&index));
         if result.code == 0 || has_lost {
             return Ok(());
         }
@@ -142,14 +242,14 @@ impl Entries {
         }
 
         let why = describe_rejection(result.code, &result.value);
-        let message = format!("the ledger would reject this change of its readers: {why}");
+        let message = format!("the ledger would reject it: {why}");
         Err(Error::record(key, Mismatch::new(None, message)))
     }
 
-    async fn with_placeholders(&self, mut divided: SplitOperation) -> Result<Bytes, Error> {
-        let parts = std::mem::take(&mut divided.parts);
+    async fn with_placeholders(&self, mut plan: Plan) -> Result<Bytes, Error> {
+        let parts = std::mem::take(&mut plan.parts);
 
-        let sealed = self.seal_values_for_dry_run(divided.encode()?).await?;
+        let sealed = self.seal_values_for_dry_run(plan.encode()?).await?;
         let (form, mut all) = split(&sealed).expect("a split operation must have changes");
         for (key, _) in parts {
             all = all.put(key, placeholder());
@@ -183,12 +283,12 @@ impl Entries {
         }
 
         let seed = sha256(&[b"parts", seed]);
-        let divided = self.split_operation(&operation, &marked, seed, executed);
-        let divided = Box::pin(divided).await?;
+        let plan = self.plan_write(&operation, &marked, seed, executed);
+        let plan = Box::pin(plan).await?;
         if executed.is_none() {
-            Box::pin(self.try_handover(&divided)).await?;
+            Box::pin(self.try_first(&plan)).await?;
         }
-        divided.encode()
+        plan.encode()
     }
 }
 

@@ -8,15 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::Problem;
 use consortium_application::kv;
+use consortium_application::records::unstable::Admission;
 use consortium_application::records::wanted::plain_keys;
-use consortium_application::records::{
-    Condition, Operation, Transaction, Update, digest_in, raw_fields,
-};
+use consortium_application::records::{Condition, Operation, Transaction, Update, digest_in};
 use consortium_blocks::Feature;
-use consortium_confidential::{Header, Names, PRIVATE};
+use consortium_confidential::{Header, Names};
 use tokio::time::Instant;
 
-use super::near_miss::{Match, NEAR_MISS_CODE, Slip, as_private, looks_private, matches, search};
+use super::declarations;
+use super::first_edition::Written;
+use super::first_edition::near_miss::looks_private;
 use super::source::MemberAnswers;
 use super::spaces::{Space, Spaces};
 use super::{Check, Inspected, quoted};
@@ -71,15 +72,7 @@ pub fn new_forgettable_space(operation: &Operation) -> Option<&Bytes> {
 /// A key of an operation, with the value that it is set to or compared with.
 type Step<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// The value of a step.
-#[derive(Clone, Copy)]
-struct Written<'a> {
-    value: &'a [u8],
-    /// Whether it may have only the fields that change.
-    is_update: bool,
-}
-
-fn steps<'a>(operation: &'a [u8], outline: Option<&'a Transaction>) -> Vec<Step<'a>> {
+pub(super) fn steps<'a>(operation: &'a [u8], outline: Option<&'a Transaction>) -> Vec<Step<'a>> {
     if let Some(all) = outline {
         let conditions = all
             .conditions
@@ -121,21 +114,34 @@ pub(super) fn is_known_to_pass(
     operation: &[u8],
     check: &Check,
     spaces: &Spaces<MemberAnswers>,
+    admission: &Admission,
 ) -> bool {
     let decoded = Operation::from_bytes(operation).ok();
+    if !matches!(
+        decoded,
+        None | Some(Operation::Transact(_) | Operation::Update(_))
+    ) {
+        return false;
+    }
+
     let passes = |(key, value): Step<'_>| {
         if looks_private(key) {
-            is_private(key) && check.will_be_sealed && !spaces.source.has_older_data()
-        } else {
-            value.is_none() || spaces.is_public(key)
+            return is_private(key) && check.will_be_sealed && !spaces.source.has_older_data();
         }
+        let Some(value) = value else {
+            return true;
+        };
+
+        // In edition 1, a prefix can be known as public although it has no space.
+        let has_space = admission.in_effect().is_some();
+        spaces.is_public(key) && declarations::check(admission, key, value, has_space).is_ok()
     };
 
     let outline = decoded.as_ref().and_then(Operation::outline);
-    matches!(
-        decoded,
-        None | Some(Operation::Transact(_) | Operation::Update(_))
-    ) && steps(operation, outline.as_deref()).into_iter().all(passes)
+    let update = decoded.as_ref().and_then(Operation::update);
+    let mut all = steps(operation, outline.as_deref());
+    all.extend(update.into_iter().flat_map(expectations));
+    all.into_iter().all(passes)
 }
 
 /// Checks one operation.
@@ -144,6 +150,7 @@ pub(super) struct Checker<'a> {
     pub(super) check: Check,
     pub(super) spaces: &'a mut Spaces<MemberAnswers>,
     pub(super) creations: &'a mut Creations,
+    pub(super) admission: &'a Admission,
 }
 
 impl Checker<'_> {
@@ -159,6 +166,7 @@ impl Checker<'_> {
         let outline = decoded.as_ref().and_then(Operation::outline);
         let update = decoded.as_ref().and_then(Operation::update);
         let is_update = update.is_some();
+        let has_declarations = self.admission.in_effect().is_some();
         let mut forgettable = BTreeMap::new();
         let mut with_private_fields = BTreeSet::new();
 
@@ -173,8 +181,20 @@ impl Checker<'_> {
 
             let space = self.spaces.covering(key).await?;
             if !is_published {
-                let written = value.map(|value| Written { value, is_update });
-                self.near_miss(key, space.as_ref(), written).await?;
+                // The planner checks the fields of a record that it is going to split.
+                let will_be_planned = self.check.will_be_split
+                    && space.as_ref().is_some_and(|space| space.has_private_fields);
+                if let Some(value) = value
+                    && !will_be_planned
+                {
+                    declarations::check(self.admission, key, value, space.is_some())?;
+                }
+
+                // A key without a value can still be a hidden name with a mistyped prefix.
+                if !has_declarations || value.is_none() {
+                    let written = value.map(|value| Written { value, is_update });
+                    self.near_miss(key, space.as_ref(), written).await?;
+                }
                 if names_key && is_private(key) {
                     self.private_key(key, space.as_ref()).await?;
                 }
@@ -201,7 +221,10 @@ impl Checker<'_> {
         }
         if !self.check.will_be_split {
             for prefix in std::mem::take(&mut with_private_fields) {
-                Box::pin(self.private_fields(&prefix, operation)).await?;
+                // The declarations can be a second older than the space.
+                if !declarations::has_private_fields(self.admission, &prefix) {
+                    Box::pin(self.private_fields(&prefix, operation)).await?;
+                }
             }
         }
 
@@ -222,40 +245,6 @@ impl Checker<'_> {
             forgettable: forgettable.into_iter().map(space).collect(),
             with_private_fields,
         })
-    }
-
-    /// Fails unless `operation` has only public fields for the space at `prefix`.
-    async fn private_fields(&mut self, prefix: &Bytes, operation: &[u8]) -> Result<(), AskError> {
-        let public = self.spaces.source.public_fields(prefix).await?;
-        let admits = |json: &[u8]| public.as_ref().is_some_and(|public| public.admits(json));
-
-        let decoded = Operation::from_bytes(operation).ok();
-        let update = decoded.as_ref().and_then(Operation::update);
-        let ordinary = match update {
-            Some(update) => Some(&update.transaction),
-            None => decoded.as_ref().and_then(Operation::transaction),
-        };
-
-        let mut values = steps(operation, ordinary).into_iter();
-        let mut sets = update.iter().flat_map(|update| &update.sets);
-        let is_public = values
-            .all(|(key, value)| !key.starts_with(prefix) || value.is_none_or(admits))
-            && sets.all(|set| {
-                !set.keys.iter().any(|key| key.starts_with(prefix))
-                    || admits(set.fields.as_bytes()) && admits(set.expected.as_bytes())
-            });
-        if is_public {
-            return Ok(());
-        }
-
-        let what = format!(
-            "the space {} has private fields, and a value for it is not a JSON object with only \
-             public ones",
-            quoted(prefix)
-        );
-        let help = "write whole records through Client::entries with the feature `confidential`, \
-                    and with a token that may read the whole ledger";
-        Err(refusal("private_field", &what, help))
     }
 
     pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
@@ -343,134 +332,6 @@ impl Checker<'_> {
         let help = "name a space by its exact prefix. In a program, pass keys through a Keyring";
         Err(refusal("hidden_name", &what, help))
     }
-
-    /// Fails if `key`, which lies in `own`, nearly matches a space that protects its values.
-    async fn near_miss(
-        &mut self,
-        key: &[u8],
-        own: Option<&Space>,
-        written: Option<Written<'_>>,
-    ) -> Result<(), AskError> {
-        if self.check.allows_near_misses || own.is_some() && is_private(key) {
-            return Ok(());
-        }
-
-        // Any member could create the space `/_private/` to collect mistyped secrets. Other keys
-        // that have a space get at most a warning, which is not worth further requests.
-        let all = match own {
-            Some(own) if !looks_private(key) => {
-                if own.is_forgettable {
-                    return Ok(());
-                }
-                search(self.spaces, key, 0).await?
-            }
-            Some(_) | None => matches(self.spaces, key).await?,
-        };
-
-        for found in all {
-            // The names of two spaces can begin alike, as `orders/` and `orders_eu/` do.
-            if found.slip != Slip::Spelling && own.is_some() {
-                continue;
-            }
-
-            let space = &found.space;
-            let is_confidential = self.spaces.source.names(space).await?.is_some();
-            let kind = if is_confidential {
-                "confidential"
-            } else if space.is_forgettable {
-                "forgettable"
-            } else if space.has_private_fields {
-                "partly private"
-            } else {
-                continue;
-            };
-
-            let near = format!("nearly matches the {kind} space {}", quoted(&space.prefix));
-            let typed = &key[..found.typed_bytes];
-            let is_excused = if is_confidential {
-                false
-            } else if own.is_some() {
-                true
-            } else {
-                // Any member can put an entry under the mistyped prefix, so that excuses no record.
-                self.is_in_use(key, &found).await? && !self.is_record_of(space, written).await?
-            };
-            if is_excused {
-                let typed = quoted(typed);
-                let risk = if space.has_private_fields {
-                    "are public"
-                } else {
-                    "cannot be erased"
-                };
-                let warning = format!("{typed} {near}, but values under {typed} {risk}");
-                self.shared.warn(&warning);
-                continue;
-            }
-            return Err(mistyped(key, &near, &found.corrected(key)));
-        }
-
-        // The rest of the key may be mistyped too, and a narrow token sees no confidential space.
-        if (self.spaces.is_scoped() || self.spaces.continues(PRIVATE.as_bytes()))
-            && let Some(meant) = as_private(key)
-        {
-            return Err(mistyped(key, "nearly matches '_private/'", &meant));
-        }
-
-        Ok(())
-    }
-
-    /// Returns whether `written` looks like a record of `space` with a field that is not public.
-    async fn is_record_of(
-        &mut self,
-        space: &Space,
-        written: Option<Written<'_>>,
-    ) -> Result<bool, AskError> {
-        let Some(Written { value, is_update }) = written else {
-            return Ok(false);
-        };
-        if !space.has_private_fields {
-            return Ok(false);
-        }
-        let Some(fields) = raw_fields(value) else {
-            return Ok(false);
-        };
-        let Some(public) = self.spaces.source.public_fields(&space.prefix).await? else {
-            return Ok(true);
-        };
-
-        // An update often names nothing but the private field.
-        let has_public = fields.iter().any(|(name, _)| public.has(name));
-        Ok((has_public || is_update) && !public.admits(value))
-    }
-
-    /// Returns whether the owner of the space could not have taken the prefix as typed. It
-    /// must not be able to block that prefix with a look-alike either.
-    async fn is_in_use(&mut self, key: &[u8], found: &Match) -> Result<bool, AskError> {
-        let ledger = &mut self.spaces.source;
-        let typed = &key[..found.typed_bytes];
-        // One stray key, such as `invoices13`, must not excuse others.
-        if found.slip == Slip::MissingSlash && !typed.ends_with(b"/") {
-            return Ok(false);
-        }
-
-        let is_slash = |byte: &u8| *byte == b'/';
-        let name = key.split(is_slash).next().unwrap_or_default();
-        let is_foreign = found.space.prefix.split(is_slash).next() != Some(name);
-
-        Ok(ledger.has_entries(typed).await?
-            || ledger.has_spaces(typed).await?
-            || is_foreign && ledger.is_member(name).await?)
-    }
-}
-
-fn mistyped(key: &[u8], near: &str, meant: &[u8]) -> AskError {
-    let what = format!(
-        "the key {} {near} (did you mean {}?)",
-        quoted(key),
-        quoted(meant)
-    );
-    let help = "correct the key, or use Client::allowing_near_misses if you mean it";
-    refusal(NEAR_MISS_CODE, &what, help)
 }
 
 fn not_created(key: &[u8]) -> AskError {
@@ -482,7 +343,7 @@ fn not_created(key: &[u8]) -> AskError {
     refusal("no_space", &what, help)
 }
 
-fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
+pub(super) fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
     let message = format!("{what}, so nothing was sent");
     AskError::Problem(Problem::new(422, code, message, help))
 }

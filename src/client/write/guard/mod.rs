@@ -16,8 +16,8 @@
 
 mod agreements;
 mod checks;
-mod near_miss;
-mod salted_prefixes;
+mod declarations;
+mod first_edition;
 mod source;
 mod spaces;
 #[cfg(test)]
@@ -33,13 +33,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_application::records::wanted::plain_keys;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, try_join};
+use futures_util::future::{BoxFuture, join, try_join};
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
 use self::checks::{Checker, Creations, is_known_to_pass};
-pub use self::near_miss::NEAR_MISS_CODE;
-use self::salted_prefixes::SaltedPrefixes;
+use self::declarations::{Declared, UNDECLARED_CODE};
+pub use self::first_edition::near_miss::NEAR_MISS_CODE;
+use self::first_edition::salted_prefixes::SaltedPrefixes;
 use self::source::MemberAnswers;
 use self::spaces::Spaces;
 pub(crate) use self::spaces::{PAGE_SPACES, resume};
@@ -104,6 +105,7 @@ pub(crate) struct Guard {
 struct State {
     spaces: Option<Spaces<MemberAnswers>>,
     creations: Creations,
+    declared: Declared,
 }
 
 impl Client {
@@ -158,8 +160,13 @@ impl Client {
     /// Makes the next check read the spaces again.
     #[doc(hidden)]
     pub fn expire_spaces(&self) {
+        self.expire_spaces_before(Instant::now());
+    }
+
+    /// Makes the next check read the spaces again, unless that was done after `instant`.
+    pub(crate) fn expire_spaces_before(&self, instant: Instant) {
         let mut expired_at = lock(&self.shared.guard.expired_at);
-        *expired_at = Some(Instant::now());
+        *expired_at = (*expired_at).max(Some(instant));
     }
 
     /// Checks an operation whose values have yet to be sealed and salted. Returns the forgettable
@@ -314,11 +321,12 @@ impl Shared {
             && let State {
                 spaces: Some(spaces),
                 creations,
+                declared,
             } = &mut *state
         {
             return spaces.source.serves(check)
                 && !creations.concerns(operation)
-                && is_known_to_pass(operation, check, spaces);
+                && is_known_to_pass(operation, check, spaces, &declared.admission);
         }
 
         // A custom transport has no HTTP addresses, so it cannot look up spaces.
@@ -327,8 +335,7 @@ impl Shared {
 
     /// Returns whether the check of `operation` is going to look at the list of spaces.
     fn needs_spaces(&self, operation: &[u8], check: &Check) -> bool {
-        !self.passes_at_once(operation, check)
-            && plain_keys(operation).iter().any(|key| !is_private(key))
+        !self.passes_at_once(operation, check) && has_public_values(operation)
     }
 
     /// Refreshes the height. If that takes a round trip and the check `needs_spaces`, their first
@@ -352,7 +359,13 @@ impl Shared {
         }
 
         let mut answers = self.new_answers(state.spaces.as_ref());
-        let ((), page) = try_join(height, Box::pin(answers.read_early()).map(Ok)).await?;
+        let mut source = self.new_answers(state.spaces.as_ref());
+        source.is_not_empty = true;
+        source.members.limit = answers.early_limit();
+
+        // If this read of the declarations fails, the check repeats it.
+        let both = Box::pin(join(answers.read_early(), state.declared.read(source)));
+        let ((), (page, _)) = try_join(height, both.map(Ok)).await?;
         if answers.adopt(page, self.known_height()) {
             state.spaces = Some(Spaces::new(answers));
         }
@@ -368,21 +381,55 @@ impl Shared {
         MemberAnswers::new(members, &self.rules, self.known_height()).for_signing()
     }
 
+    async fn run_checks(
+        &self,
+        operation: &[u8],
+        check: Check,
+        spaces: &mut Spaces<MemberAnswers>,
+        creations: &mut Creations,
+        declared: &mut Declared,
+    ) -> Result<Inspected, AskError> {
+        if !declared.is_recent() && has_public_values(operation) {
+            // Looking up the empty key reads the first page of spaces in the same round trip.
+            let source = self.new_answers(Some(spaces));
+            let read = declared.read(source).map(Ok);
+            let (_, read) = Box::pin(try_join(spaces.covering(&[]), read)).await?;
+            read?;
+        }
+
+        loop {
+            let checker = Checker {
+                shared: self,
+                check,
+                spaces,
+                creations,
+                admission: &declared.admission,
+            };
+            match checker.operation(operation).await {
+                Err(error) if error.has_code(UNDECLARED_CODE) && declared.predates(&check) => {
+                    *spaces = Spaces::new(self.new_answers(Some(spaces)));
+                    declared.read(self.new_answers(Some(spaces))).await?;
+                }
+                checked => return checked,
+            }
+        }
+    }
+
     async fn inspect(&self, operation: &[u8], check: Check) -> Result<Inspected, ClientError> {
         let mut state = self.guard.state.lock().await;
-        let State { spaces, creations } = &mut *state;
+        let State {
+            spaces,
+            creations,
+            declared,
+        } = &mut *state;
         let spaces = spaces.get_or_insert_with(|| Spaces::new(self.new_answers(None)));
         if !spaces.source.serves(&check) || creations.concerns(operation) {
             *spaces = Spaces::new(self.new_answers(Some(spaces)));
         }
 
-        let checker = Checker {
-            shared: self,
-            check,
-            spaces: &mut *spaces,
-            creations,
-        };
-        let checked = checker.operation(operation).await;
+        let checked = self
+            .run_checks(operation, check, spaces, creations, declared)
+            .await;
         if spaces.has_seen_private_fields() {
             let has_seen = &self.guard.has_seen_private_fields;
             has_seen.store(true, Ordering::Relaxed);
@@ -407,6 +454,10 @@ impl Shared {
             (Err(error), _) => Err(error.into_client_error(limit)),
         }
     }
+}
+
+fn has_public_values(operation: &[u8]) -> bool {
+    plain_keys(operation).iter().any(|key| !is_private(key))
 }
 
 fn refuse_plain_values(spaces: &[ForgettableSpace]) -> Result<(), ClientError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{Encoding, Problem};
+use consortium_application::records::unstable::{Admission, DECLARATIONS};
 use consortium_application::records::{
     Answer, LIMIT_MAX, Mode, Next, PRIVATE_FIELDS_MARK, PublicFields, Query, Range,
 };
@@ -42,6 +43,8 @@ pub(super) struct MemberAnswers {
     is_for_signing: bool,
     /// Why the answers for such an operation were not current, if any of them was not.
     pub(super) stale_reason: Option<StaleReason>,
+    /// Whether the ledger is known to have a block, although its height is not known yet.
+    pub(super) is_not_empty: bool,
     began_at: Instant,
     expires_at: Instant,
     /// A failed request and its time. The operations that were waiting for it fail too, instead of
@@ -65,6 +68,7 @@ impl MemberAnswers {
             known,
             is_for_signing: false,
             stale_reason: None,
+            is_not_empty: false,
             began_at,
             expires_at: began_at + SPACES_AGE,
             failure: None,
@@ -91,10 +95,14 @@ impl MemberAnswers {
     /// Makes one attempt to read the first page of the spaces, before the height is known.
     pub(super) async fn read_early(&self) -> Result<Page, AskError> {
         let mut members = self.members.clone();
-        members.limit = EARLY_LIMIT.min(members.limit / 4);
+        members.limit = self.early_limit();
         members
             .query_since(self.known, spaces_from(Bytes::new()), &self.rules)
             .await
+    }
+
+    pub(super) fn early_limit(&self) -> Duration {
+        EARLY_LIMIT.min(self.members.limit / 4)
     }
 
     /// Keeps the result of [`Self::read_early`], unless a read that knew the height `known` would
@@ -118,6 +126,45 @@ impl MemberAnswers {
     /// Returns the first page of the proved answer to `query`.
     pub(super) async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
         Ok(Box::pin(self.current_page(query)).await?.answer)
+    }
+
+    /// Like [`Self::query`], but answers nothing for a ledger that is empty or has no spaces at all.
+    async fn answer_or_nothing(&mut self, query: Query) -> Result<Answer, AskError> {
+        let may_be_empty =
+            self.known == Height(0) && self.failure.is_none() && self.early.is_none();
+        if may_be_empty && !self.is_not_empty && self.members.is_empty_ledger(&self.rules).await {
+            return Ok(Answer::default());
+        }
+
+        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
+        match self.query(query).await {
+            // Without a genesis file, only the members can say that the application has no spaces.
+            Err(AskError::Problem(problem))
+                if self.rules.genesis().is_none() && has_none(&problem) =>
+            {
+                Ok(Answer::default())
+            }
+            answer => answer,
+        }
+    }
+
+    /// Returns what a rulebook of edition 2 declares or reserves.
+    pub(super) async fn admission(&mut self) -> Result<Admission, AskError> {
+        let mut admission = Admission::default();
+        let mut next = Some(Query::List(Range::of(DECLARATIONS), None));
+        while let Some(query) = next
+            && admission.in_effect().is_none()
+        {
+            let answer = self.answer_or_nothing(query.clone()).await?;
+            next = query.after(&answer);
+
+            for entry in answer.entries {
+                let value = entry.version.and_then(|version| version.value);
+                let added = admission.add(&entry.key, &value.unwrap_or_default());
+                added.map_err(|_| malformed("the declarations of the rulebook are invalid"))?;
+            }
+        }
+        Ok(admission)
     }
 
     /// Repeats `query` while too few members confirm its answer. That delays no write, because a
@@ -356,23 +403,7 @@ impl MemberAnswers {
 
 impl SpaceSource for MemberAnswers {
     async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
-        let may_be_empty =
-            self.known == Height(0) && self.failure.is_none() && self.early.is_none();
-        if may_be_empty && self.members.is_empty_ledger(&self.rules).await {
-            return Ok(Listed::default());
-        }
-
-        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
-        let answer = match self.query(spaces_from(from)).await {
-            // Without a genesis file, only the members can say that the application has no spaces.
-            Err(AskError::Problem(problem))
-                if self.rules.genesis().is_none() && has_none(&problem) =>
-            {
-                return Ok(Listed::default());
-            }
-            answer => answer?,
-        };
-
+        let answer = self.answer_or_nothing(spaces_from(from)).await?;
         let spaces = answer.spaces.into_iter().map(|space| Space {
             has_private_fields: space.rules.has_private_fields(),
             prefix: space.prefix,

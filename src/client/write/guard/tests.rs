@@ -7,7 +7,7 @@ use consortium_blocks::testing::full_genesis;
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
 
-use super::near_miss::matches;
+use super::first_edition::near_miss::matches;
 use super::source::can_vouch_for_empty;
 use super::spaces::{Listed, PAGE_SPACES, Space, SpaceSource, Spaces};
 use crate::AskError;

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Agreement, AgreementState, LIMIT_MAX, PublicFields, Query, Range, RuleVersion,
+    Agreement, AgreementState, LIMIT_MAX, Query, Range, RuleVersion,
 };
 use consortium_crypto::Digest;
+use consortium_rulebook::is_generated_for_private_fields;
 use consortium_rules::{Read, RuleSet};
 use futures_util::{StreamExt, stream};
 
@@ -69,11 +70,7 @@ fn may_read(set: &RuleVersion, changed: &Prefixes) -> bool {
 /// Returns whether `read` belongs to a rule that a rulebook generates for private fields. Its key
 /// seems unbounded, but is that of a part which the same transaction creates.
 pub fn is_part_lookup(rules: &RuleSet, read: &Read) -> bool {
-    let expression = rules.rules()[read.rule].expression();
-    read.prefix.is_empty()
-        && expression.contains("/_fields/")
-        && expression.contains(".all(k, get(k) == null && after(k) != null)")
-        && PublicFields::of(rules).is_some()
+    read.prefix.is_empty() && is_generated_for_private_fields(rules, read.rule)
 }
 
 /// Adds to `found` the open agreements that name a `changed` key, or that `subject` removes.

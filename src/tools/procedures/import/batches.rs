@@ -156,7 +156,8 @@ impl Importer<'_> {
                     part.iter_mut().for_each(|row| row.result = Some(Ok(())));
                     continue;
                 }
-                Err(Error::Entries(entries::Error::Record { message, .. })) => {
+                Err(error) => {
+                    let message = refusal_of_row(error)?;
                     let [row] = part else {
                         ranges.extend(halves(range));
                         continue;
@@ -168,7 +169,6 @@ impl Importer<'_> {
                     }
                     continue;
                 }
-                Err(error) => return Err(error),
             };
 
             let may_exist = [Code::Unmet as u16, Code::Fixed as u16].contains(&outcome.code);
@@ -229,14 +229,8 @@ impl Importer<'_> {
 
     /// Tries or submits `operation`, and returns its result unless it has succeeded.
     async fn rejection_of(&self, operation: &Bytes, step: Step) -> Result<Option<Outcome>, Error> {
-        let client = self.judge.client.without_lookups();
         let result = if step == Step::Try {
-            let sealed = self
-                .judge
-                .entries
-                .seal_for_dry_run(operation.clone())
-                .await?;
-            Some(client.dry_run(&sealed).await?.result)
+            Some(self.judge.entries.dry_run(operation.clone()).await?.result)
         } else {
             let checked = self.judge.entries.check(operation.clone()).await?;
             let checked = checked.with_repeatable_salts();
@@ -286,6 +280,19 @@ impl Row {
         };
         (self.entry, verdict)
     }
+}
+
+/// Returns why the client has refused a row, or fails with an `error` that concerns all rows.
+fn refusal_of_row(error: Error) -> Result<String, Error> {
+    if let Error::Entries(entries::Error::Record { message, .. }) = error {
+        return Ok(message);
+    }
+    if let Error::Entries(entries::Error::Erased { field, .. }) = error {
+        return Ok(format!(
+            "{field} has been erased, so remove it from the file"
+        ));
+    }
+    Err(error)
 }
 
 /// Returns the halves of `range` in the order in which a stack must get them.

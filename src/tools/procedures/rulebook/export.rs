@@ -76,7 +76,7 @@ pub async fn export(records: &Records<'_>, prefixes: &[Bytes]) -> Result<Exporte
 }
 
 /// `share` manages these spaces, which lie under `_tables/` or `_private/MEMBER/_tables/`.
-fn holds_shared_tables(space: &Space) -> bool {
+pub(super) fn holds_shared_tables(space: &Space) -> bool {
     let mut segments = space.prefix.split_inclusive(|byte| *byte == b'/');
     match segments.next() {
         Some(b"_private/") => segments.nth(1) == Some(TABLES.as_bytes()),

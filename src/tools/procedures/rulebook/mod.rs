@@ -9,6 +9,7 @@
 mod agreements;
 mod approval;
 mod documents;
+mod edition;
 mod export;
 mod governing;
 mod plan;

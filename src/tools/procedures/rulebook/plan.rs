@@ -9,6 +9,7 @@ use consortium_application::records::{
 use consortium_rulebook::{Finding, Group, Report, Rulebook, Space};
 use consortium_rules::RuleSet;
 
+use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
 use super::{Error, agreements, declared_at, documents, private_fields};
@@ -81,6 +82,7 @@ impl Plan {
                 before,
                 &standing.transition,
             ));
+            section.extend(sentences::of_writer_fields(space, before));
             changes_unenforced_fields |= sentences::have_unenforced_fields_changed(space, before);
 
             let mut earlier = Vec::new();
@@ -120,15 +122,22 @@ impl Plan {
         let transitions = Vec::from_iter(standings.into_iter().map(|each| each.transition));
         sections.push(agreements::misfits(records, &book, previous.as_ref(), &transitions).await);
         sections.push(private_fields::unannounced(records, &book).await?);
+        let edition_before = previous.as_ref().map(Rulebook::edition).unwrap_or_default();
+        sections.push(edition::section(records, &book, edition_before).await?);
         sections.retain(|section| !section.sentences.is_empty());
 
         let voters = records.voters();
         let bound = replaces.as_ref().map(|old| old.parties.bound.clone());
         let bound = bound.unwrap_or_default();
         let proposer = proposer.unwrap_or_default();
+        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
+        consent.needs_vote |= book.edition() > edition_before;
+        let mut proposal = RulebookProposal::new(basis, text.to_owned(), declared);
+        proposal.declarations = book.declarations();
+
         Ok(Self {
-            proposal: RulebookProposal::new(basis, text.to_owned(), declared),
-            consent: RulebookConsent::of(proposer, &transitions, &bound, &voters),
+            proposal,
+            consent,
             voter_count: voters.len(),
             book,
             replaces,
@@ -152,7 +161,9 @@ impl Plan {
         let open = &proposed.open;
         let text = &open.proposal.text;
         let mut plan = Self::of_text(records, text, Some(&open.proposer), depth).await?;
-        if plan.proposal.spaces != open.proposal.spaces {
+        if plan.proposal.spaces != open.proposal.spaces
+            || plan.proposal.declarations != open.proposal.declarations
+        {
             return Err(Error::Mismatch);
         }
         if plan.proposal.basis != open.proposal.basis {

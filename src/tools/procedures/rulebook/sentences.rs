@@ -9,7 +9,7 @@ use std::fmt::Display;
 use consortium_application::records::{
     Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
 };
-use consortium_rulebook::{Field, Kind, Rulebook, Space};
+use consortium_rulebook::{Edition, Field, Kind, Rulebook, Space};
 use consortium_rules::{Rule, RuleSet};
 use serde::Serialize;
 
@@ -394,6 +394,20 @@ pub(super) fn add_access(section: &mut Section, declared: &SpaceTerms, current: 
     }
 }
 
+/// Says which fields of a record name its writers, if that changes.
+pub(super) fn of_writer_fields(space: &Space, before: Option<&Space>) -> Option<Sentence> {
+    let rule = space.writers_rule();
+    if rule == before.and_then(Space::writers_rule) {
+        return None;
+    }
+
+    let text = match rule {
+        Some(message) => format!("Of its writers, {message}."),
+        None => "Each of its writers can now write any record.".to_owned(),
+    };
+    Some(Sentence::new(Topic::Access, text))
+}
+
 /// Says who gains or loses the right to write. A member's name includes its clients.
 fn add_writers(section: &mut Section, writers: &BTreeSet<Who>, old_writers: &BTreeSet<Who>) {
     let includes = |wide: &Who, narrow: &Who| match (wide, narrow) {
@@ -569,6 +583,8 @@ pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) ->
             let text = "It can no longer be written, because only the rulebook says who may read \
                         its private fields.";
             section.add(Topic::Warning, text);
+        } else if book.edition() >= Edition::Second {
+            section.add(Topic::Warning, "It is retired, so it takes no more values.");
         }
         sections.push(section);
     }
@@ -581,7 +597,9 @@ pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String
     let missing = consent.missing(&nobody, voter_count);
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
     if consent.needs_vote {
-        return text + " That includes a vote, because it relaxes terms or overrules an owner.";
+        return text
+            + " That includes a vote, because it relaxes terms, overrules an owner or \
+               changes the edition.";
     }
 
     let mut with_vote = consent.clone();

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use consortium_application::records::Condition;
 use consortium_rulebook::{Field, Mismatch, Rulebook, Space};
 
-use super::object::Object;
 use crate::confidential::{Form, is_private, split};
+use crate::entries::records::object::Object;
 use crate::entries::{Entries, Error};
 
 impl Entries {
@@ -73,13 +73,10 @@ fn objects_in(operation: &[u8]) -> Vec<(Option<Bytes>, Object)> {
     let Some((form, transaction)) = split(operation) else {
         return Vec::new();
     };
-    let sets = match form {
-        // An acceptance only repeats what its proposal has published.
-        Form::Accept(..) => return Vec::new(),
-        Form::Update(sets) => sets,
-        Form::Propose(proposal) => proposal.update.map_or_else(Vec::new, |update| update.sets),
-        Form::Get | Form::Write | Form::Transact => Vec::new(),
-    };
+    // An acceptance only repeats what its proposal has published.
+    if matches!(form, Form::Accept(..)) {
+        return Vec::new();
+    }
 
     let mut steps = transaction.changes;
     for (key, condition) in transaction.conditions {
@@ -88,7 +85,7 @@ fn objects_in(operation: &[u8]) -> Vec<(Option<Bytes>, Object)> {
         }
     }
 
-    for set in sets {
+    for set in form.sets().iter().cloned() {
         for json in [set.fields, set.expected].map(Bytes::from) {
             steps.extend(set.keys.iter().map(|key| (key.clone(), Some(json.clone()))));
         }

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::spaces::{Space, SpaceSource, Spaces};
 use crate::AskError;
 use crate::invisible::is_invisible;
+use crate::write::guard::spaces::{Space, SpaceSource, Spaces};
 
 /// The code of the error for a key that nearly matches a confidential or forgettable space.
 pub const NEAR_MISS_CODE: &str = "near_miss";
@@ -26,7 +26,7 @@ const PRIVATE_LETTERS: &str = "private/";
 
 /// How a key misses a prefix, from the likeliest explanation to the least likely.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Slip {
+pub(in crate::write::guard) enum Slip {
     /// It has the same letters.
     Spelling,
     WrongLetter,
@@ -35,10 +35,10 @@ pub(super) enum Slip {
 }
 
 /// A space whose prefix looks like the first `typed_bytes` bytes of a key.
-pub(super) struct Match {
-    pub(super) space: Space,
-    pub(super) typed_bytes: usize,
-    pub(super) slip: Slip,
+pub(in crate::write::guard) struct Match {
+    pub(in crate::write::guard) space: Space,
+    pub(in crate::write::guard) typed_bytes: usize,
+    pub(in crate::write::guard) slip: Slip,
     /// The offset of what follows the prefix in the key.
     rest: usize,
 }
@@ -79,7 +79,7 @@ impl Match {
         })
     }
 
-    pub(super) fn corrected(&self, key: &[u8]) -> Bytes {
+    pub(in crate::write::guard) fn corrected(&self, key: &[u8]) -> Bytes {
         [&self.space.prefix, &key[self.rest..]].concat().into()
     }
 }
@@ -129,21 +129,21 @@ fn letters(key: &[u8]) -> impl Iterator<Item = (usize, char)> {
 }
 
 /// Returns whether `key` begins with `_private/` or with a near miss of it.
-pub(super) fn looks_private(key: &[u8]) -> bool {
+pub(in crate::write::guard) fn looks_private(key: &[u8]) -> bool {
     let start = letters(key).take(PRIVATE_LETTERS.len());
     let start = start.map(|(_, letter)| letter.to_ascii_lowercase());
     start.eq(PRIVATE_LETTERS.chars())
 }
 
 /// Returns `key` with the prefix `_private/` if it has a misspelling of that with an underscore.
-pub(super) fn as_private(key: &[u8]) -> Option<Vec<u8>> {
+pub(in crate::write::guard) fn as_private(key: &[u8]) -> Option<Vec<u8>> {
     let (slash, _) = letters(key).nth(PRIVATE_LETTERS.len() - 1)?;
     let meant = [&b"_private"[..], &key[slash..]].concat();
     (looks_private(key) && key[..slash].contains(&b'_') && meant != key).then_some(meant)
 }
 
 /// Returns the spaces of any kind that `key` nearly matches.
-pub(super) async fn matches<S: SpaceSource>(
+pub(in crate::write::guard) async fn matches<S: SpaceSource>(
     spaces: &mut Spaces<S>,
     key: &[u8],
 ) -> Result<Vec<Match>, AskError> {
@@ -162,7 +162,7 @@ pub(super) async fn matches<S: SpaceSource>(
 }
 
 /// Like [`matches()`], among the spaces that have been read and on `pages_left` further pages.
-pub(super) async fn search<S: SpaceSource>(
+pub(in crate::write::guard) async fn search<S: SpaceSource>(
     spaces: &mut Spaces<S>,
     key: &[u8],
     mut pages_left: usize,

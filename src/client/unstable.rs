@@ -1,0 +1,3 @@
+//! Helpers for our own crates. They are not part of the public API, and can change in any release.
+
+pub use crate::write::failed_key::rejection_of;
