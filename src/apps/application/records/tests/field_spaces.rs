@@ -37,7 +37,7 @@ fn settings(prefix: &str) -> Rules {
         .settings()
 }
 
-fn field_space(prefix: &str, readers: &[&str]) -> Operation {
+pub(super) fn field_space(prefix: &str, readers: &[&str]) -> Operation {
     creation(prefix, settings(prefix), readers)
 }
 
@@ -60,7 +60,7 @@ fn addition(revision: u32, readers: &[&str], granted: &[&str]) -> Operation {
     Operation::ChangeReaders(PAIR.into(), change)
 }
 
-fn envelope() -> Vec<u8> {
+pub(super) fn envelope() -> Vec<u8> {
     let mut envelope = vec![0; 149];
     envelope[..2].copy_from_slice(&[1, 1]);
     envelope

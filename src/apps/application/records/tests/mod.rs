@@ -4,6 +4,7 @@ mod agreements;
 mod closings;
 mod confidential;
 mod costs;
+mod editions;
 mod field_spaces;
 mod forms;
 mod forms_of_terms;

@@ -17,7 +17,7 @@ pub(super) fn who(name: &str) -> Who {
     name.parse().expect("a name")
 }
 
-fn terms(prefix: &'static str, owner: &str, writers: &[&str]) -> SpaceTerms {
+pub(super) fn terms(prefix: &'static str, owner: &str, writers: &[&str]) -> SpaceTerms {
     let settings = Rules {
         writers: writers.iter().map(|name| who(name)).collect(),
         ..Rules::default()
@@ -25,7 +25,7 @@ fn terms(prefix: &'static str, owner: &str, writers: &[&str]) -> SpaceTerms {
     SpaceTerms::new(prefix.into(), who(owner), settings)
 }
 
-fn ruled(mut terms: SpaceTerms, expressions: &[&str]) -> SpaceTerms {
+pub(super) fn ruled(mut terms: SpaceTerms, expressions: &[&str]) -> SpaceTerms {
     let mut set = RuleSet::large(Revision::Second);
     for expression in expressions {
         set.add(expression, expression).expect("a valid rule");
@@ -103,7 +103,7 @@ impl Ledger {
         Some(SpaceTerms::of(spaces.at(prefix)?, rule_set, confidential))
     }
 
-    fn proposal(&self, spaces: &[SpaceTerms]) -> Operation {
+    pub(super) fn proposal(&self, spaces: &[SpaceTerms]) -> Operation {
         let number = self.newest(RULEBOOK).map_or(0, |version| version.number);
         let text = format!("the text after version {number}");
         let mut proposal = RulebookProposal::new(Digest::ZERO, text, spaces.to_vec());
@@ -115,7 +115,11 @@ impl Ledger {
     }
 
     fn propose_spaces(&mut self, proposer: &str, spaces: &[SpaceTerms]) -> OpenRulebook {
-        let result = self.result(proposer, &self.proposal(spaces));
+        self.open_proposal(proposer, &self.proposal(spaces))
+    }
+
+    pub(super) fn open_proposal(&mut self, proposer: &str, proposal: &Operation) -> OpenRulebook {
+        let result = self.result(proposer, proposal);
         let stored = self.newest(&format!("{RULEBOOK_PROPOSALS}{proposer}"));
         let stored = stored.unwrap_or_else(|| panic!("{result}"));
 
@@ -125,11 +129,11 @@ impl Ledger {
         open
     }
 
-    fn answer(&mut self, member: &str, answer: RulebookAnswer) -> String {
+    pub(super) fn answer(&mut self, member: &str, answer: RulebookAnswer) -> String {
         self.result(member, &Operation::AnswerRulebook(Box::new(answer)))
     }
 
-    fn approve(&mut self, member: &str, open: &OpenRulebook) -> String {
+    pub(super) fn approve(&mut self, member: &str, open: &OpenRulebook) -> String {
         self.answer(member, RulebookAnswer::approval(open))
     }
 
@@ -141,7 +145,7 @@ impl Ledger {
 
     /// Has the first of `members` propose `spaces`, and checks that the approval of the last one
     /// puts them into effect.
-    fn adopt(&mut self, members: &[&str], spaces: &[SpaceTerms]) {
+    pub(super) fn adopt(&mut self, members: &[&str], spaces: &[SpaceTerms]) {
         let open = self.propose_spaces(members[0], spaces);
         let (last, others) = members.split_last().expect("a member");
         for member in others {
