@@ -3,7 +3,7 @@
 // Source: W3C WebDriver. Holds: the browser keeps to a folder of its own, and ends with `stop`.
 
 import { spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -13,10 +13,22 @@ export const [TAB, ENTER, UP, DOWN] = ["\uE004", "\uE007", "\uE013", "\uE015"];
 
 const FLAGS = `headless disable-gpu disable-quic no-first-run no-proxy-server disable-dev-shm-usage
   disable-background-networking disable-component-update disable-sync`.split(/\s+/);
+/** These save frames, and messages between processes. */
+const CHEAP_FLAGS = `disable-smooth-scrolling disable-software-rasterizer in-process-gpu
+  enable-features=NetworkServiceInProcess2`.split(/\s+/);
+
+/** Debian's build of the same engine without the browser around it, which is cheaper to run. */
+const SHELL = "/usr/lib/chromium/chromium-headless-shell";
 
 export class Browser {
   folder = mkdtempSync(join(tmpdir(), "consortium-browser-"));
   downloads = join(this.folder, "Downloads");
+  #isShell;
+
+  /** `isComplete` asks for the whole browser, which also decides whether a download is safe. */
+  constructor({ isComplete = process.env.TEST_LONG === "1" } = {}) {
+    this.#isShell = !isComplete && existsSync(SHELL);
+  }
 
   async start(...flags) {
     mkdirSync(this.downloads);
@@ -25,15 +37,24 @@ export class Browser {
     const env = { ...process.env, ...home, LANGUAGE: "en_US", LC_ALL: "C.UTF-8" };
     this.driver = spawn("chromedriver", ["--port=0"], { env });
     const [, port] = await says(this.driver, /started successfully on port (\d+)\./);
-    const args = [...FLAGS, ...flags, `user-data-dir=${join(this.folder, "profile")}`];
+    const profile = join(this.folder, "profile");
+    const args = [...FLAGS, ...CHEAP_FLAGS, ...flags, `user-data-dir=${profile}`];
     // As root it does not start otherwise.
     if (process.getuid() === 0) args.push("no-sandbox");
     const alwaysMatch = {
       "goog:chromeOptions": { args },
       "goog:loggingPrefs": { browser: "ALL" },
     };
+    if (this.#isShell) {
+      alwaysMatch.browserName = "chrome-headless-shell";
+      alwaysMatch["goog:chromeOptions"].binary = SHELL;
+    }
     this.url = `http://127.0.0.1:${port}/session`;
     this.url += `/${(await this.send("", { capabilities: { alwaysMatch } })).sessionId}`;
+    if (this.#isShell) {
+      const saving = { behavior: "allow", downloadPath: this.downloads };
+      await this.devtools("Browser.setDownloadBehavior", saving);
+    }
     await this.screen(1100, 760);
   }
 

@@ -16,7 +16,7 @@ const CHECKED = /Checked in your browser/;
 const MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>';
 const TURNED = "pay \u202Eevil\u0007\u200B";
 
-const browser = new Browser();
+const browser = new Browser({ isComplete: true });
 let ledger, front, billing, paid, refused;
 
 before(async () => {
