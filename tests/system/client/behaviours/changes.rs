@@ -13,15 +13,21 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[]).check(rows![
+    Topic::of_two_or_more().check(rows![
         only_successful_writes_are_changes,
         a_feed_resumes_inside_a_transaction,
         a_damaged_or_foreign_position_is_rejected,
-        an_agreement_writes_when_it_executes,
         a_forgettable_value_stays_a_digest,
-        a_member_cannot_omit_a_change,
         confidential_changes_are_decrypted_or_unreadable,
         an_eviction_and_a_vote_cause_a_reload,
+    ]);
+}
+
+#[test]
+fn all_clients_behave_alike_with_four_members() {
+    Topic::of_four(&[]).check(rows![
+        an_agreement_writes_when_it_executes,
+        a_member_cannot_omit_a_change,
         the_end_of_a_removal_causes_another_reload,
     ]);
 }

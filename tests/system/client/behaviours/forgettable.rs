@@ -16,15 +16,21 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[]).check(rows![
-        a_plain_value_stays_out_of_a_recreated_space,
+    Topic::of_two_or_more().check(rows![
         the_stated_size_limits_are_the_real_ones,
         a_short_value_is_charged_by_its_size_class,
         an_interrupted_forgettable_write_can_be_repeated,
-        a_forgettable_value_is_checked_against_its_digest,
         a_secret_value_is_agreed_disclosed_and_erased,
         an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
         unsigned_readers_and_reading_keys_stop_a_client,
+    ]);
+}
+
+#[test]
+fn all_clients_behave_alike_with_four_members() {
+    Topic::of_four(&[]).check(rows![
+        a_plain_value_stays_out_of_a_recreated_space,
+        a_forgettable_value_is_checked_against_its_digest,
     ]);
 }
 

@@ -25,17 +25,23 @@ const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
+    Topic::new(&[]).check(rows![
+        a_confidential_retry_from_another_machine_gets_the_first_result,
+        an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
+        a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
+    ]);
+}
+
+#[test]
+fn all_clients_behave_alike_with_four_members() {
     Topic::of_four(&[]).check(rows![
         a_retry_that_a_member_keeps_cannot_execute_later,
         a_retry_from_another_machine_has_the_same_bytes,
-        a_confidential_retry_from_another_machine_gets_the_first_result,
         one_false_height_does_not_move_the_expiry,
         one_member_cannot_decide_a_dry_run,
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
         members_of_an_earlier_release_do_not_hide_a_former_key,
-        an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
-        a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
 }
 

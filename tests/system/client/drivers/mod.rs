@@ -28,6 +28,8 @@ use crate::node::{has, has_node};
 use crate::support::{Place, Running};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+/// Python keeps compiled modules here, because compiling them takes half of a driver's start.
+const BYTECODE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/python");
 /// How long a follower waits for an item, so that a missing one fails its row.
 const FOLLOW_LIMIT: Duration = Duration::from_secs(90);
 pub(crate) const NAMES: [&str; 4] = ["rust", "cli", "python", "javascript"];
@@ -72,7 +74,8 @@ impl Child {
             .arg(place.path("ledger/genesis.json"))
             .env("CONSORTIUM_HOME", place.path("home"))
             .env("PYTHONPATH", Path::new(ROOT).join("clients/python"))
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("PYTHONPYCACHEPREFIX", BYTECODE)
+            .env_remove("PYTHONDONTWRITEBYTECODE")
             .env("PYTHONWARNINGS", "ignore")
             .env("NODE_NO_WARNINGS", "1")
             .stdin(Stdio::piped())
