@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use consortium::application::kv::Operation;
+use consortium::application::records;
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
@@ -45,6 +46,43 @@ fn put(key: usize, value: &str) -> Value {
     json!({"put": {"key": format!("k{key}"), "value": value}})
 }
 
+fn sign(place: &Place, secret: &SecretKey, transactions: &[Transaction]) -> Vec<u8> {
+    let text = std::fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    let chain = Genesis::from_json(&text).expect("a genesis file").chain();
+    codec::encode(&SignedGroup::sign(&chain, secret, transactions))
+}
+
+/// Creates spaces for the first member in groups, because `submit` would need a block for each.
+fn create_spaces(place: &Place, count: u64) {
+    let file = std::fs::read_to_string(place.path("ledger/member-0/identity.key")).expect("a key");
+    let digits = file.split_whitespace().last().expect("a secret");
+    let seed: [u8; 32] = hex::FromHex::from_hex(digits).expect("a seed");
+    let secret = SecretKey::from_seed(seed);
+
+    let rules = records::Rules {
+        writers: ["member-0".parse().expect("a name")].into(),
+        ..records::Rules::default()
+    };
+    let create = |sequence| {
+        let prefix = format!("{sequence}/");
+        let operation = records::Operation::CreateSpace(prefix.into(), rules.clone());
+        Transaction {
+            sequence,
+            expiry: Height(1_001),
+            operation: operation.to_bytes().expect("it is valid").into(),
+        }
+    };
+
+    for transactions in Vec::from_iter((1..=count).map(create)).chunks(100) {
+        let group = sign(place, &secret, transactions);
+        let media = "application/octet-stream";
+        let (_, body) = place.post_bytes("ledger/member-0", "", media, &group);
+        for index in 0..transactions.len() {
+            assert_eq!(body["transactions"][index]["result"]["code"], 0, "{body}");
+        }
+    }
+}
+
 #[test]
 fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
     let place = Place::new();
@@ -65,9 +103,7 @@ fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
         place.run(&check).status.success().then_some(())
     });
 
-    let space = |it| json!({"create_space": {"prefix": format!("{it}/"), "writers": ["member-0"]}});
-    let results = submit_all(&place, &["--as", "member-0"], (0..1_800).map(space));
-    assert!(results.iter().all(|it| it["result"]["code"] == 0));
+    create_spaces(&place, 1_800);
     let warning = "the room for spaces runs out around 2";
     let checked = place.until("the warning", || {
         Some(place.run(&check)).filter(|it| !it.status.success())
@@ -153,8 +189,6 @@ fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
 /// Signs one group that compares the long value of `k0` [`KEYS`] times, which is as much work as
 /// deleting that many, and then puts [`PUTS`] long values. The sequence numbers start at 0.
 fn costly_group(place: &Place, secret: &SecretKey) -> Vec<u8> {
-    let text = std::fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
-    let chain = Genesis::from_json(&text).expect("a genesis file").chain();
     let (key, value) = (&b"k0"[..], &vec![b'y'; LONG_BYTES][..]);
     let (old, new) = (None, &b"new"[..]);
     let operations = [
@@ -170,7 +204,7 @@ fn costly_group(place: &Place, secret: &SecretKey) -> Vec<u8> {
         operation: it.into(),
     });
     let transactions: Vec<Transaction> = transactions.collect();
-    codec::encode(&SignedGroup::sign(&chain, secret, &transactions)).to_vec()
+    sign(place, secret, &transactions)
 }
 
 #[test]

@@ -16,8 +16,11 @@ const { exports: entryPoints } = JSON.parse(readFileSync(path("../package.json")
 test("a typical program compiles with tsc --strict", async () => {
   const flags = "--noEmit --strict --target es2022 --module nodenext --types node".split(" ");
   const words = [...flags, "--typeRoots", `${TOOLS}/@types`, path("typical.ts")];
-  const { stdout } = await exec(`${TOOLS}/.bin/tsc`, words).catch((error) => error);
+  // The compiler ends before optimising its code has paid off, and its own library needs no check.
+  const tsc = ["--no-opt", `${TOOLS}/.bin/tsc`, "--skipDefaultLibCheck"];
+  const { stdout, code } = await exec("node", [...tsc, ...words]).catch((error) => error);
   assert.equal(stdout, "");
+  assert.equal(code, undefined);
 });
 
 /** Returns the values that a file exports, and the own public members of its classes. */

@@ -46,9 +46,7 @@ fn has_text(dir: &Path, text: &str) -> bool {
             return has_text(&path, text);
         }
         let bytes = fs::read(path).unwrap_or_default();
-        bytes
-            .windows(text.len())
-            .any(|part| part == text.as_bytes())
+        memchr::memmem::find(&bytes, text.as_bytes()).is_some()
     })
 }
 

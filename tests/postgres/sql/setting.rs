@@ -81,7 +81,7 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
     for file in std::fs::read_dir(rig.path("bob/data/log")).expect("the member's log") {
         log.extend(std::fs::read(file.expect("a file").path()).unwrap_or_default());
     }
-    let has = |text: &str| log.windows(text.len()).any(|part| part == text.as_bytes());
+    let has = |text: &str| memchr::memmem::find(&log, text.as_bytes()).is_some();
     assert!(has("2.50"), "the log has the public fields");
     assert!(!has("secret"));
     assert!(!has("hidden"));
