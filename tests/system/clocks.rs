@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use consortium::blocks::{Genesis, time};
 
-use crate::support::{Place, code, err};
+use crate::support::{Place, assert_error, code, err};
 
 #[test]
 fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
@@ -28,7 +28,10 @@ fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
         "{printed}"
     );
     assert_eq!(code(&run("submit put a 1 --timeout 1")), 3);
-    assert!(err(&run("member confirm-date 2016-01-03")).contains("nothing was confirmed"));
+    assert_error(
+        &err(&run("member confirm-date 2016-01-03")),
+        "not_confirmed",
+    );
     assert_eq!(place.agree(&["--dir", "alpha"], 1).0, 0);
 
     let now = time::write(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * 1_000_000);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::{Place, Running, err};
+use crate::support::{Place, Running, assert_error, err};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const IDENTITY: &str = "ledger/member-0/identity.key";
@@ -16,6 +16,7 @@ fn shell(place: &Place, script: &str) -> Command {
         .env("ROOT", ROOT)
         .env("CONSORTIUM_DIR", "ledger/member-0")
         .env("CONSORTIUM_KEY_COMMAND", place.path("kms"))
+        .env("CONSORTIUM_JSON_ERRORS", "1")
         .env("SOFTHSM2_CONF", place.path("hsm.conf"))
         .env("HSM_PIN", "1234");
     shell
@@ -83,7 +84,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
     );
     let (exit, said) = place.ends(&["start", "--dir", "ledger/member-0"]);
     assert_eq!(exit, Some(1));
-    assert!(said.contains("CONSORTIUM_KEY_COMMAND is not set"), "{said}");
+    assert_error(&said, "key_unavailable: CONSORTIUM_KEY_COMMAND is not set");
 
     a_wrong_pin_ends_the_member_for_good_but_an_outage_does_not(&place);
     the_files_move_to_a_new_key_of_the_hsm(&place);
@@ -131,12 +132,12 @@ fn a_wrong_pin_ends_the_member_for_good_but_an_outage_does_not(place: &Place) {
         "HSM_PIN=4321 CONSORTIUM_KEY_COMMAND=./counting $PROGRAM start",
     );
     assert_eq!(wrong.status.code(), Some(2), "{}", err(&wrong));
-    assert!(err(&wrong).contains("CKR_PIN_INCORRECT"), "{}", err(&wrong));
+    assert_error(&err(&wrong), "pin_rejected: CKR_PIN_INCORRECT");
     assert_eq!(done(place, "cat calls"), "decrypt");
 
     let down = run(place, "CONSORTIUM_KEY_COMMAND=false $PROGRAM start");
     assert_eq!(down.status.code(), Some(1), "{}", err(&down));
-    assert!(err(&down).contains("cannot decrypt"), "{}", err(&down));
+    assert_error(&err(&down), "key_unavailable: exit status: 1");
 }
 
 /// The rest of the test runs without the old key.

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::import::Ledger;
-use crate::support::{Dev, Place, code, err};
+use crate::support::{Dev, Place, assert_error, code, err};
 use crate::wrong_clock::WrongClock;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -100,6 +100,11 @@ fn says(place: &Place, line: &str, exit: i32, expected: &[&str]) {
     assert_contains(&run(place, line, exit), expected);
 }
 
+#[track_caller]
+fn fails(place: &Place, line: &str, exit: i32, expected: &str) {
+    assert_error(&run(place, line, exit), expected);
+}
+
 const FIRST: &str = "\
 [spaces.stock]
 owner = 'alice'
@@ -134,13 +139,13 @@ fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
             .replace("readers = ['alice']", "readers = ['bob']"),
     );
 
-    says(
+    fails(
         &place,
         "rulebook check broken",
         2,
-        &["line 4,", "'integer'"],
+        "invalid_rulebook: line 4,*'integer'",
     );
-    says(&place, "rulebook plan typo", 1, &["is called bop"]);
+    fails(&place, "rulebook plan typo", 1, "invalid_rulebook: bop");
     partners_see_the_same_plan_and_approve_exactly_its_text(&place);
     a_plan_names_the_entries_and_agreements_that_stop_fitting(&place);
     drift_outdates_a_proposal_and_is_exported(&place);
@@ -165,17 +170,12 @@ fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
         problems.contains("1 proposed rulebook waits").then_some(())
     });
 
-    says(
-        place,
-        "rulebook approve other --as bob",
-        1,
-        &["exactly the text"],
-    );
-    says(
+    fails(place, "rulebook approve other --as bob", 1, "no_proposal");
+    fails(
         place,
         "rulebook approve first --key shop",
         1,
-        &["only the identity key"],
+        "not_a_member",
     );
     says(place, "rulebook reject first --as bob", 0, &["is recorded"]);
     says(place, "member pending bob", 0, &["nothing is waiting"]);
@@ -204,7 +204,7 @@ fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
 
 fn a_plan_names_the_entries_and_agreements_that_stop_fitting(place: &Place) {
     let wrong = "submit --as bob put stock/nails {\"count\":\"5\"}";
-    says(place, wrong, 1, &["count must be a whole number"]);
+    fails(place, wrong, 1, "rule: count must be a whole number");
     run(place, "submit --as bob put stock/nails {\"count\":50}", 0);
     run(place, "submit --as bob put stock/bolts {\"count\":5}", 0);
     run(
@@ -239,11 +239,11 @@ fn drift_outdates_a_proposal_and_is_exported(place: &Place) {
         "space change stock/ --remove-writers bob --as alice",
         0,
     );
-    says(
+    fails(
         place,
         "rulebook approve second --as bob",
         1,
-        &["is outdated"],
+        "proposal_outdated",
     );
     says(
         place,

@@ -90,8 +90,8 @@ fn two_options_set_both_the_scopes_and_the_limit() {
     assert_eq!(rights(), json!(["read:a/,submit", ["a/"]]));
     let written = as_client(place, "shop", "submit put a/1 one");
     assert_eq!(code(&written), 0, "{}", err(&written));
-    assert!(refusal("submit put b/1 one").contains("limited to other prefixes"));
-    assert!(refusal("get b/1").contains("scope"));
+    assert_error(&refusal("submit put b/1 one"), "limited");
+    assert_error(&refusal("get b/1"), "forbidden: scope");
 
     for (options, want) in [
         ("--reads all", json!(["read", []])),

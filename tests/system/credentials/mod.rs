@@ -26,7 +26,7 @@ use rustls::version::{TLS12, TLS13};
 use tokio::runtime::Runtime;
 
 use self::front::{Front, page, problem, tls};
-use crate::support::{Dev, Place, code, err};
+use crate::support::{Dev, Place, assert_error, code, err};
 
 /// A timeout that no test could wait for, so that an error can only come from failing at once.
 const FOREVER: Duration = Duration::from_secs(100_000);
@@ -47,14 +47,13 @@ fn done(place: &Place, line: &str) -> String {
     place.done(&words(line).iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Runs a command that must fail at once with `exit`, and with all of `parts` in its error.
-fn fails(place: &Place, line: &str, exit: i32, parts: &[&str]) -> String {
+/// Runs a command that must fail at once with `exit`, the `expected` error and a next step.
+fn fails(place: &Place, line: &str, exit: i32, expected: &str) -> String {
     let words = words(&format!("--timeout {} {line}", FOREVER.as_secs()));
     let (ended, said) = place.ends(&words.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(ended, Some(exit), "{line}: {said}");
-    for part in parts.iter().chain(&["\n  next: "]) {
-        assert!(said.contains(part), "{line}: no {part:?} in {said}");
-    }
+    assert_error(&said, expected);
+    assert!(said.contains("\n  next: "), "{line}: {said}");
     said
 }
 
@@ -165,13 +164,13 @@ fn certificates_are_checked(place: &Place, runtime: &Runtime, member: &str) {
             (member.replace("http", "https"), "", "does not use TLS"),
         ] {
             let line = format!("submit put k w --api {url} {options}");
-            fails(place, &line, 1, &[&format!("{url}: "), cause]);
+            fails(place, &line, 1, &format!("tls_failed: {url}: *{cause}"));
         }
     }
     let line = format!("status --api {member} --client-cert @client.pem");
-    fails(place, &line, 2, &["must be given together"]);
+    fails(place, &line, 2, "missing_argument: --client-key");
     let line = format!("{line} --client-key @../http/front.key");
-    fails(place, &line, 2, &["front.key: this is not the key of"]);
+    fails(place, &line, 2, "invalid_credentials: front.key*client.pem");
 }
 
 fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
@@ -206,8 +205,8 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         document.replace("s3cret-", "s3cret+"),
     )
     .expect("written");
-    let mut parts: Vec<&str> = fronts.iter().map(|front| front.url.as_str()).collect();
-    parts.push("is unknown");
+    let urls = fronts.each_ref().map(|front| front.url.as_str());
+    let expected = format!("unauthenticated: is unknown*{}", urls.join("*"));
     for command in [
         "get k",
         "list",
@@ -221,7 +220,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         "bench",
     ] {
         let line = format!("{command} --credentials wrong.json --genesis ledger/genesis.json");
-        let said = fails(place, &line, 1, &parts);
+        let said = fails(place, &line, 1, &expected);
         assert!(!said.contains("s3cret"), "{said}");
     }
 
@@ -235,12 +234,17 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
     fs::write(place.path("token"), "\u{feff}s3cret-0\r\n").expect("written");
     let with_token = format!("get k --token-file token --api {first}");
     assert_eq!(done(place, &with_token), "v\n");
-    fails(place, &format!("{with_token} {second}"), 2, &["2 members"]);
+    fails(
+        place,
+        &format!("{with_token} {second}"),
+        2,
+        "token_for_one_member",
+    );
     let missing = format!("get k --token-file missing --api {first}");
-    fails(place, &missing, 2, &["missing: cannot read the token"]);
+    fails(place, &missing, 2, "invalid_credentials: missing: ");
     let elsewhere = format!("{second}/v1/kv/6b");
     fronts[0].set(move |_| page(307, ("location", &elsewhere)));
-    fails(place, &with_token, 1, &["redirects to"]);
+    fails(place, &with_token, 1, "unreachable: redirects to");
 }
 
 async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[Front; 4]) {

@@ -82,10 +82,20 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     }
     let url = apis(&place, "audit.json")[0].base().to_owned();
     let line = format!("get wages/1 --api {url} --ca ledger/member-0/api.crt");
-    fails(&place, &line, 1, &[&url, "no token was sent"]);
-    fails(&place, &line.replace("https", "http"), 1, &["requires TLS"]);
+    fails(
+        &place,
+        &line,
+        1,
+        &format!("unauthenticated: {url}*no token was sent"),
+    );
+    fails(
+        &place,
+        &line.replace("https", "http"),
+        1,
+        "tls_failed: requires TLS",
+    );
     let line = format!("{VERIFIED} audit.json submit put a b");
-    fails(&place, &line, 1, &[&url, "submit"]);
+    fails(&place, &line, 1, &format!("forbidden: {url}*submit"));
 
     a_prefix_token_works_on_the_command_line(&place);
     a_prefix_token_lists_imports_and_agrees(&place);
@@ -124,17 +134,17 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
         "{events}"
     );
     for (line, cause) in [
-        ("get bills/2", "is absent"),
-        ("get bills/2 --certified", "the scope read"),
-        ("get wages/1", "scope"),
-        ("list bills/ --certified", "the scope read"),
-        ("list bills/ --proof list.proof", "the scope read"),
-        ("list wages/", "scope"),
-        ("history bills/none", "list PREFIX"),
-        ("block 1", "scope"),
-        ("tail --from 0 --follow", "--prefix"),
+        ("get bills/2", "absent"),
+        ("get bills/2 --certified", "proof_withheld"),
+        ("get wages/1", "forbidden: scope"),
+        ("list bills/ --certified", "proof_withheld"),
+        ("list bills/ --proof list.proof", "proof_withheld"),
+        ("list wages/", "forbidden: scope"),
+        ("history bills/none", "no_version: list PREFIX"),
+        ("block 1", "forbidden: scope"),
+        ("tail --from 0 --follow", "forbidden: --prefix"),
     ] {
-        fails(place, &billing(line), 1, &[cause]);
+        fails(place, &billing(line), 1, cause);
     }
 }
 
@@ -168,7 +178,7 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
     let id = done(place, &format!("--dir ledger {propose}"));
     let show = format!("agreement show {}", id.trim());
     let line = format!("{VERIFIED} billing.json {show}");
-    fails(place, &line, 1, &["covers all of its keys"]);
+    fails(place, &line, 1, "no_agreement: covers all of its keys");
 
     done(
         place,
@@ -201,11 +211,11 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
     let erasable = done(place, &billing("get bills/private/old/1"));
     assert_eq!(erasable, "erasable\n");
     for (line, cause) in [
-        ("get bills/old/a/2", "is absent"),
-        ("get bills/old/a/1 --certified", "gets no proof"),
-        ("get bills/old/b/1", "are closed"),
+        ("get bills/old/a/2", "absent"),
+        ("get bills/old/a/1 --certified", "closed: gets no proof"),
+        ("get bills/old/b/1", "closed"),
     ] {
-        fails(place, &billing(line), 1, &[cause]);
+        fails(place, &billing(line), 1, cause);
     }
 
     runtime.block_on(async {

@@ -369,10 +369,10 @@ fn fields_whose_readers_are_swapped_stay_readable_until_they_are_moved() {
     );
 
     // This would replace the part that has the bid.
-    shell.says(
+    shell.fails(
         "submit set invoices/1 ask=less --as bob",
         1,
-        &["has given bid other readers"],
+        "invalid_record: has given bid other readers",
     );
 }
 

@@ -97,15 +97,15 @@ fn a_company_chooses_the_keys_that_read_for_it(shell: &Shell) {
     let write = "submit --key shop set invoices/1 total:=1000.75";
     shell.fails(write, 1, "invalid_record: client readers --add");
 
-    shell.says(
+    shell.fails(
         "client readers --add shpo --as bob",
         1,
-        &["no client bob/shpo"],
+        "no_client: bob/shpo",
     );
-    shell.says(
+    shell.fails(
         "client readers --add alice/shop --as bob",
         2,
-        &["not a client of bob"],
+        "no_client: alice/shop",
     );
     shell.says("client readers --add shop --as bob", 0, &["bob/shop"]);
     shell.says("get invoices/1 --key shop", 0, &["1111.25"]);
@@ -174,10 +174,10 @@ fn a_reader_erases_its_fields(shell: &Shell) {
 fn a_write_says_what_its_keys_lack(shell: &Shell) {
     let put = format!("put invoices/4 '{}'", invoice(r#""total":1"#));
     shell.fails(&format!("submit {put}"), 1, "unknown_name: client add");
-    shell.says(
+    shell.fails(
         &format!("submit --key shop {put}"),
         1,
-        &["client readers --add"],
+        "reader_not_declared: client readers --add",
     );
 
     // The command tells its own machine of the new key, so it runs as if on another one.
@@ -193,10 +193,10 @@ fn a_write_says_what_its_keys_lack(shell: &Shell) {
         .expect(&messages);
     let (accept, _) = accept.split_once('`').expect(&messages);
 
-    shell.says(
+    shell.fails(
         &format!("submit --as alice {put}"),
         1,
-        &["client accept bob KEY"],
+        "key_mismatch: client accept bob KEY",
     );
     shell.run(&format!("client accept {accept} --as alice"), 0);
     shell.run(&format!("submit --as alice {put}"), 0);
@@ -222,10 +222,10 @@ fn a_token_for_one_prefix_cannot_accept_a_set(shell: &Shell) {
     });
 
     let accept = format!("agreement accept {} --key shop {access}", id.trim());
-    shell.says(
+    shell.fails(
         &accept,
         1,
-        &["needs a token that may read the whole ledger"],
+        "unsupported: needs a token that may read the whole ledger",
     );
 }
 

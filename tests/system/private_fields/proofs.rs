@@ -78,19 +78,19 @@ fn a_file_discloses_what_was_asked_for(shell: &Shell) {
 
     let refused = "disclose invoices/1 --as bob --fields contact --proof none";
     shell.fails(refused, 1, "field_hidden: no private field contact");
-    shell.says(
+    shell.fails(
         "disclose invoices/1 --as bob --version 9 --proof none",
         1,
-        &["no such"],
+        "absent",
     );
     assert!(!shell.place.path("none").exists());
 }
 
 fn an_outsider_proves_only_the_public_record(shell: &Shell) {
-    shell.says(
+    shell.fails(
         "disclose invoices/1 --as carol --proof public",
         1,
-        &["no private field"],
+        "field_hidden",
     );
     shell.run("get invoices/1 --as carol --proof public", 0);
     assert!(!RecordFile::is_named_in(&shell.read("public")));
