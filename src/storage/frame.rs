@@ -350,7 +350,7 @@ pub(super) fn scan(
         }
     };
 
-    if let Some(at) = data[rest as usize..].iter().position(|byte| *byte != 0) {
+    if let Some(at) = first_non_zero(&data[rest as usize..]) {
         let unreadable = what != FrameDamage::TrailingBytes;
         let offset = if unreadable {
             scan.end
@@ -392,6 +392,25 @@ fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
     }
 
     (was_durable, resume)
+}
+
+/// Returns the index of the first byte that is not zero.
+pub(super) fn first_non_zero(bytes: &[u8]) -> Option<usize> {
+    // The unused part of a file has megabytes of zeros, which this check passes much faster.
+    if is_zero(bytes) {
+        return None;
+    }
+    bytes.iter().position(|byte| *byte != 0)
+}
+
+/// Returns the index of the last byte that is not zero.
+pub(super) fn last_non_zero(bytes: &[u8]) -> Option<usize> {
+    // Comparing a page at a time is much faster than looking at each byte.
+    const PAGE_BYTES: usize = 4096;
+    let mut pages = bytes.chunks(PAGE_BYTES).enumerate();
+    let (number, page) = pages.rfind(|(_, page)| !is_zero(page))?;
+    let offset = page.iter().rposition(|byte| *byte != 0)?;
+    Some(number * PAGE_BYTES + offset)
 }
 
 /// Returns whether all bytes are zero.

@@ -374,7 +374,7 @@ fn reopen<M: Medium>(
         file: header.file,
         offset: scan.end,
     });
-    if let Some(dirty) = rest.iter().rposition(|byte| *byte != 0) {
+    if let Some(dirty) = frame::last_non_zero(rest) {
         // Erase everything after the last valid record. Otherwise a later append could end exactly
         // where a leftover record starts, and that record would be read as valid again.
         let rest = &mut rest[..=dirty];

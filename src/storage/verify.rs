@@ -233,11 +233,9 @@ impl Check<'_> {
         // spare.
         let has_header = FileHeader::decode(&head).is_some_and(|header| header.store == self.store);
         let flaw = if is_zero(&head) || has_header {
-            body.iter()
-                .position(|byte| *byte != 0)
-                .map(|at| at + head.len())
+            frame::first_non_zero(body).map(|at| at + head.len())
         } else {
-            head.iter().position(|byte| *byte != 0)
+            frame::first_non_zero(&head)
         };
 
         if let Some(offset) = flaw {
