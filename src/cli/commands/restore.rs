@@ -328,6 +328,10 @@ fn note_values(source: StoredLedger<'_>, folder: &Path, Carried { written, lacki
              successor erases neither a copy nor the values in {source}",
             word(folder)
         ));
+        say(
+            "note: a value that was erased after this state was saved has returned, so repeat \
+             every `forget` since then",
+        );
     }
     if lacking > 0 {
         say(format!(

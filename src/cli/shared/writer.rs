@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
+use consortium_client::unstable::unless_attempted;
 
 use crate::api::{Submitted, Wait};
 use crate::cli::shared::entry_advice;
@@ -62,9 +63,15 @@ impl Writer {
     }
 
     /// Fails if `operation` would publish a secret.
-    pub(crate) async fn check(&self, operation: Bytes) -> Result<Checked, Failure> {
-        let checked = self.entries.check(operation).await;
-        checked.map_err(|error| self.failure(error))
+    pub(crate) async fn check(
+        &self,
+        operation: Bytes,
+        id: Option<&str>,
+    ) -> Result<Checked, Failure> {
+        match self.entries.check(operation).await {
+            Ok(checked) => Ok(checked),
+            Err(error) => Err(self.failure(unless_attempted(&self.entries, id, error).await)),
+        }
     }
 
     /// Submits an operation, with the idempotency id in `id` if there is one.

@@ -208,7 +208,10 @@ impl Entries {
             .map_err(|source| failed(key, source))
     }
 
-    async fn earlier_round(&self, id: Option<&str>) -> Result<Option<FirstAttempt>, Error> {
+    pub(super) async fn earlier_round(
+        &self,
+        id: Option<&str>,
+    ) -> Result<Option<FirstAttempt>, Error> {
         let Some(id) = id else {
             return Ok(None);
         };

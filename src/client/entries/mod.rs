@@ -47,6 +47,7 @@ mod record_proof;
 mod records;
 #[cfg(feature = "confidential")]
 mod resumable;
+pub(crate) mod retries;
 mod source;
 mod write;
 mod writer;

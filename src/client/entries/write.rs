@@ -11,6 +11,7 @@ use consortium_committee::Height;
 use serde::Serialize;
 
 use super::reader::Fetching;
+use super::retries::unless_attempted;
 use super::source::Origin;
 use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
 use crate::ClientError;
@@ -385,11 +386,15 @@ impl IntoFuture for PendingWrite {
                 }
                 entries.execute(action, id.as_deref()).await
             });
-            entries
+            match entries
                 .writer()?
                 .client
                 .preparing(id.is_some(), write)
                 .await
+            {
+                Ok(written) => Ok(written),
+                Err(error) => Err(Box::pin(unless_attempted(&entries, id.as_deref(), error)).await),
+            }
         })
     }
 }

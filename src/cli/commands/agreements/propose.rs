@@ -72,7 +72,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         None => None,
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let checked = writer.check(operation.clone()).await?;
+    let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
     let submitted = match writer.submit(&checked, named, Wait::Durable).await {
         Err(failure) if has_sets => {
             let blamed = blame_format(&targets, Feature::Updates, "setting fields", failure);

@@ -41,7 +41,7 @@ async fn try_write(
         trial = public.map_err(|error| writer.failure(error))?;
     }
     let trial = with_terms(original, trial)?;
-    writer.check(trial.clone()).await?;
+    writer.check(trial.clone(), None).await?;
     let sealed = writer.seal_for_dry_run(trial.clone()).await?;
 
     // A credential may be allowed to write although it cannot try the write.

@@ -213,7 +213,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             return set::submit(&targets, &writer, update, args.id.as_deref()).await;
         }
 
-        let checked = writer.check(operation.clone()).await?;
+        let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
         revision::warn_of_fractions(&targets, &operation).await;
         writer.submit(&checked, named, wait).await.map(Some)
     };

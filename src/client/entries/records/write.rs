@@ -27,6 +27,7 @@ use crate::confidential::{join, split};
 use crate::entries::error::describe_rejection;
 use crate::entries::fields::{ROUNDS_MAX, unmet_condition, unmet_index};
 use crate::entries::reader::Fetching;
+use crate::entries::retries::unless_executed;
 use crate::entries::{Checked, Entries, Error};
 use crate::keystore::random_bytes;
 use crate::write::first_attempt::FirstAttempt;
@@ -175,7 +176,8 @@ impl Entries {
             };
 
             let signed = earlier.as_ref().map(|earlier| &earlier.operation[..]);
-            let plan = Box::pin(self.plan_write(operation, marked, seed, signed)).await?;
+            let plan = Box::pin(self.plan_write(operation, marked, seed, signed)).await;
+            let plan = plan.map_err(|error| unless_executed(earlier.as_ref(), error))?;
             let guards = plan.guards.clone();
             if signed.is_none() {
                 Box::pin(self.try_first(&plan)).await?;
