@@ -60,6 +60,7 @@
 // | `confidential` | Encrypting, decrypting, and changing the readers of a space |
 // | `feed` | The changes of keys that events stand for |
 // | `entries` | One set of calls for every kind of space |
+// | `unstable` | Helpers for our own crates |
 // | `compat` | Old names |
 
 mod client_reads;

@@ -1,4 +1,5 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
 pub use crate::entries::retries::unless_attempted;
+pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::write::failed_key::rejection_of;

@@ -20,6 +20,7 @@ use super::source::Origin;
 use super::{Content, Entries, Entry, Error, StoredForm, Unreadable};
 use crate::AskError;
 use crate::confidential::ConfidentialError;
+use crate::feed::meaning::{Meaning, News, meaning};
 use crate::feed::{self, Feed, Kind, Position, before_tag};
 
 /// What a [`Follower`] reports.
@@ -336,7 +337,7 @@ impl Opening {
         self.entries.expire_spaces();
 
         let prefix = prefix.max(&self.prefix).clone();
-        let is_one_key = change.cause == Some(feed::Cause::Erasure);
+        let is_one_key = meaning(News::Change(change)) == Meaning::EraseFields;
         Change::Reload { prefix, is_one_key }
     }
 }

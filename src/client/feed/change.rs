@@ -57,6 +57,17 @@ pub struct Change {
     pub(crate) is_decrypted: bool,
     /// The error behind `problem`, if a value did not open for the reader.
     pub(crate) error: Option<Box<ConfidentialError>>,
+    pub(super) detail: Option<Detail>,
+}
+
+/// What narrows a reload. Its [`Cause`] cannot, because the feed keeps that if it widens the reload
+/// at the end of a removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Detail {
+    ErasedFields,
+    GrantedFields,
+    RulebookPending,
+    RulebookInEffect,
 }
 
 /// The kind of a [`Change`].
@@ -130,6 +141,7 @@ impl Change {
             rank: 0,
             is_decrypted: false,
             error: None,
+            detail: None,
         }
     }
 
@@ -140,6 +152,11 @@ impl Change {
             cause: Some(cause),
             ..Self::new(Kind::Reload, self.sequence, self.height, self.time_us)
         }
+    }
+
+    pub(super) fn with(mut self, detail: Detail) -> Self {
+        self.detail = Some(detail);
+        self
     }
 
     /// Returns the line that `tail --changes -o json` prints.

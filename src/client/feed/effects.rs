@@ -9,8 +9,9 @@ use consortium_application::records::{
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{self, Act, Done, is_own};
 
+use super::change::Detail;
 use super::{Cause, Change, Kind};
-use crate::confidential::is_private;
+use crate::confidential::{PRIVATE, is_private};
 use crate::read::replaced_key::operation_bytes;
 use crate::{AgreementEvent, AgreementStep};
 
@@ -71,8 +72,9 @@ impl Interest {
             Operation::Update(update) => writes(base, update.resolve(&result)?),
             Operation::Forget(key) => match record_of_part(&key) {
                 Some(record) => {
-                    let reload = || base.reload(Cause::Erasure, &key.slice_ref(record));
-                    Vec::from_iter(record.starts_with(&self.prefix).then(reload))
+                    let reload = base.reload(Cause::Erasure, &key.slice_ref(record));
+                    let is_wanted = record.starts_with(&self.prefix);
+                    Vec::from_iter(is_wanted.then(|| reload.with(Detail::ErasedFields)))
                 }
                 None => vec![Change {
                     kind: Kind::Forget,
@@ -80,7 +82,7 @@ impl Interest {
                 }],
             },
             Operation::ProposeRulebook(_) | Operation::AnswerRulebook(_) => {
-                self.reload(base, Cause::Rulebook, &RULEBOOK.into())
+                self.rulebook_step(base, &result)
             }
             Operation::ClaimSpace(prefix, _) => self.reload(base, Cause::Eviction, &prefix),
             Operation::ChangeReaders(prefix, change) if !result.starts_with(b"waiting for ") => {
@@ -98,7 +100,8 @@ impl Interest {
 
                 // A field space can have the private fields of any record that is not confidential.
                 let has_parts = FieldSpace::of(&prefix).is_some() && !is_private(&self.prefix);
-                Vec::from_iter(has_parts.then(|| base.reload(Cause::Grant, &self.prefix)))
+                let reload = base.reload(Cause::Grant, &self.prefix);
+                Vec::from_iter(has_parts.then(|| reload.with(Detail::GrantedFields)))
             }
             step @ (Operation::Propose(_)
             | Operation::Accept(..)
@@ -117,6 +120,22 @@ impl Interest {
             }
             _ => Vec::new(),
         })
+    }
+
+    /// Returns the effects of a proposal or an answer. Its `result` is certified, so the text is
+    /// the same in every release.
+    pub(super) fn rulebook_step(&self, base: &Change, result: &[u8]) -> Vec<Change> {
+        let stored = self.reload(base, Cause::Rulebook, &RULEBOOK.into()).pop();
+        if !result.starts_with(b"in effect") {
+            return Vec::from_iter(stored.map(|reload| reload.with(Detail::RulebookPending)));
+        }
+
+        // The grants for new readers were in earlier approvals, but take effect only now.
+        let mut all = Vec::from_iter(stored.map(|reload| reload.with(Detail::RulebookInEffect)));
+        if self.reader.is_some() {
+            all.extend(self.reload(base, Cause::Grant, &PRIVATE.into()));
+        }
+        all
     }
 
     /// Returns a reload of the keys that are under both `prefix` and the follower's prefix, if any.

@@ -16,6 +16,7 @@ mod change;
 #[cfg(feature = "confidential")]
 mod decrypter;
 mod effects;
+pub(crate) mod meaning;
 mod position;
 mod stored;
 mod votes;
@@ -288,7 +289,7 @@ impl Feed {
             change.position = Position { index, ..before };
             change.rank = index.into();
 
-            // A reload is always the last change, so no position inside the transaction follows it.
+            // Reloads come last, and are repeated unless the whole transaction has been passed.
             if change.kind == Kind::Reload {
                 change.rank += height.0.saturating_sub(change.height.0);
                 change.height = change.height.max(height);

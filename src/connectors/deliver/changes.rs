@@ -4,7 +4,8 @@ use std::convert::Infallible;
 
 use consortium_application::records::Who;
 use consortium_client::entries::{Hidden, HiddenField};
-use consortium_client::feed::{Cause, Change, Feed, Kind};
+use consortium_client::feed::{Change, Feed, Kind};
+use consortium_client::unstable::{Meaning, News, meaning};
 
 use crate::event::Event;
 use crate::source::{Outlet, Step};
@@ -27,7 +28,9 @@ pub(crate) async fn read(plan: &Plan<'_>, feed: Feed, mut outlet: Outlet<'_>) ->
     loop {
         match feed.step().await.map(|change| change.filter(is_selected)) {
             Ok(Some(change)) => {
-                if change.cause == Some(Cause::Pruned) {
+                if let Meaning::Reload(reload) = meaning(News::Change(&change))
+                    && reload.is_gap
+                {
                     outlet.send(Step::Gap(change.sequence)).await;
                 }
 
@@ -79,6 +82,14 @@ fn concerns(change: &Change, party: &Who) -> bool {
         return named.any(|other| party.overlaps(&other));
     }
 
-    matches!(change.kind, Kind::Accepted | Kind::Rejected)
-        || matches!(change.cause, Some(Cause::Pruned | Cause::Unknown))
+    match meaning(News::Change(change)) {
+        Meaning::Agreement => true,
+        Meaning::Reload(reload) => reload.may_hide_agreements,
+        Meaning::Store
+        | Meaning::EraseRecord
+        | Meaning::EraseFields
+        | Meaning::NewRulebook
+        | Meaning::Closed
+        | Meaning::Nothing => false,
+    }
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_client::Rules;
 use consortium_client::entries::OpenedChange;
-use consortium_client::feed::{Cause, Kind};
+use consortium_client::feed::Kind;
+use consortium_client::unstable::{Meaning, News, meaning};
 use consortium_crypto::sha256;
 use consortium_tables::{EventOrder, RowEvent};
 use serde_json::{Value, json};
@@ -73,7 +74,8 @@ impl Event {
     pub(crate) fn of_change(plan: &Plan<'_>, opened: &OpenedChange) -> Self {
         let change = &opened.change;
         let mut data = opened.to_json();
-        if change.cause == Some(Cause::Pruned) {
+        let meaning = meaning(News::Change(change));
+        if matches!(&meaning, Meaning::Reload(reload) if reload.is_gap) {
             let order = end_of_gap(change.position.sequence(), change.time_us);
             return Self::of_reload(plan.rules, order, data);
         }
@@ -89,7 +91,7 @@ impl Event {
         }
 
         let kind = data["kind"].as_str().unwrap_or_default();
-        let (id, kind, subject) = if change.stored_key.is_empty() && change.agreement.is_some() {
+        let (id, kind, subject) = if meaning == Meaning::Agreement {
             let id = format!("{sequence}.{kind}");
             let subject = data["agreement"].clone();
             (id, format!("agreement.{kind}"), subject)

@@ -47,10 +47,14 @@ fn a_record_is_delivered_whole_with_its_hidden_fields_and_its_breach() {
         |event: &Value| event["data"]["kind"] == "reload" && event["data"]["key"] == "invoices/1";
     await_line(place, "bob.jsonl", is_erasure);
     let events = lines(place, "bob.jsonl");
-    assert!(
-        !json!(events).to_string().contains("_private"),
-        "{events:?}"
-    );
+
+    // No part appears. The one such event says that the rulebook may have made bob a reader.
+    let private = events
+        .iter()
+        .filter(|event| event.to_string().contains("_private"));
+    let private =
+        Vec::from_iter(private.map(|event| [&event["data"]["cause"], &event["data"]["key"]]));
+    assert_eq!(private, [["grant", "_private/"]]);
 
     let puts = events.iter().map(|event| &event["data"]);
     let puts = Vec::from_iter(puts.filter(|data| data["kind"] == "put"));

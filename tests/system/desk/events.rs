@@ -215,7 +215,7 @@ async fn lists_name_the_closed_records_that_they_lack() {
     let mut erp = desk.program("erp --write *");
     let note = |key| put("notes", key, 0, json!({"text": key, "amount": "5"}));
     erp.write(&[note("2025/1"), note("2026/1")]).await.unwrap();
-    let draft = an_erasure_keeps_the_closed_neighbours(&world, &erp).await;
+    let draft = a_running_desk_drops_closed_records(&world, &erp).await;
     world.run(
         "alice",
         "space close notes/2025/ --archive books --as alice",
@@ -247,9 +247,8 @@ async fn lists_name_the_closed_records_that_they_lack() {
     assert!(!shown.to_string().contains("Ada"), "{shown}");
 }
 
-/// A running desk still has the closed records. The erased key is a prefix of its neighbour's.
-/// Returns a draft that had a copy of the erased value.
-async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) -> Value {
+/// Also erases a closed record, and returns a draft that had a copy of the erased value.
+async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Value {
     let visit = |key| put("visits", key, 0, json!({"host": "alice", "guest": "Ada"}));
     erp.write(&[visit("2025/1"), visit("2025/10")])
         .await
@@ -270,16 +269,20 @@ async fn an_erasure_keeps_the_closed_neighbours(world: &World, erp: &Caller) -> 
 
     let close = "space close visits/2025/ --archive books --as alice";
     world.run("alice", close);
+    let closed = erp
+        .until(records, "/closed_prefixes", json!(["2025/"]))
+        .await;
+    assert_eq!(closed["count"], 0, "{closed}");
+
     let cursor = erp.get("/v1/changes").await.unwrap()["cursor"].take();
     world.run("alice", "forget visits/2025/1 --as alice");
-    let erased = json!({"host": "alice"});
-    let list = erp.until(records, "/records/0/fields", erased).await;
-    assert_eq!(list["count"], 2, "{list}");
     let feed = format!("/v1/changes?after={}&space=visits", text(&cursor));
     erp.until(&feed, "/changes/0/erased_key", "2025/1".into())
         .await;
     erp.until(&path_of(&draft), "/terms", json!([])).await;
-    assert_eq!(list["records"][1]["fields"]["guest"], "Ada", "{list}");
+    let list = erp.get(records).await.unwrap();
+    assert_eq!(list["records"], json!([]));
+    assert_eq!(list["closed_prefixes"], closed["closed_prefixes"]);
     draft
 }
 

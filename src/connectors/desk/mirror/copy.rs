@@ -67,8 +67,26 @@ impl Item {
 }
 
 impl Table {
+    /// Returns the rows that a listing would, in which one row represents all of a closed prefix.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &Arc<Row>> {
-        self.rows.values()
+        let mut closed: Option<Bytes> = None;
+        self.rows.values().filter(move |row| {
+            if closed
+                .as_ref()
+                .is_some_and(|prefix| row.key.starts_with(prefix))
+            {
+                return false;
+            }
+            closed = row.is_closed_prefix().then(|| row.key.clone());
+            true
+        })
+    }
+
+    /// Returns the keys under `prefix` that have only the trace of an erasure.
+    pub(super) fn traces_under(&self, prefix: &Bytes) -> BTreeSet<Bytes> {
+        let mut keys = self.keys_under(prefix);
+        keys.retain(|key| self.rows[key].is_trace_of_erasure());
+        keys
     }
 
     pub(crate) fn len(&self) -> usize {

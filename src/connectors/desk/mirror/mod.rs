@@ -9,6 +9,7 @@
 //!   complete. Enforced by `share`.
 //! - An erased value leaves the tables and the recent changes. Enforced by `apply`.
 
+mod closings;
 pub(crate) mod copy;
 mod late;
 pub(crate) mod row;
@@ -27,6 +28,7 @@ use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::closings::Closings;
 use self::copy::{Item, LocalCopy, Table};
 use self::row::Row;
 use self::steps::{Step, Steps};
@@ -42,6 +44,8 @@ const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Mirror {
     copy: RwLock<LocalCopy>,
     bytes_max: usize,
+    /// It is held while rows are read and stored, so that a listing cannot undo an erasure.
+    turn: tokio::sync::Mutex<()>,
     /// The height of the latest change that was applied. It is sent after every transaction.
     height: watch::Sender<u64>,
     /// The number of applied transactions that may have erased something.
@@ -61,6 +65,7 @@ impl Mirror {
         Ok(Self {
             copy: RwLock::new(copy),
             bytes_max,
+            turn: tokio::sync::Mutex::default(),
             height: watch::Sender::new(0),
             erasures: watch::Sender::new(0),
             own_write: Mutex::new((0, Instant::now())),
@@ -141,9 +146,17 @@ impl Mirror {
 
     pub(crate) async fn keep_current(&self, client: &Client, entries: &Entries) -> Infallible {
         let sequence = self.read().next_sequence;
-        let mut steps = retry(|| async { Ok(Steps::from(entries, sequence)?) }).await;
+        let steps = retry(|| async { Ok(Steps::from(entries, sequence)?) }).await;
+        let closings = Closings::before_loading(client).await;
         retry(|| self.reload(entries, Bytes::new())).await;
 
+        tokio::select! {
+            never = Box::pin(self.follow(steps, client, entries)) => never,
+            never = Box::pin(closings.follow(self, client, entries)) => never,
+        }
+    }
+
+    async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> Infallible {
         loop {
             let mut step = match steps.next(&self.book()).await {
                 Ok(step) => step,
@@ -153,6 +166,7 @@ impl Mirror {
                 }
             };
 
+            let _turn = self.turn.lock().await;
             if step.may_change_rulebook {
                 let floor = steps.next_sequence();
                 let book = retry(|| read_book(client, floor)).await;
@@ -212,20 +226,12 @@ impl Mirror {
         let Some(space) = book.space_of(&key) else {
             return Ok(());
         };
-        let read = Row::of(Box::pin(entries.read(&key)).await?, space);
+        let mut row = Row::of(Box::pin(entries.read(&key)).await?, space);
+        row.note_erasure(space);
 
-        // If no member serves the closed record, the copy keeps its other fields for the totals.
-        let row = if read.is_closed_prefix() {
-            self.row(&key).map(|old| old.without_erasable_fields(space))
-        } else {
-            Some(read)
-        };
         self.change(space, |table| {
             table.remove(&key);
-            if let Some(mut row) = row {
-                row.follows_erasure = true;
-                table.insert(Arc::new(row), self.share(&book));
-            }
+            table.insert(Arc::new(row), self.share(&book));
         });
         Ok(())
     }
@@ -267,6 +273,12 @@ impl Mirror {
             outdated.remove(&entry.key);
             let row = Arc::new(Row::of(entry, space));
             self.change(space, |table| {
+                // The ledger no longer shows these erasures, but drafts may still have the values.
+                if row.is_closed_prefix() {
+                    for key in table.traces_under(&row.key) {
+                        outdated.remove(&key);
+                    }
+                }
                 table.remove(&row.key);
                 table.insert(row, bytes_max);
                 is_cut = table.is_cut;

@@ -99,24 +99,20 @@ impl Row {
         }
     }
 
-    /// Returns this row after an erasure whose extent cannot be read from the ledger.
-    pub(super) fn without_erasable_fields(&self, space: &Space) -> Self {
-        let mut row = self.clone();
-        let Body::Fields(Json::Object(fields)) = &mut row.body else {
-            return row;
-        };
-
-        let groups = space.groups.iter().filter(|group| group.is_erasable);
-        for name in groups.flat_map(|group| &group.fields) {
-            if let Some(index) = fields.iter().position(|(known, _)| **known == **name) {
-                fields.remove(index);
-                let field = HiddenField::new(name, Hidden::Unavailable);
-                row.hidden_fields.push(field);
-            }
+    /// Notes that this row was read after an erasure of private fields. A closed record no longer
+    /// shows which ones, so all erasable fields count.
+    pub(super) fn note_erasure(&mut self, space: &Space) {
+        self.follows_erasure = true;
+        if self.is_closed_prefix() {
+            let erasable = space.fields.iter().filter(|field| field.is_erasable);
+            let hidden = erasable.map(|field| HiddenField::new(&field.name, Hidden::Unavailable));
+            self.hidden_fields = hidden.collect();
         }
-        row.hidden_fields
-            .sort_by(|one, next| one.name.cmp(&next.name));
-        row
+    }
+
+    /// Returns whether the row has no value, and only tells drafts that its record was erased.
+    pub(super) fn is_trace_of_erasure(&self) -> bool {
+        self.erased_at_us.is_some() || self.follows_erasure && self.is_closed_prefix()
     }
 
     /// Returns the time of the write, or of the erasure that has followed it.
@@ -188,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_row_loses_only_its_erasable_fields() {
+    fn the_erasure_of_a_closed_record_leaves_a_trace_of_its_erasable_fields() {
         let text = r#"
             [spaces.credits]
             owner = "bank"
@@ -198,10 +194,13 @@ mod tests {
         let book = Rulebook::parse(text).expect("a valid rulebook");
         let space = book.space_of(b"credits/9").expect("a space");
         let fields = Json::parse(br#"{"amount":5,"contact":"Ada"}"#);
-        let row = Row::with_fields(fields.expect("JSON"));
+        let mut erased = Row::with_fields(fields.expect("JSON"));
+        erased.note_erasure(space);
+        assert!(!erased.is_trace_of_erasure());
 
-        let erased = row.without_erasable_fields(space);
-        assert_eq!(erased.fields(), Json::parse(br#"{"amount":5}"#).as_ref());
+        erased.body = Body::Lacking(CLOSED);
+        erased.note_erasure(space);
+        assert!(erased.is_trace_of_erasure());
         let contact = HiddenField::new("contact", Hidden::Unavailable);
         assert_eq!(erased.hidden_fields, [contact]);
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_application::records::RULEBOOK;
 use consortium_client::entries::{Change, Content, Entries, Error, Follower};
-use consortium_client::feed::Kind;
+use consortium_client::unstable::{Meaning, News, Reload, meaning};
 
 use super::copy::Item;
 use super::row::Row;
@@ -59,12 +59,19 @@ impl Steps {
 
             let step = &mut self.partial;
             step.height = raw.height.0;
-            step.is_forget |= raw.kind == Kind::Forget;
             if raw.agreement.is_some() && !matches!(step.items.first(), Some(Item::Agreement)) {
                 step.items.insert(0, Item::Agreement);
             }
-            if let Some(change) = change {
-                step.add(change, book);
+            match meaning(News::Change(&raw)) {
+                Meaning::Store => step.add_opened(change, book),
+                Meaning::EraseRecord => {
+                    step.is_forget = true;
+                    step.add_opened(change, book);
+                }
+                Meaning::EraseFields => step.add_erasure(raw.key, book),
+                Meaning::Reload(reload) => step.add_reload(&reload, book),
+                Meaning::NewRulebook => step.may_change_rulebook = true,
+                Meaning::Agreement | Meaning::Closed | Meaning::Nothing => {}
             }
         }
 
@@ -81,30 +88,37 @@ impl Step {
         self.reloads = vec![Bytes::new()];
     }
 
-    fn add(&mut self, change: Change, book: &Book) {
-        if let Change::Reload {
-            prefix: key,
-            is_one_key: true,
-            ..
-        } = change
-        {
-            if let Some(space) = book.space_of(&key) {
+    fn add_erasure(&mut self, key: Bytes, book: &Book) {
+        if let Some(space) = book.space_of(&key) {
+            let space = space.name.clone();
+            self.has_erasure = true;
+            self.erased.push(key.clone());
+            self.items.push(Item::Erasure { space, key });
+        }
+    }
+
+    fn add_reload(&mut self, reload: &Reload, book: &Book) {
+        self.may_change_rulebook |= reload.may_change_rulebook;
+        for space in book.spaces() {
+            // Records can have private fields that the rulebook no longer declares.
+            if let Some(prefix) = reload.within(&space.prefix, true) {
                 let space = space.name.clone();
                 self.has_erasure = true;
-                self.erased.push(key.clone());
-                self.items.push(Item::Erasure { space, key });
+                self.reloads.push(prefix);
+                self.items.push(Item::Reload { space });
             }
-        } else if let Change::Reload { prefix, .. } = change {
-            self.may_change_rulebook |= RULEBOOK.as_bytes().starts_with(&prefix);
-            for space in book.spaces() {
-                if space.prefix.starts_with(&prefix) || prefix.starts_with(&space.prefix) {
-                    let space = space.name.clone();
-                    self.items.push(Item::Reload { space });
-                    self.has_erasure = true;
-                }
-            }
-            self.reloads.push(prefix);
-        } else if let Change::Entry(entry) = change {
+        }
+    }
+
+    fn add_opened(&mut self, change: Option<Change>, book: &Book) {
+        if let Some(Change::Reload { prefix, .. }) = change {
+            // A hidden name is erased with its value, so only its space is known.
+            let reload = Reload {
+                prefix,
+                ..Reload::default()
+            };
+            self.add_reload(&reload, book);
+        } else if let Some(Change::Entry(entry)) = change {
             self.may_change_rulebook |= entry.key == RULEBOOK;
             if let Some(space) = book.space_of(&entry.key) {
                 self.has_erasure |= entry.content == Content::Forgotten;

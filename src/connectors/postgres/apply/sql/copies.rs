@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
-use consortium_application::records::{Operation, Query, RULEBOOK, Range};
+use consortium_application::records::{Operation, Query, Range};
 use consortium_client::Page;
-use consortium_client::feed::{Cause, Change, Kind};
+use consortium_client::feed::{Change, Kind};
+use consortium_client::unstable::{Meaning, News, Reload, meaning};
 use consortium_tables::{Part, Stamp};
 use tokio_postgres::Client;
 
@@ -234,14 +235,27 @@ impl<'a> Copies<'a> {
             has_changed = self.on_space_operation(event);
         }
         for change in &changes {
-            has_changed |= match change.kind {
-                Kind::Put | Kind::Delete | Kind::Forget => self.on_write(change).await?,
-                Kind::Reload if change.cause == Some(Cause::Rulebook) => self.on_rulebook(event),
-                Kind::Reload if change.cause == Some(Cause::Erasure) => {
-                    self.on_erased_part(&change.key)
+            has_changed |= match meaning(News::Change(change)) {
+                Meaning::Store => self.on_write(change).await?,
+                Meaning::EraseRecord => self.on_erasure(&change.stored_key, |stored_key, space| {
+                    let in_table = change.sequence >= space.from;
+                    Action::Forget {
+                        stored_key,
+                        in_table,
+                    }
+                }),
+                // Without that option, no table has erasable fields.
+                Meaning::EraseFields if !self.plan.sql.has_forgettable => false,
+                Meaning::EraseFields => {
+                    self.on_erasure(&change.key, |stored_key, _| Action::Withhold { stored_key })
                 }
-                Kind::Reload => self.on_reload(change),
-                Kind::Proposed | Kind::Accepted | Kind::Executed | Kind::Rejected => {
+                Meaning::Reload(reload) => self.on_reload(change, &reload),
+                Meaning::NewRulebook => {
+                    self.declarations.mark_stale();
+                    self.has_new_rulebook = true;
+                    true
+                }
+                Meaning::Agreement => {
                     let member = self.saved.member.as_deref();
                     let step = Box::pin(Step::of(&ledger.entries, member, event, change)).await?;
                     self.queued_bytes += step.as_ref().map_or(0, Step::bytes);
@@ -249,7 +263,7 @@ impl<'a> Copies<'a> {
                     self.steps.extend(step);
                     has_step
                 }
-                Kind::Unreadable | _ => false,
+                Meaning::Closed | Meaning::Nothing => false,
             };
         }
 
@@ -279,44 +293,35 @@ impl<'a> Copies<'a> {
             // load may be a stranger's write to the free prefix. The backfill adds the versions.
             let is_early = space.declared_as.is_some() && space.first > Some(change.sequence);
             let in_history = plan.has_history && space.is_followed() && !is_early;
-            let action = if change.kind == Kind::Forget {
-                self.queued_bytes += size_of::<Action>() + change.stored_key.len();
-                Action::Forget {
-                    stored_key: change.stored_key.clone(),
-                    in_table: is_new,
-                }
-            } else if in_table || in_history {
-                let mut stored = Stored::of_change(change);
-                if !space.is_followed() {
-                    stored.value = None;
-                }
-                let maker = RowMaker {
-                    entries: &plan.ledger.entries,
-                    space,
-                    has_forgettable: plan.sql.has_forgettable,
-                };
-                let row = Box::new(maker.row(stored).await?.detached());
-                self.queued_bytes += row.bytes();
-                Action::Write {
-                    row,
-                    in_table,
-                    in_history,
-                }
-            } else {
+            if !in_table && !in_history {
                 continue;
-            };
+            }
 
+            let mut stored = Stored::of_change(change);
+            if !space.is_followed() {
+                stored.value = None;
+            }
+            let maker = RowMaker {
+                entries: &plan.ledger.entries,
+                space,
+                has_forgettable: plan.sql.has_forgettable,
+            };
+            let row = Box::new(maker.row(stored).await?.detached());
+            self.queued_bytes += row.bytes();
+
+            let action = Action::Write {
+                row,
+                in_table,
+                in_history,
+            };
             self.actions.entry(name.clone()).or_default().push(action);
             has_changed = true;
         }
         Ok(has_changed)
     }
 
-    fn on_erased_part(&mut self, record_key: &[u8]) -> bool {
-        if !self.plan.sql.has_forgettable {
-            return false;
-        }
-
+    /// Queues an `action` for each table that may have `record_key`.
+    fn on_erasure(&mut self, record_key: &[u8], action: impl Fn(Bytes, &Space) -> Action) -> bool {
         let mut has_changed = false;
         for (name, space) in &self.saved.tables {
             if record_key.starts_with(space.prefix.as_bytes())
@@ -325,31 +330,30 @@ impl<'a> Copies<'a> {
                 let stored_key = Bytes::copy_from_slice(record_key);
                 self.queued_bytes += size_of::<Action>() + stored_key.len();
                 let actions = self.actions.entry(name.clone()).or_default();
-                actions.push(Action::Withhold { stored_key });
+                actions.push(action(stored_key, space));
                 has_changed = true;
             }
         }
         has_changed
     }
 
-    fn on_reload(&mut self, change: &Change) -> bool {
-        // A grant without a prefix is one in a field space, which can serve any space.
-        let is_grant = change.cause == Some(Cause::Grant);
-        let is_for_fields = is_grant && change.key.is_empty();
-        if RULEBOOK.as_bytes().starts_with(&change.key) && !is_for_fields {
+    fn on_reload(&mut self, change: &Change, reload: &Reload) -> bool {
+        if reload.may_change_rulebook {
             self.declarations.mark_stale();
         }
 
         self.saved.are_agreements_stale = true;
         for space in self.saved.tables.values_mut() {
             let prefix = space.prefix.as_bytes();
-            let overlaps = prefix.starts_with(&change.key) || change.key.starts_with(prefix);
-            if !overlaps || is_for_fields && !space.has_private_fields {
+            if reload.within(prefix, space.has_private_fields).is_none() {
                 continue;
             }
 
-            // A grant also opens the earlier versions.
-            let time_us = if is_grant { 0 } else { change.time_us };
+            let time_us = if reload.opens_history {
+                0
+            } else {
+                change.time_us
+            };
             if change.sequence >= space.from {
                 space.miss_from(time_us);
                 self.schedule.is_urgent |= space.condition == Condition::Missing;
@@ -357,26 +361,6 @@ impl<'a> Copies<'a> {
                 space.miss_versions_from(time_us);
             }
         }
-        true
-    }
-
-    /// Takes a step of a rulebook's approval, and returns whether a new version has taken effect.
-    fn on_rulebook(&mut self, event: &DetailedEvent) -> bool {
-        if !event.event.result.value.starts_with("in effect") {
-            return false;
-        }
-
-        // It may have made us a reader, which also opens the earlier versions.
-        for space in self.saved.tables.values_mut() {
-            if space.is_confidential && event.event.sequence >= space.from {
-                space.miss_from(0);
-            } else if space.is_confidential {
-                space.miss_versions_from(0);
-            }
-        }
-
-        self.declarations.mark_stale();
-        self.has_new_rulebook = true;
         true
     }
 
