@@ -70,7 +70,8 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
     rig.until("the lag of apply", |rig| {
         let file = std::fs::read(rig.path("bob/databases/apply-bob.json")).expect("a report");
         let file: serde_json::Value = serde_json::from_slice(&file).expect("JSON");
-        file["job"]["lag_seconds"].as_u64() >= Some(2)
+        // A working process commits its position within five seconds.
+        file["job"]["lag_seconds"].as_u64() >= Some(7)
     });
     rig.kill("apply");
     rig.restart("alice");

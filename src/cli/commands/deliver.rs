@@ -196,6 +196,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         has_json_values: args.json_values,
         receiver,
         report: &job,
+        health: job.health(),
     };
 
     let mut store = Store::open(&dir, *rules.chain()).map_err(explain)?;
@@ -324,9 +325,8 @@ impl Report for Job {
     fn standing(&self, standing: &DeliveryStatus) {
         self.problem(standing.problem.clone());
         self.gauge("blocked_seconds", standing.blocked_for.as_secs());
-        if let Some(lag) = standing.lag {
-            self.gauge("lag_transactions", lag.transactions);
-            self.measured(lag.age);
+        if let Some(count) = standing.lag_transactions {
+            self.gauge("lag_transactions", count);
         }
     }
 }

@@ -8,9 +8,10 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use consortium_client::{Members, Rules, other_ledger};
+use consortium_health::{Reading, Task};
 use tokio::time::{Instant, sleep};
 
-use crate::{DeliveryStatus, Lag, Plan};
+use crate::{DeliveryStatus, Plan};
 
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 /// A member that restarts can cause this many failed reads in a row, which need no operator.
@@ -75,32 +76,18 @@ async fn executed(members: &Members, rules: &Rules) -> Option<u64> {
 }
 
 pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
-    // The ledger had `goal` transactions at `goal_at`. Until the delivery has passed them, it lags
-    // by at least the time since then.
-    let mut goal = 0;
-    let mut goal_at = Instant::now();
-
     loop {
         let end = executed(plan.members, plan.rules).await;
         let standing = {
             let progress = progress.borrow();
-            let lag = end.map(|end| {
-                let transactions = end.saturating_sub(progress.sequence);
-                if progress.sequence >= goal || transactions == 0 {
-                    goal = end;
-                    goal_at = Instant::now();
-                }
-
-                let event_age = match progress.event_time_us {
-                    Some(time_us) if transactions > 0 => age_of(time_us),
-                    Some(_) | None => Duration::ZERO,
-                };
-                let age = goal_at.elapsed().max(event_age);
-                Lag { age, transactions }
-            });
+            if let Some(end) = end {
+                plan.health.record(Task::Copy, Reading::Source(end));
+            }
+            let age = progress.event_time_us.map(age_of);
+            plan.health.record(Task::Copy, Reading::Oldest(age));
 
             DeliveryStatus {
-                lag,
+                lag_transactions: end.map(|end| end.saturating_sub(progress.sequence)),
                 blocked_for: progress
                     .blocked_since
                     .map_or(Duration::ZERO, |since| since.elapsed()),

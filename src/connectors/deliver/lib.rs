@@ -37,6 +37,7 @@ use consortium_application::records::Who;
 use consortium_client::feed::Position;
 use consortium_client::{ClientError, Members, Rules};
 use consortium_crypto::SecretKey;
+use consortium_health::Health;
 use tokio::sync::mpsc;
 
 pub use self::command::Command;
@@ -65,6 +66,8 @@ pub struct Plan<'a> {
     pub receiver: Receiver,
     /// Receives the log lines and measurements.
     pub report: &'a dyn Report,
+    /// Receives the positions that the destination has accepted.
+    pub health: Health,
 }
 
 /// The kinds of events that a delivery can send.
@@ -91,20 +94,11 @@ pub trait Report {
 #[derive(Clone, Debug, Default)]
 pub struct DeliveryStatus {
     /// How far the delivery is behind the ledger, or `None` if no member has responded.
-    pub lag: Option<Lag>,
+    pub lag_transactions: Option<u64>,
     /// How long the current event or gap has been holding up the delivery.
     pub blocked_for: Duration,
     /// What the operator must do. It quotes no value and no URL.
     pub problem: Option<String>,
-}
-
-/// The distance between a delivery and the ledger.
-#[derive(Clone, Copy, Debug)]
-pub struct Lag {
-    /// The age of the oldest transaction that has not been passed.
-    pub age: Duration,
-    /// The number of such transactions.
-    pub transactions: u64,
 }
 
 /// The reason why a delivery has ended.
@@ -146,7 +140,7 @@ pub async fn run(plan: &Plan<'_>, store: &mut Store, from: Position) -> Halt {
         }
     };
 
-    let sender = sender::Sender::new(&plan.receiver, plan.report, store, &progress);
+    let sender = sender::Sender::new(plan, store, &progress);
 
     tokio::select! {
         error = sender.run(queued) => Halt::Store(error),

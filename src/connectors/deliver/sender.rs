@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use consortium_blocks::time;
 use consortium_client::feed::Position;
+use consortium_health::{Health, Reading, Task};
 use consortium_util::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::event::Event;
 use crate::lag::Progress;
 use crate::source::Step;
-use crate::{Command, Report, Store, StoreError, Webhook};
+use crate::{Command, Plan, Report, Store, StoreError, Webhook};
 
 /// A batch for a command ends at this many events or bytes, or this long after its first event.
 const BATCH_EVENTS_MAX: usize = 1000;
@@ -69,6 +70,7 @@ impl From<String> for SendFailure {
 pub(crate) struct Sender<'a> {
     receiver: &'a Receiver,
     report: &'a dyn Report,
+    health: &'a Health,
     store: &'a mut Store,
     progress: &'a RefCell<Progress>,
     /// The events to send, each with the position after it.
@@ -78,14 +80,14 @@ pub(crate) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub(crate) fn new(
-        receiver: &'a Receiver,
-        report: &'a dyn Report,
+        plan: &'a Plan<'a>,
         store: &'a mut Store,
         progress: &'a RefCell<Progress>,
     ) -> Self {
         Self {
-            receiver,
-            report,
+            receiver: &plan.receiver,
+            report: plan.report,
+            health: &plan.health,
             store,
             progress,
             queue: VecDeque::new(),
@@ -96,6 +98,9 @@ impl<'a> Sender<'a> {
     pub(crate) async fn run(mut self, mut steps: mpsc::Receiver<Step>) -> StoreError {
         let work = async {
             loop {
+                // A receiver cannot be asked without an event, so its last acceptance stands.
+                self.confirm();
+
                 let gap = self.gather(&mut steps).await;
                 let has_reload = self.ends_with_reload();
                 self.send_queue().await?;
@@ -248,6 +253,13 @@ impl<'a> Sender<'a> {
     fn advance(&mut self, position: Position) {
         self.store.advance(position);
         self.progress.borrow_mut().sequence = position.sequence();
+        self.confirm();
+    }
+
+    fn confirm(&self) {
+        let sequence = self.progress.borrow().sequence;
+        self.health
+            .record(Task::Copy, Reading::Confirmed(sequence.into()));
     }
 
     fn block(&mut self, id: &str, problem: Option<String>) -> Result<(), StoreError> {

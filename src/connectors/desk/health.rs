@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use consortium_application::records::{Query, RULEBOOK};
+use consortium_health::{Limits, Reading, Task};
 use tokio::time::{Instant, sleep};
 
 use crate::desk::Desk;
@@ -75,9 +76,8 @@ pub(crate) struct Health(Mutex<Readings>);
 
 pub(crate) struct Readings {
     pub(crate) height: u64,
-    confirmed_at: Instant,
-    /// When the copy last had a transaction that the previous probe had seen.
-    caught_up_at: Instant,
+    started_at: Instant,
+    copy: consortium_health::Health,
     lag_transactions: u64,
     has_name: bool,
     is_reader: bool,
@@ -93,8 +93,11 @@ impl Health {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Readings {
             height: 0,
-            confirmed_at: Instant::now(),
-            caught_up_at: Instant::now(),
+            started_at: Instant::now(),
+            copy: consortium_health::Health::new(Limits {
+                stall: PATIENCE,
+                lag: PATIENCE,
+            }),
             lag_transactions: 0,
             has_name: true,
             is_reader: true,
@@ -126,11 +129,14 @@ impl Health {
             let page = desk.client.query(Query::Get(RULEBOOK.into(), None)).await;
             let names = desk.ledger.signers().await;
             let applied = desk.mirror.read().next_sequence;
+            let is_loaded = desk.mirror.is_loaded();
 
             {
                 let mut readings = self.readings();
-                if applied >= seen {
-                    readings.caught_up_at = Instant::now();
+                if is_loaded {
+                    readings
+                        .copy
+                        .record(Task::Copy, Reading::Confirmed(applied.into()));
                 }
                 if let Some(page) = page.ok().filter(|page| page.stale_for.is_none()) {
                     seen = page.sequence;
@@ -142,7 +148,7 @@ impl Health {
                         desk.store.note_new_block(page.time_us, absent_at);
                     }
                     readings.height = page.height.0;
-                    readings.confirmed_at = Instant::now();
+                    readings.copy.record(Task::Copy, Reading::Source(seen));
                 }
                 if let Ok(names) = names {
                     readings.has_name = names.key_of(&desk.signer) == Some(desk.client.public());
@@ -188,9 +194,17 @@ impl Health {
         let readings = self.readings();
         let renewal = readings.certificate_renewal;
 
+        let copy = readings.copy.assess();
+        let unmeasured_for = copy
+            .measured_ago
+            .unwrap_or_else(|| readings.started_at.elapsed());
+        let is_cut_off = unmeasured_for > PATIENCE;
+        // The check of the ledger covers the lists unless they are known to lack something.
+        let is_explained = is_cut_off && copy.has_connected && readings.lag_transactions == 0;
+
         let checks = [
-            (LEDGER, readings.confirmed_at.elapsed() > PATIENCE),
-            (LAG, readings.caught_up_at.elapsed() > PATIENCE),
+            (LEDGER, is_cut_off),
+            (LAG, copy.warning.is_some() && !is_explained),
             (KEY, !readings.has_name),
             (MEMORY, is_cut),
             (DISK, desk.store.has_failed()),

@@ -241,7 +241,7 @@ pub(super) async fn persist(
     loop {
         let start = Instant::now();
         match round().await {
-            Err(Halt::Passing(why)) => report.waits(Some(&why)),
+            Err(Halt::Passing(why)) => report.waits(&why),
             Err(stop @ Halt::Stop(..)) => return stop,
         }
 

@@ -220,7 +220,7 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
         "SELECT ledger.put('stuck', 't/stuck', '1');
         UPDATE consortium.requests SET requested_at = now() - interval '1 hour'",
     );
-    rig.warns("has been pending for over five minutes");
+    rig.warns("ledger.outbox lags by over 300 s (apply runs without --outbox)");
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod reading;
 mod rights;
 mod rulebook;
 mod setting;
+mod stalls;
 mod waiting;
 mod withholder;
 mod writing;

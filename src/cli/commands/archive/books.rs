@@ -45,6 +45,8 @@ pub(super) struct Keeping {
     found: Arc<Mutex<Found>>,
     /// The problem of the previous run, which counts until this one has looked at every book.
     earlier: Option<String>,
+    /// The problems that the last complete round of archiving has found. An error leaves them.
+    pub(super) round_problems: Vec<String>,
     /// The warnings of the previous report, which are not printed again.
     warnings: Vec<String>,
 }
@@ -72,6 +74,7 @@ impl Keeping {
             thread: None,
             found: Arc::default(),
             earlier,
+            round_problems: Vec::new(),
             warnings: Vec::new(),
         }
     }
@@ -106,14 +109,13 @@ impl Keeping {
 
     /// Does everything that is due, as a single run does.
     pub(super) fn run(&mut self, job: &Job) -> Result<(), Failure> {
+        job.remember();
         self.start()?;
         while self
             .thread
             .as_ref()
             .is_some_and(|thread| !thread.is_finished())
         {
-            // A repair can take hours, during which the member must not report the job as stalled.
-            job.measured(Duration::ZERO);
             sleep(WAIT_INTERVAL);
         }
         Ok(())
@@ -140,12 +142,8 @@ impl Keeping {
         self.report(job, None)
     }
 
-    /// Prints the new problems, and tells the member about all of them and about `other`.
-    pub(super) fn report(
-        &mut self,
-        job: &Job,
-        other: impl IntoIterator<Item = String>,
-    ) -> Result<(), Failure> {
+    /// Prints the new problems, and tells the member about all of them and about `error`.
+    pub(super) fn report(&mut self, job: &Job, error: Option<String>) -> Result<(), Failure> {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let ended = thread.join();
             ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
@@ -169,7 +167,8 @@ impl Keeping {
         self.warnings = warnings;
 
         let books = summary(problems).or(self.earlier.clone());
-        let all = Vec::from_iter(other.into_iter().chain(books));
+        let of_round = self.round_problems.iter().cloned();
+        let all = Vec::from_iter(error.into_iter().chain(of_round).chain(books));
         job.problem((!all.is_empty()).then(|| all.join("; ")));
         Ok(())
     }

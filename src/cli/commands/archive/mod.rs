@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use consortium_datadir::{Config, member_dir};
+use consortium_health::{Reading, Task};
 use consortium_node::jobs::STAMP_DEADLINE;
 use consortium_offline::{ArchiveError, Archiver, Contents, MissingBlocks, Round};
 use serde::Serialize;
@@ -155,6 +156,14 @@ impl Monitor {
         }
     }
 
+    /// A round looks up its last objects in the store, and ends only when that has every certified
+    /// block of the member.
+    fn confirm(&self, round: &Round) {
+        let health = self.job.health();
+        health.record(Task::Copy, Reading::Source(round.height.0));
+        health.record(Task::Copy, Reading::Confirmed(round.height.0.into()));
+    }
+
     fn report(&mut self, done: &Done, problems: &[String]) {
         let Contents {
             checkpoints,
@@ -164,8 +173,6 @@ impl Monitor {
             ..
         } = &done.contents;
 
-        // A round ends only when every certified block is archived.
-        self.job.measured(Duration::ZERO);
         self.job.gauge("height", done.round.height.0);
         self.job.gauge(
             "checkpoint_height",
@@ -243,7 +250,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             .then(|| progress(common, "bytes of the log"));
         let job = &monitor.job;
         let round = archiver.round(&mut move |done, total| {
-            job.advanced();
+            job.remember();
             if let Some(bar) = &mut bar {
                 bar(done, total);
             }
@@ -253,7 +260,6 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
                 retries.wait(&error, &mut keeping, job)?;
                 archiver = open(dir, args, &mut retries, &mut keeping, job)?;
-                job.interrupted();
                 continue;
             }
             Err(error) => {
@@ -280,6 +286,9 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                     round.height
                 ));
             }
+
+            // A single run copies no more blocks, although its stamps and books can take hours.
+            job.health().record(Task::Copy, Reading::Ended);
         }
 
         round.bytes += std::mem::take(&mut unprinted_bytes);
@@ -300,6 +309,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         ];
         let problems = Vec::from_iter(problems.into_iter().flatten());
         monitor.report(&done, &problems);
+        keeping.round_problems = problems;
 
         // The keeper starts only now, because a repair may need the blocks of the first round.
         if args.follow {
@@ -307,7 +317,9 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         } else {
             keeping.run(&monitor.job)?;
         }
-        keeping.report(&monitor.job, problems)?;
+        keeping.report(&monitor.job, None)?;
+
+        monitor.confirm(&done.round);
 
         if !args.follow {
             monitor.job.finish();

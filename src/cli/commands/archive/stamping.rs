@@ -165,6 +165,5 @@ impl Stamping {
     fn set_deadline(&mut self, seconds: u64, job: &Job) {
         self.deadline_seconds = Some(seconds);
         job.gauge(STAMP_DEADLINE, seconds);
-        job.progressed();
     }
 }

@@ -1,27 +1,26 @@
 //! Reports the progress of `share` and `apply` on standard error, as metrics, and to the member.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use consortium_api::JobReport;
-use consortium_machine::business_mutants::Bug;
+use consortium_health::{Health, Reading, Task};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::cli::shared::job::Job;
 use crate::cli::shared::job::remote::Remote;
 use crate::cli::shared::job::standing::ProcessStatus;
-use crate::cli::shared::job::{Job, RETRY_TRUSTED_AFTER};
 use crate::cli::shell::failure::{ErrorName, Failure};
 use crate::cli::shell::options::Common;
 use crate::cli::shell::output::{Meter, say};
@@ -34,9 +33,6 @@ const PROBLEMS_MAX: usize = 3;
 /// The number of notes that are remembered in order not to repeat them. Other members can cause any
 /// number of different notes.
 const NOTES_MAX: usize = 4096;
-/// How long a retry must run before it can count as a recovery. An idle job can fail again too, and
-/// a lock timeout takes over a second.
-const RETRY_AGE_MIN: Duration = Duration::from_secs(3);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Receives the reports of one `share` or `apply` process, and prints each note only once.
@@ -44,15 +40,9 @@ pub(super) struct Reporter<'a> {
     common: &'a Common,
     job: Job,
     remote: Option<Remote>,
-    /// Whether the work has begun, and is not waiting.
-    is_working: Cell<bool>,
-    /// When the work began again after a wait, until it has recovered or waits again.
-    retried_at: Cell<Option<Instant>>,
     standing: watch::Sender<ProcessStatus>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
-    /// The problem with a standby, which is reported unless the slot has one.
-    standby_problem: RefCell<Option<String>>,
 }
 
 impl<'a> Reporter<'a> {
@@ -74,12 +64,9 @@ impl<'a> Reporter<'a> {
             common,
             job: Job::new(dir, verb, database),
             remote: if dir.is_none() { remote } else { None },
-            is_working: Cell::new(false),
-            retried_at: Cell::new(None),
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
             said: RefCell::default(),
-            standby_problem: RefCell::default(),
         }
     }
 
@@ -166,13 +153,6 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    fn works(&self) {
-        self.is_working.set(true);
-        self.retried_at.set(None);
-        self.job.progressed();
-        self.update(|standing| standing.trouble = None);
-    }
-
     fn say_once(&self, line: String) {
         let mut said = self.said.borrow_mut();
         if said.len() >= NOTES_MAX {
@@ -193,25 +173,20 @@ impl Report for Reporter<'_> {
         self.say_once(format!("warning: {text}"));
     }
 
-    fn waits(&self, why: Option<&str>) {
-        self.end();
-        let before = self.standing.borrow().trouble.clone();
-        let Some(why) = why else {
-            if before.is_none() || Bug::ReconnectIsProgress.is_planted() {
-                self.works();
-            } else if self.retried_at.get().is_none() {
-                // The error may recur, so `lag` decides when the wait is over.
-                self.retried_at.set(Some(Instant::now()));
-            }
-            return;
-        };
+    fn health(&self) -> Health {
+        self.job.health()
+    }
 
-        if before.as_deref() != Some(why) {
+    fn opened(&self) {
+        self.job.remember();
+    }
+
+    fn waits(&self, why: &str) {
+        self.end();
+        if self.standing.borrow().trouble.as_deref() != Some(why) {
             say(format!("waiting: {why}"));
         }
-        self.is_working.set(false);
-        self.retried_at.set(None);
-        self.job.interrupted();
+        self.record(Task::Copy, Reading::Failed(why.to_owned()));
         self.update(|standing| standing.trouble = Some(why.to_owned()));
     }
 
@@ -222,7 +197,6 @@ impl Report for Reporter<'_> {
     }
 
     fn advance(&self, rows: u64) {
-        self.job.advanced();
         if let Some(meter) = &mut *self.meter.borrow_mut() {
             meter.set(rows);
         }
@@ -232,37 +206,18 @@ impl Report for Reporter<'_> {
         self.meter.take().into_iter().for_each(Meter::finish);
     }
 
-    fn slot(&self, retained_bytes: u64, bytes_max: u64) {
+    fn slot(&self, retained_bytes: u64, bytes_max: u64, problem: Option<String>) {
         self.job.gauge("retained_wal_bytes", retained_bytes);
         self.job.gauge("retained_wal_limit_bytes", bytes_max);
-        let problem = "its replication slot has reached half of the limit on retained WAL";
-        let is_near_limit = retained_bytes > bytes_max / 2;
-        let problem = is_near_limit.then(|| problem.into());
-        self.job
-            .problem(problem.or_else(|| self.standby_problem.borrow().clone()));
-    }
-
-    fn standby(&self, problem: Option<String>) {
-        if let Some(problem) = &problem {
-            self.warning(problem);
-        }
-        self.standby_problem.replace(problem);
+        self.job.problem(problem);
     }
 
     fn lag(&self, lag: Lag) {
-        if let Some(retried_at) = self.retried_at.get()
-            && has_recovered(retried_at.elapsed(), lag.unread)
-        {
-            say("resumed");
-            self.works();
-        }
-
-        if self.is_working.get() {
-            self.job.measured(lag.unread);
-        } else {
-            self.job.lags(lag.unread);
-        }
+        let is_waiting = self.health().assess().is_waiting;
         self.update(|standing| {
+            if !is_waiting && standing.trouble.take().is_some() {
+                say("resumed");
+            }
             standing.lag_rows = lag.rows;
             standing.lag_bytes = lag.bytes;
             standing.lag_seconds = lag.seconds;
@@ -308,12 +263,6 @@ impl Report for Reporter<'_> {
             standing.problems = problems;
         });
     }
-}
-
-/// Returns whether a retry that has run for `age` has got past the error. That is the case if the
-/// oldest unprocessed work, whose age is `lag`, is newer than the retry.
-fn has_recovered(age: Duration, lag: Duration) -> bool {
-    age >= RETRY_TRUSTED_AFTER || age >= RETRY_AGE_MIN && lag < age
 }
 
 fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
@@ -408,25 +357,4 @@ fn register_share_metrics(registry: &mut Registry, standing: &ProcessStatus) {
     repaired.inc_by(standing.repaired_rows);
     let help = "Rows that background comparisons have repaired";
     registry.register("repaired_rows", help, repaired);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_retry_has_recovered_only_when_it_is_past_the_work_that_failed() {
-        for (case, age_seconds, lag_seconds, want) in [
-            ("it has only reconnected", 0, 0, false),
-            ("it may be waiting for a lock", 1, 0, false),
-            ("it has not done the earlier work", 30, 31, false),
-            ("the ledger is idle", 3, 0, true),
-            ("only newer work remains", 10, 2, true),
-            ("it is working through a long backlog", 60, 3600, true),
-        ] {
-            let age = Duration::from_secs(age_seconds);
-            let lag = Duration::from_secs(lag_seconds);
-            assert_eq!(has_recovered(age, lag), want, "{case}");
-        }
-    }
 }

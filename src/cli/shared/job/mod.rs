@@ -1,7 +1,7 @@
 //! Reports the state of a *job*, such as `share` or `deliver`, to its member, which raises the
 //! alarms. See `node::jobs` for the member's side.
 //!
-//! Reports continue while the work hangs, and say how long ago it last made progress. A job that
+//! Reports continue while the work hangs, and `consortium_health` decides what they say. A job that
 //! fails before it has ever worked is not remembered, so a mistyped command raises no alarm.
 
 pub(crate) mod remote;
@@ -11,9 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use consortium_api::{JobReport, JobState};
+use consortium_health::{Health, Limits};
 use consortium_node::jobs;
 use serde_json::{Map, Value};
 
@@ -23,11 +24,6 @@ use crate::cli::shell::output::say;
 use crate::cli::shell::packaged;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// A measurement is out of date after this time.
-const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(10);
-/// A retry that has run for this long counts as working, even if it has not finished anything. This
-/// is longer than the usual timeouts, and half of the time after which the member warns.
-pub(crate) const RETRY_TRUSTED_AFTER: Duration = Duration::from_secs(60);
 
 /// A job of this process. Dropping it reports that the job has stopped.
 pub(crate) struct Job(Arc<Mutex<State>>);
@@ -36,14 +32,9 @@ struct State {
     dir: Option<PathBuf>,
     report: JobReport,
     details: Map<String, Value>,
-    /// The last measurement of the lag. Before the first one, it is zero as of the start.
-    lag: Duration,
-    measured_at: Instant,
-    progressed_at: Instant,
-    /// When the job last had to start again, unless it has recovered since.
-    interrupted_at: Option<Instant>,
-    /// Whether the job has ever worked, in this process or an earlier one.
-    is_established: bool,
+    health: Health,
+    /// Whether the job is known to be no mistake, even if it has confirmed nothing in this process.
+    is_remembered: bool,
     has_warned: bool,
 }
 
@@ -60,14 +51,11 @@ impl Job {
         assert!(report.is_valid(), "the member must know the command");
 
         Self(Arc::new(Mutex::new(State {
-            is_established: dir.is_some_and(|dir| jobs::ids(dir).contains(&report.id())),
+            is_remembered: dir.is_some_and(|dir| jobs::ids(dir).contains(&report.id())),
             dir: dir.map(Path::to_owned),
             report,
             details: Map::new(),
-            lag: Duration::ZERO,
-            measured_at: Instant::now(),
-            progressed_at: Instant::now(),
-            interrupted_at: None,
+            health: Health::new(Limits::JOB),
             has_warned: false,
         })))
     }
@@ -90,40 +78,14 @@ impl Job {
         });
     }
 
-    /// Records that the job is able to work.
-    pub(crate) fn progressed(&self) {
-        let mut state = lock(&self.0);
-        state.progressed_at = Instant::now();
-        state.interrupted_at = None;
-        state.is_established = true;
+    /// Returns the place where the job's tasks record their readings.
+    pub(crate) fn health(&self) -> Health {
+        lock(&self.0).health.clone()
     }
 
-    /// Records that the job has to start its work again because of an error.
-    pub(crate) fn interrupted(&self) {
-        lock(&self.0).interrupted_at = Some(Instant::now());
-    }
-
-    /// Records a step of a long task. Soon after an interruption, this does not count as progress,
-    /// because every retry repeats the steps that lead up to a recurring error.
-    pub(crate) fn advanced(&self) {
-        let interrupted_at = lock(&self.0).interrupted_at;
-        if interrupted_at.is_none_or(|at| at.elapsed() >= RETRY_TRUSTED_AFTER) {
-            self.progressed();
-        }
-    }
-
-    /// Records progress, and the age of the oldest work that is not done.
-    pub(crate) fn measured(&self, lag: Duration) {
-        self.progressed();
-        self.lags(lag);
-    }
-
-    /// Records the age of the oldest work that is not done, while the job is unable to work.
-    pub(crate) fn lags(&self, lag: Duration) {
-        let mut state = lock(&self.0);
-        state.lag = lag;
-        state.measured_at = Instant::now();
-        state.report.is_measured = true;
+    /// Makes the member miss the job if it stops, because its work has begun.
+    pub(crate) fn remember(&self) {
+        lock(&self.0).is_remembered = true;
     }
 
     /// Sets the member's metric `consortium_COMMAND_NAME`. The member turns a name that ends in
@@ -155,7 +117,7 @@ impl Job {
     pub(crate) fn stop(&self) {
         let mut state = lock(&self.0);
         match state.report.state {
-            JobState::Running if state.is_established => state.end(JobState::Stopped),
+            JobState::Running if state.is_established() => state.end(JobState::Stopped),
             JobState::Running => state.end(JobState::Retired),
             JobState::Finished | JobState::Retired | JobState::Stopped | _ => {}
         }
@@ -182,7 +144,7 @@ impl Job {
 
     /// Makes the member forget the job.
     pub(crate) fn retire(&self) {
-        self.progressed();
+        self.remember();
         lock(&self.0).end(JobState::Retired);
     }
 }
@@ -194,15 +156,17 @@ impl Drop for Job {
 }
 
 impl State {
+    fn is_established(&self) -> bool {
+        // Stopping a job must not clear its warning.
+        let health = self.health.assess();
+        self.is_remembered || health.has_connected || health.warning.is_some()
+    }
+
     fn current(&self) -> JobReport {
-        let mut report = self.report.clone();
-        let age = self.measured_at.elapsed();
+        let mut report = jobs::with_health(self.report.clone(), self.health.assess());
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
 
         report.time_us = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        report.is_measured &= age < MEASUREMENT_AGE_MAX;
-        report.lag_seconds = self.lag.saturating_add(age).as_secs();
-        report.stalled_seconds = self.progressed_at.elapsed().as_secs();
         report
     }
 
@@ -254,24 +218,4 @@ pub(crate) fn retire(common: &Common, id: &str) -> Result<(), Failure> {
         format!("there is no job {id:?}"),
         next,
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_steps_that_a_retry_repeats_are_not_progress() {
-        let job = Job::new(None, "archive", "test");
-        let started_at = lock(&job.0).progressed_at;
-
-        job.interrupted();
-        job.advanced();
-        assert_eq!(lock(&job.0).progressed_at, started_at);
-        assert!(!lock(&job.0).is_established);
-
-        job.measured(Duration::ZERO);
-        assert!(lock(&job.0).interrupted_at.is_none());
-        assert!(lock(&job.0).is_established);
-    }
 }

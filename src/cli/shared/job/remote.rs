@@ -131,7 +131,7 @@ impl Remote {
             self.failure.take();
         }
 
-        if lock(&job.0).is_established {
+        if lock(&job.0).is_established() {
             let signed = SignedJobReport::new(&lock(&job.0).current(), &self.chain, &self.secret);
             let sent = api.report_job(&signed, QUICK).await;
             self.failure

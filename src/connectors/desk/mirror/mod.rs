@@ -137,6 +137,17 @@ impl Mirror {
         }
     }
 
+    /// Returns whether every space has been listed, without which the position means nothing.
+    pub(crate) fn is_loaded(&self) -> bool {
+        let copy = self.read();
+        let mut tables = copy
+            .book
+            .spaces()
+            .iter()
+            .map(|space| copy.tables.get(&space.name));
+        tables.all(|table| table.is_some_and(|table| table.is_loaded))
+    }
+
     /// Returns whether the copy has all rows of the space of `key`.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         let copy = self.read();

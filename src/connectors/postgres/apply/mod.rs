@@ -46,6 +46,8 @@ use std::time::Duration;
 
 use consortium_api::{Chosen, EventFilter};
 use consortium_client::{AskError, Tail};
+use consortium_health::{Reading, Task};
+use consortium_machine::business_mutants::Bug;
 use consortium_tables::split_owner;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
@@ -66,6 +68,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 const GATHER_MOST: Duration = Duration::from_millis(200);
 /// How often `apply` saves its position in the event stream while no shared table changes.
 const IDLE_EVERY: Duration = Duration::from_secs(5);
+/// How often it saves an unchanged position, which shows that it can still write.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 
 /// The options of `apply`.
 pub struct Plan<'a> {
@@ -111,9 +115,20 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 }
 
 async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible, Halt> {
+    if Bug::ReconnectIsProgress.is_planted() {
+        for task in [Task::Copy, Task::Send]
+            .into_iter()
+            .chain(sql::UPKEEP_TASKS)
+        {
+            plan.report.record(task, Reading::Settled);
+        }
+    }
+
     let signals = Signals::default();
     let (mut writer, is_fill_due) = Writer::open(plan, applied, &signals).await?;
     let has_sql = writer.sql.is_some();
+    plan.report.opened();
+    sql::expect_tasks(plan, writer.sql.as_ref());
 
     tokio::select! {
         result = keep_up(plan, &mut writer, is_fill_due) => result,
@@ -130,12 +145,12 @@ async fn keep_up(
         if is_fill_due {
             fill::fill(plan, writer).await?;
             plan.is_again.set(false);
-        } else if writer.sql.is_some() {
-            // This loads the tables of new spaces, without which their events cannot be read.
+        } else {
+            // This confirms the position, and loads the tables of new spaces, without which their
+            // events cannot be read.
             writer.commit().await?;
         }
 
-        plan.report.waits(None);
         let place = plain(plan.address.database());
         plan.report
             .note(&format!("applies the shared tables to {place}"));
@@ -173,15 +188,15 @@ async fn follow(
     let mut read_ahead = None;
     loop {
         let until_save = match first {
-            Some(_) => Some(PAUSE),
-            None => (!writer.is_saved()).then_some(IDLE_EVERY),
+            Some(_) => PAUSE,
+            None if writer.is_saved() => HEARTBEAT_EVERY,
+            None => IDLE_EVERY,
         };
-        let patience = until_save.into_iter().chain(writer.until_retry()).min();
+        let patience = writer.until_retry().unwrap_or(until_save).min(until_save);
         let next_step = async {
-            match (read_ahead.take(), patience) {
-                (Some(step), _) => Ok(step),
-                (None, Some(patience)) => timeout(patience, events.step()).await,
-                (None, None) => Ok(events.step().await),
+            match read_ahead.take() {
+                Some(step) => Ok(step),
+                None => timeout(patience, events.step()).await,
             }
         };
         let step = tokio::select! {

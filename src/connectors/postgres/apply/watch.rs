@@ -7,15 +7,16 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use consortium_application::records::{Query, Range, TABLES};
+use consortium_health::{Reading, Task};
 use consortium_tables::{Place, Position, Totals, split_owner};
 use tokio::time::sleep;
 
 use super::super::Halt;
 use super::super::compare::State;
-use super::super::lag::{LOOK_EVERY, Lag, Milestones, age};
+use super::super::lag::{LOOK_EVERY, Lag, age};
 use super::Plan;
 use super::state::SourceState;
 
@@ -25,9 +26,6 @@ pub(super) struct Applied {
     totals: BTreeMap<String, Totals>,
     /// Every change that is still waiting to be applied was shared after this time.
     since: Option<SystemTime>,
-    /// The sequence number of the first event that has not been processed.
-    pub(super) next: u64,
-    milestones: Milestones,
 }
 
 impl Applied {
@@ -42,11 +40,8 @@ impl Applied {
         self.since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(time_us));
     }
 
-    fn behind(&mut self, shared: &[(String, Position)], end: u64) -> Lag {
-        let mut lag = Lag {
-            unread: self.milestones.lag(self.next, end, Instant::now()),
-            ..Lag::default()
-        };
+    fn behind(&mut self, shared: &[(String, Position)]) -> Lag {
+        let mut lag = Lag::default();
         for (owner, Position { totals, .. }) in shared {
             let here = self.totals.get(owner).copied().unwrap_or_default();
             let rows = totals.rows.saturating_sub(here.rows);
@@ -71,7 +66,8 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
         if let Ok((mut shared, end)) = positions_and_end(plan, 0).await {
             let owners = Vec::from_iter(applied.borrow().totals.keys().cloned());
             shared.extend(audience_positions(plan, &owners, 0).await);
-            plan.report.lag(applied.borrow_mut().behind(&shared, end));
+            plan.report.record(Task::Copy, Reading::Source(end));
+            plan.report.lag(applied.borrow_mut().behind(&shared));
         }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use consortium_api::DetailedEvent;
 use consortium_application::records::Operation;
+use consortium_health::{Reading, Task};
 use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_of};
 use tokio::time::Instant;
 use tokio_postgres::Client;
@@ -162,13 +163,9 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Records that the events before `next` have been processed. If they have changed anything,
-    /// they count as lag until the commit, which can hang.
+    /// Records that the events before `next` have been processed.
     pub(super) fn advance_to(&mut self, next: u64) {
         self.next = self.next.max(next);
-        if self.changed.is_empty() && !self.has_sql_changed {
-            self.applied.borrow_mut().next = self.first_needed();
-        }
     }
 
     /// Returns the sequence number at which the event stream must continue.
@@ -530,12 +527,14 @@ impl<'a> Writer<'a> {
         self.saved = Some(self.first_needed());
         self.saved_at = Instant::now();
         self.report();
+
+        let confirmed = Reading::Confirmed(self.first_needed().into());
+        self.plan.report.record(Task::Copy, confirmed);
         Ok(())
     }
 
     fn report(&mut self) {
         self.applied.borrow_mut().note(&self.sources);
-        self.advance_to(self.next);
 
         let mut applying = Applying::default();
         for (owner, source) in self.followed() {

@@ -143,7 +143,6 @@ impl<'a> Follower<'a> {
         let mut polls = self.exchange.polls.subscribe();
         self.exchange.is_started.set(true);
         self.exchange.poll_now.notify_one();
-        self.plan.report.waits(None);
 
         let mut ticks = interval(LOOK_EVERY);
         let mut poll: Option<Rc<Poll>> = None;
@@ -223,8 +222,8 @@ impl<'a> Follower<'a> {
         let is_complete = includes(&self.snapshot);
         let since = self.held_since.unwrap_or_else(Instant::now);
         self.held_since = (!is_complete).then_some(since);
-        if since.elapsed() > LOOK_EVERY {
-            self.plan.report.waits((!is_complete).then_some(WAITING));
+        if !is_complete && since.elapsed() > LOOK_EVERY {
+            self.plan.report.waits(WAITING);
         }
         Ok(())
     }
@@ -364,6 +363,7 @@ impl<'a> Follower<'a> {
         let is_idle = self.has_reached(0) && self.outbox.is_idle();
         let shared = if is_idle { self.seen } else { durable };
         self.exchange.shared_lsn.set(shared);
+        self.exchange.idle_lsn.set(is_idle.then_some(shared));
 
         let silence = self.outbox.sent_at.elapsed();
         let is_due = |(bytes, time): &(u64, Duration)| shared >= durable + bytes && silence > *time;
@@ -391,7 +391,6 @@ impl<'a> Follower<'a> {
             // Nothing of a held transaction has been read, and the new stream sends it again.
             if self.held_since.take().is_some() {
                 self.current = None;
-                plan.report.waits(None);
             }
             drop(stream);
             source.free_slot().await?;

@@ -53,7 +53,7 @@ mod widening;
 mod window;
 mod witness;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -63,20 +63,21 @@ use consortium_client::Client;
 use consortium_tables::split_owner;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::check::{Checked, check};
-use self::outbox::Backlog;
+use self::outbox::{Backlog, Outbox};
 pub use self::restriction::Restriction;
 use self::source::SourceSession;
 use self::watch::Poll;
 use super::compare::LedgerReader;
 use super::halt::persist;
-use super::lag::Milestones;
 use super::{Address, Halt, Report};
 
 /// How long `--end` waits for the ledger, which it needs only for its notes.
 const END_LEDGER_WITHIN: Duration = Duration::from_secs(5);
+/// How often an idle process reads its position back from the ledger.
+const READ_BACK_EVERY: Duration = Duration::from_secs(2);
 
 /// Selects the tables to share.
 #[derive(Clone, Debug)]
@@ -146,7 +147,8 @@ struct Exchange {
     backlog: Cell<Backlog>,
     /// Every change below this WAL position is durable on the ledger.
     shared_lsn: Cell<u64>,
-    milestones: RefCell<Milestones>,
+    /// The same, if `follow` has had nothing to send since the ledger was last asked.
+    idle_lsn: Cell<Option<u64>>,
     /// When the next background comparison starts.
     sweep_at: Cell<Option<Instant>>,
     /// The number of rows that background comparisons have repaired.
@@ -173,8 +175,23 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     // Boxing compiles the loop in this crate, which is optimised more than the command line.
     Box::pin(async move {
         let exchange = Exchange::default();
-        persist(plan.report, async || round(plan, &exchange).await).await
+        tokio::select! {
+            halt = persist(plan.report, async || round(plan, &exchange).await) => halt,
+            never = read_back(plan, &exchange) => match never {},
+        }
     })
+}
+
+/// Confirms the position while there is nothing to send. A write would cost the ledger a block.
+async fn read_back(plan: &Plan<'_>, exchange: &Exchange) -> Infallible {
+    loop {
+        sleep(READ_BACK_EVERY).await;
+        if let Some(idle_lsn) = exchange.idle_lsn.take()
+            && let Ok(Some((stored, _))) = Outbox::position_of(plan).await
+        {
+            outbox::confirm(plan, idle_lsn.max(stored.lsn), stored.totals.rows);
+        }
+    }
 }
 
 /// Drops the slot and the publications that `share` created. Returns whether any of them existed.

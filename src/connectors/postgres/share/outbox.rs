@@ -14,6 +14,7 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::records::{Code, Operation};
 use consortium_client::ClientError;
+use consortium_health::{Reading, Task};
 use consortium_tables::{LargeRow, Piece, Place, Position, Row, Schema, space_of};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -453,6 +454,7 @@ impl<'a> Outbox<'a> {
         self.durable_lsn = oldest.lsn;
         self.durable_rows = oldest.rows;
         self.height = told.height.0;
+        confirm(self.plan, oldest.lsn, oldest.rows);
 
         self.under_way.pop_front();
         self.note_backlog();
@@ -582,4 +584,10 @@ impl<'a> Outbox<'a> {
             ..self.backlog.get()
         });
     }
+}
+
+/// Records that the ledger has every change below `lsn`, and `rows` row changes in all.
+pub(super) fn confirm(plan: &Plan<'_>, lsn: u64, rows: u64) {
+    let position = consortium_health::Position { at: lsn, rows };
+    plan.report.record(Task::Copy, Reading::Confirmed(position));
 }

@@ -88,7 +88,7 @@ pub(super) async fn await_standbys(
     let start = Instant::now();
     while Snapshot::take(source).await?.replicated_lsn < lsn {
         if start.elapsed() > LOOK_EVERY {
-            report.waits(Some(WAITING));
+            report.waits(WAITING);
         }
         sleep(COMMIT_PAUSE_MAX).await;
     }

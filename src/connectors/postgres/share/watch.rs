@@ -5,13 +5,13 @@
 //! stops publishing the updates of a table that has lost its key.
 
 use std::rc::Rc;
-use std::time::Duration;
 
+use consortium_health::{Reading, Task};
 use tokio::time::{Instant, timeout};
 use tokio_postgres::types::{PgLsn, Type};
 
 use super::super::Halt;
-use super::super::lag::{LOOK_EVERY, Lag, age};
+use super::super::lag::{LOOK_EVERY, Lag};
 use super::check::is_running;
 use super::outbox::Backlog;
 use super::selection::{Earlier, Selection};
@@ -60,8 +60,8 @@ pub(super) async fn watch(
         let kept: u64 = kept.try_into().unwrap_or(0);
         let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(4));
         let limit = spare.map_or(u64::MAX, |spare| kept.saturating_add_signed(spare));
-        plan.report.standby(standbys.poll(source).await?);
-        plan.report.slot(kept, limit.min(plan.kept_bytes_max));
+        let standby_problem = standbys.poll(source).await?;
+        report_slot(plan, kept, limit.min(plan.kept_bytes_max), standby_problem);
         report_lag(plan, exchange, slot.as_ref());
         if kept > plan.kept_bytes_max && !plan.is_again.get() {
             return Ok(kept);
@@ -106,6 +106,19 @@ pub(super) async fn watch(
     }
 }
 
+fn report_slot(plan: &Plan<'_>, kept: u64, limit: u64, standby_problem: Option<String>) {
+    if let Some(problem) = &standby_problem {
+        plan.report.warning(problem);
+    }
+
+    let problem = if kept > limit / 2 {
+        Some("its replication slot has reached half of the limit on retained WAL".into())
+    } else {
+        standby_problem
+    };
+    plan.report.slot(kept, limit, problem);
+}
+
 fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres::Row>) {
     let lsn = |place: usize| {
         let lsn = slot.and_then(|slot| slot.get::<_, Option<PgLsn>>(place));
@@ -121,16 +134,20 @@ fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres
 
     let shared = confirmed.max(exchange.shared_lsn.get());
     let Backlog { rows, since, .. } = exchange.backlog.get();
-    let unread = exchange
-        .milestones
-        .borrow_mut()
-        .lag(shared, end, Instant::now().into_std());
-    let seconds = since.map_or(0.0, age).max(unread.as_secs_f64());
+    let age = since.and_then(|since| since.elapsed().ok());
+    plan.report.record(Task::Copy, Reading::Source(end));
+    plan.report.record(Task::Copy, Reading::Oldest(age));
+
+    let bytes = end.saturating_sub(shared);
+    let seconds = if bytes > 0 || age.is_some() {
+        plan.report.health().assess().lag.as_secs_f64()
+    } else {
+        0.0
+    };
     plan.report.lag(Lag {
         rows,
-        bytes: end.saturating_sub(shared),
+        bytes,
         seconds,
-        unread: Duration::from_secs_f64(seconds),
     });
 }
 

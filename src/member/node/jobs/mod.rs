@@ -7,6 +7,7 @@
 //! Files are not synced, because that would compete with the log. If a power loss empties one, its
 //! name alone still shows that the job is not running.
 
+mod continuity;
 pub mod replication;
 
 use std::path::{Path, PathBuf};
@@ -14,9 +15,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use consortium_api::{JobReport, JobState};
+use consortium_health::{Limits, Verdict};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+pub use self::continuity::with_health;
 use crate::clock::Clock;
 
 /// The subdirectory of a member's directory that contains the reports.
@@ -26,10 +29,6 @@ pub(crate) const FOLDER: &str = "databases";
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A job that runs to completion is expected daily, with some slack for its schedule.
 pub const FINISHED_MAX: Duration = Duration::from_hours(26);
-/// A restart or failover of a database takes less time than this.
-const STALLED_SECONDS_MAX: u64 = 120;
-/// A burst of writes is usually worked off in less time than this.
-const LAG_SECONDS_MAX: u64 = 300;
 
 /// The gauge with the time by which an archive must have its next time stamp. It is in the past
 /// while the authority fails.
@@ -78,6 +77,11 @@ pub fn ids(dir: &Path) -> Vec<String> {
 pub fn store(dir: &Path, report: &JobReport, mut details: Map<String, Value>) -> io::Result<()> {
     if report.state == JobState::Retired {
         return retire(dir, &report.id()).map(drop);
+    }
+
+    let mut report = report.clone();
+    if let Some(last) = Job::read(dir, report.id()) {
+        continuity::carry_over(&mut report, last.report);
     }
 
     let path = path_of(dir, &report.id());
@@ -192,14 +196,16 @@ impl Job {
             ));
         }
 
-        let what = if let Some(problem) = &report.problem {
-            format!("needs attention: {problem}")
-        } else if report.stalled_seconds > STALLED_SECONDS_MAX {
-            format!("has been unable to work for {} s", report.stalled_seconds)
-        } else if report.lag_seconds > LAG_SECONDS_MAX {
-            format!("lags by {} s", report.lag_seconds)
-        } else {
-            return None;
+        let stalled_for = Duration::from_secs(report.stalled_seconds);
+        let lag = Duration::from_secs(report.lag_seconds);
+        let what = match &report.problem {
+            Some(problem) => format!("needs attention: {problem}"),
+            None => match Limits::JOB.judge(stalled_for, lag)? {
+                Verdict::Stalled => {
+                    format!("has been unable to work for {} s", report.stalled_seconds)
+                }
+                Verdict::Late => format!("lags by {} s", report.lag_seconds),
+            },
         };
         Some(format!("{what}{age}. See the job's log output"))
     }

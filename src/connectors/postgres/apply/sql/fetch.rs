@@ -18,6 +18,7 @@ use consortium_client::AskError;
 use consortium_client::confidential::Fetched;
 use consortium_client::entries::Breach;
 use consortium_crypto::PublicKey;
+use consortium_health::{Reading, Task};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use tokio_postgres::Client;
@@ -54,6 +55,7 @@ pub(super) async fn run(
     loop {
         let wanted = client.query_typed(due, &[]).await?;
         if wanted.is_empty() {
+            plan.report.record(Task::Fetch, Reading::Drained);
             let seconds: Option<f64> = client.query_typed_one(wait, &[]).await?.get(0);
             let wait =
                 seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
@@ -96,6 +98,7 @@ pub(super) async fn run(
             };
             let values = [(&number as _, Type::INT8), (&fault as _, Type::TEXT)];
             client.execute_typed(statement, &values).await?;
+            plan.report.record(Task::Fetch, Reading::Settled);
             Ok::<(), Halt>(())
         };
 

@@ -32,7 +32,6 @@ mod table;
 mod terms;
 mod upkeep;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -42,6 +41,7 @@ use consortium_api::{DetailedEvent, SignerEntry};
 use consortium_application::records::{Query, Range, TABLES};
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::{AskError, ClientError, Page};
+use consortium_health::{Reading, Task};
 use tokio::sync::Notify;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -54,6 +54,15 @@ pub use self::state::table_for;
 use super::{Plan, recent};
 use crate::Halt;
 use crate::halt::plain;
+
+/// The tasks that share the session of `upkeep`, and therefore its errors.
+pub(super) const UPKEEP_TASKS: [Task; 5] = [
+    Task::Check,
+    Task::Upload,
+    Task::Settle,
+    Task::Fetch,
+    Task::Clean,
+];
 
 /// The options for the schema `ledger`.
 #[derive(Clone, Debug, Default)]
@@ -103,8 +112,6 @@ pub(super) struct Signals {
     sender: Notify,
     uploader: Notify,
     fetcher: Notify,
-    /// The last error of the sender.
-    trouble: RefCell<Option<String>>,
 }
 
 /// The state of the schema `ledger`, with the changes that have not been written yet.
@@ -231,6 +238,26 @@ impl<'a> Sql<'a> {
         if self.plan.sql.has_forgettable && !self.changed.is_empty() {
             self.signals.fetcher.notify_one();
         }
+    }
+}
+
+/// Says which tasks of [`work`] must show progress, even if they never get a session.
+pub(super) fn expect_tasks(plan: &Plan<'_>, sql: Option<&Sql<'_>>) {
+    let has_schema = sql.is_some();
+    for (task, is_expected) in [
+        (Task::Check, has_schema),
+        (Task::Clean, has_schema),
+        (Task::Fetch, has_schema && plan.sql.has_forgettable),
+        (Task::Send, plan.sql.has_outbox),
+        (Task::Upload, plan.sql.has_outbox),
+        (Task::Settle, sql.is_some_and(|sql| sql.outbox.is_some())),
+    ] {
+        let reading = if is_expected {
+            Reading::Expected
+        } else {
+            Reading::Ended
+        };
+        plan.report.record(task, reading);
     }
 }
 

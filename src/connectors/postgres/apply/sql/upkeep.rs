@@ -1,17 +1,17 @@
 //! The session beside the writer that fetches and uploads forgettable values, deletes old rows, and
 //! tells the member what needs the operator.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use consortium_health::{Reading, Task};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::state::{self, Condition};
-use super::{Signals, fetch, outbox, rights};
+use super::{Signals, UPKEEP_TASKS, fetch, outbox, rights};
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::state::has_table;
@@ -25,51 +25,6 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 const CLEAN_EVERY: Duration = Duration::from_secs(3600);
 /// The interval between two reviews of the roles' rights, each of which reads several catalogs.
 const REVIEW_EVERY: Duration = Duration::from_secs(3);
-/// How long the session may be unable to work before that is a problem itself. The member gives a
-/// whole job the same time.
-const STALL_MAX: Duration = Duration::from_secs(120);
-
-/// The problems that `watch` has found, and whether the session is still able to find any.
-struct Findings {
-    problems: Vec<String>,
-    /// When the session last got through a check and the pause after it.
-    worked_at: Instant,
-    /// The session's last error since then.
-    error: Option<String>,
-}
-
-impl Findings {
-    fn new(now: Instant) -> Self {
-        Self {
-            problems: Vec::new(),
-            worked_at: now,
-            error: None,
-        }
-    }
-
-    fn worked(&mut self, now: Instant) {
-        self.worked_at = now;
-        self.error = None;
-    }
-
-    fn is_stalled(&self, now: Instant) -> bool {
-        now.duration_since(self.worked_at) > STALL_MAX
-    }
-
-    /// Returns the problems to report, the last of which is a stall.
-    fn all(&self, now: Instant) -> Vec<String> {
-        let mut all = self.problems.clone();
-        if self.is_stalled(now) {
-            let lock = "a query is waiting, probably for a lock. Look for it in pg_stat_activity";
-            let why = self.error.as_deref().unwrap_or(lock);
-            all.push(format!(
-                "the schema ledger has not been checked for over two minutes, so its tables and \
-                 its outbox may have stopped: {why}"
-            ));
-        }
-        all
-    }
-}
 
 /// Runs `round` again after every error, which it passes to `on_error`.
 pub(super) async fn repeat(
@@ -90,7 +45,6 @@ pub(super) async fn repeat(
 }
 
 pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
-    let findings = RefCell::new(Findings::new(Instant::now()));
     let round = async || {
         let client = session(&plan.address, Access::Write).await?;
         let settings = "SET consortium.applies = on; SET synchronous_commit = off";
@@ -98,7 +52,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
         let has_outbox = has_table(&client, "outbox").await?;
 
         tokio::select! {
-            result = watch(plan, signals, &client, has_outbox, &findings) => result,
+            result = watch(plan, &client, has_outbox) => result,
             result = clean(plan, &client, has_outbox) => result,
             result = fetch::run(plan, signals, &client), if plan.sql.has_forgettable => result,
             result = outbox::upload(plan, signals, &client), if plan.sql.has_outbox => result,
@@ -106,36 +60,16 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
     };
     let on_error = |why: String| {
         plan.report.note(&why);
-        findings.borrow_mut().error = Some(why);
-    };
-
-    tokio::select! {
-        never = repeat(round, on_error) => never,
-        never = report_stalls(plan, &findings) => never,
-    }
-}
-
-/// Reports a session that keeps failing or is blocked, because `watch` then reports nothing.
-async fn report_stalls(plan: &Plan<'_>, findings: &RefCell<Findings>) -> Infallible {
-    loop {
-        sleep(LOOK_EVERY).await;
-
-        let now = Instant::now();
-        if findings.borrow().is_stalled(now) {
-            plan.report.problems(findings.borrow().all(now));
+        for task in UPKEEP_TASKS {
+            plan.report.record(task, Reading::Failed(why.clone()));
         }
-    }
+    };
+    repeat(round, on_error).await
 }
 
 /// Reports the tables that are not copied, the rights that cannot be revoked, and the requests that
 /// are stuck, waiting, unknown or undelivered.
-async fn watch(
-    plan: &Plan<'_>,
-    signals: &Signals,
-    client: &Client,
-    has_outbox: bool,
-    findings: &RefCell<Findings>,
-) -> Result<Infallible, Halt> {
+async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Infallible, Halt> {
     let first = |state| {
         format!(
             "(SELECT requested_at FROM consortium.requests WHERE state = '{state}'
@@ -146,7 +80,7 @@ async fn watch(
     let pending = first("pending");
     let unknown = first("unknown");
     let ask = format!(
-        "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL
+        "SELECT extract(epoch FROM now() - {pending})::float8, {unknown} IS NOT NULL
                 OR EXISTS (SELECT FROM consortium.requests WHERE code = 'lost' AND id IS NOT NULL),
             EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered'),
             (SELECT format('the request %L in ledger.outbox waits, because %s', id, message)
@@ -197,17 +131,7 @@ async fn watch(
 
         if has_outbox {
             let found = client.query_typed_one(&ask, &[]).await?;
-            if found.get::<_, Option<bool>>(0) == Some(true) {
-                let why = if plan.sql.has_outbox {
-                    signals.trouble.borrow().clone()
-                } else {
-                    Some("apply runs without --outbox".into())
-                };
-                let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
-                problems.push(format!(
-                    "a request in ledger.outbox has been pending for over five minutes{why}"
-                ));
-            }
+            record_oldest_request(plan, found.get(0));
             if found.get(1) {
                 problems.push(
                     "ledger.outbox has requests whose outcome is unknown, and which wait for \
@@ -227,12 +151,19 @@ async fn watch(
             }
         }
 
-        findings.borrow_mut().problems = problems;
-        plan.report.problems(findings.borrow().all(Instant::now()));
-
-        // A session in which another task fails at once does not outlive this pause.
+        plan.report.problems(problems);
+        plan.report.record(Task::Check, Reading::Drained);
         sleep(LOOK_EVERY).await;
-        findings.borrow_mut().worked(Instant::now());
+    }
+}
+
+fn record_oldest_request(plan: &Plan<'_>, age_seconds: Option<f64>) {
+    let age = age_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    plan.report.record(Task::Settle, Reading::Oldest(age));
+    plan.report.record(Task::Settle, Reading::Drained);
+    if !plan.sql.has_outbox {
+        let why = "apply runs without --outbox".into();
+        plan.report.record(Task::Settle, Reading::Failed(why));
     }
 }
 
@@ -251,31 +182,14 @@ async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Inf
     let seconds = kept_for.as_secs_f64();
 
     loop {
+        plan.report.record(Task::Clean, Reading::Expected);
         client.batch_execute(agreements).await?;
         let values = [(&seconds as _, Type::FLOAT8)];
-        while has_outbox && client.execute_typed(requests, &values).await? > 0 {}
+        while has_outbox && client.execute_typed(requests, &values).await? > 0 {
+            plan.report.record(Task::Clean, Reading::Settled);
+        }
+        plan.report.record(Task::Clean, Reading::Ended);
+
         sleep((kept_for / 2).clamp(LOOK_EVERY, CLEAN_EVERY)).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_session_that_is_blocked_or_keeps_failing_is_a_problem_until_it_works_again() {
-        let start = Instant::now();
-        let late = start + STALL_MAX + LOOK_EVERY;
-        let mut findings = Findings::new(start);
-        findings.problems.push("a table is paused".into());
-        assert_eq!(findings.all(start + STALL_MAX), ["a table is paused"]);
-
-        assert!(findings.all(late)[1].contains("probably for a lock"));
-        findings.error = Some("permission denied".into());
-        assert!(findings.all(late)[1].ends_with("permission denied"));
-
-        findings.worked(late);
-        assert_eq!(findings.all(late), ["a table is paused"]);
-        assert!(findings.all(late + STALL_MAX * 2)[1].contains("probably for a lock"));
     }
 }

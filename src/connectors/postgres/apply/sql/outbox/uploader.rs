@@ -14,6 +14,7 @@ use consortium_application::records::{AgreementState, Operation, Query, record_o
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, Keyring, private_keys};
 use consortium_client::entries::{Entries, StoredForm};
+use consortium_health::{Reading, Task};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
@@ -59,6 +60,10 @@ pub(in crate::apply::sql) async fn upload(
 
     loop {
         let rows = client.query_typed(&ask, &[]).await?;
+        if rows.is_empty() {
+            plan.report.record(Task::Upload, Reading::Drained);
+        }
+
         let finishing = rows.iter().map(|row| finish(ledger, keyring, entries, row));
         let results = join_all(finishing).await;
 
@@ -69,7 +74,7 @@ pub(in crate::apply::sql) async fn upload(
                 Err(halt) => {
                     let why = halt.into_text();
                     plan.report.note(&why);
-                    signals.trouble.replace(Some(why));
+                    plan.report.record(Task::Upload, Reading::Failed(why));
                     continue;
                 }
             };
@@ -87,6 +92,7 @@ pub(in crate::apply::sql) async fn upload(
         }
 
         if has_settled {
+            plan.report.record(Task::Upload, Reading::Settled);
             signals.sender.notify_one();
         } else {
             let _woken = timeout(PAUSE, signals.uploader.notified()).await;

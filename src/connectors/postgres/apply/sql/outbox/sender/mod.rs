@@ -26,6 +26,7 @@ use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, private_keys};
 use consortium_client::entries::Entries;
+use consortium_health::{Reading, Task};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
@@ -103,7 +104,7 @@ pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> I
         loop {
             let next = sender.step().await?;
             if next == Next::Requests {
-                signals.trouble.take();
+                plan.report.record(Task::Send, Reading::Drained);
             }
             if next != Next::Nothing {
                 tokio::select! {
@@ -117,7 +118,7 @@ pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> I
 
     let on_error = |why: String| {
         plan.report.note(&format!("the outbox waits: {why}"));
-        signals.trouble.replace(Some(why));
+        plan.report.record(Task::Send, Reading::Failed(why));
     };
     upkeep::repeat(round, on_error).await
 }
@@ -158,7 +159,9 @@ impl<'a> Sender<'a> {
             "the outbox waits until the signatures of its previous key have expired, and makes \
              blocks up to height {fence}"
         ));
-        while make_block(self.keyring).await? <= fence {}
+        while make_block(self.keyring).await? <= fence {
+            self.plan.report.record(Task::Send, Reading::Settled);
+        }
         Ok(())
     }
 
@@ -355,6 +358,7 @@ impl<'a> Sender<'a> {
                 {
                     self.executed.insert(*name);
                     self.suspects.remove(name);
+                    self.plan.report.record(Task::Send, Reading::Settled);
                     continue;
                 }
                 // The event will show what to do, or which other attempt has executed.
@@ -409,6 +413,7 @@ impl<'a> Sender<'a> {
             sleep(RECHECK).await;
             let values = [(&names as _, Type::INT8_ARRAY)];
             if self.client.execute_typed(ask, &values).await? == 0 {
+                self.plan.report.record(Task::Send, Reading::Settled);
                 return Ok(());
             }
         }
