@@ -27,7 +27,7 @@ consortium submit --as maker put batches/B1 \
 consortium import packs.csv --prefix packs/ --as maker
 
 step "The haulier cannot take a pack without the maker"
-rejected "only the holder changes an active pack" \
+rejected "only its holder can write a record" \
     consortium submit --as haulier set packs/B1/0000 holder=haulier
 
 step "The pallet goes to the wholesaler, and one carton of 100 packs on to the hospital"
