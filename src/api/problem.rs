@@ -154,7 +154,7 @@ impl Problem {
     #[doc(hidden)]
     pub fn undeclared(reason: &consortium_application::records::Undeclared) -> Self {
         let message = format!("a key of this write was refused, because {reason}");
-        let help = "Nothing was submitted, but this member has seen the value. Compare the key \
+        let help = "Nothing was submitted, but this member has seen the request. Compare the key \
                     and its fields with `consortium rulebook show`, and write private fields \
                     with a current client or through a desk.";
         Self::new(422, "undeclared", message, help)

@@ -11,6 +11,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use consortium_datadir::config::VARIABLE_PREFIX;
 
+/// The one option without a variable, which would let every later write undo an erasure.
+const ONLY_AS_ARGUMENT: &str = "rewrite-erased";
+
 /// Returns whether the variable of `command --option` includes the command's name.
 fn is_ambiguous(command: &str, option: &str) -> bool {
     match option {
@@ -108,8 +111,8 @@ pub(super) fn attach_own(command: Command, name: &str) -> Command {
     command.mut_args(|arg| {
         let chosen = match (arg.get_env(), arg.get_long()) {
             (Some(declared), _) => declared.to_string_lossy().into_owned(),
+            (None, Some(ONLY_AS_ARGUMENT) | None) => return arg,
             (None, Some(option)) => choose(name, option, value),
-            (None, None) => return arg,
         };
         if std::env::var_os(&chosen).is_some_and(|value| value.is_empty()) {
             arg.env(None)
@@ -173,6 +176,10 @@ mod tests {
     /// Adds the help text of every option in `command` to the meanings of its variable.
     fn collect(command: &Command, meanings: &mut BTreeMap<String, BTreeSet<String>>) {
         for arg in command.get_arguments().filter(|arg| !arg.is_positional()) {
+            if arg.get_long() == Some(ONLY_AS_ARGUMENT) {
+                assert_eq!(arg.get_env(), None);
+                continue;
+            }
             let name = arg.get_env().expect("every option has a variable");
             let texts = meanings.entry(name.to_string_lossy().into()).or_default();
             texts.insert(arg.get_help().unwrap_or_default().to_string());

@@ -11,7 +11,7 @@ const RECORDS: &str = "src/apps/application/records/";
 /// The file with the table of the client's layers.
 const CLIENT_ROOT: &str = "src/client/lib.rs";
 
-/// The directories of `records`, from the lowest layer. Its `mod.rs` is above them all.
+/// The directories of `records`, from the lowest layer. Its lists of exports are above them all.
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
 
 /// The directories of `cli`, from the lowest layer. Its other modules are above them all.
@@ -54,8 +54,8 @@ fn misplaced_imports(sources: &[Source]) -> Vec<String> {
         .filter(|s| s.path.starts_with(RECORDS) && !s.is_test(1));
     let files: BTreeMap<_, _> = files.map(|s| (module_of(&s.path), s)).collect();
     let layer = |module: &[String]| match module.get(1) {
-        Some(name) => LAYERS.iter().position(|layer| layer == name),
-        None => Some(LAYERS.len()),
+        Some(name) if name != "unstable" => LAYERS.iter().position(|layer| layer == name),
+        Some(_) | None => Some(LAYERS.len()),
     };
     let (mut found, mut imports) = (Vec::new(), BTreeMap::new());
     for (from, s) in &files {

@@ -3,7 +3,6 @@
 use consortium_datadir::books::BookError;
 use consortium_offline::{ArchiveQueryError, ReadArchiveError};
 
-use super::rejection::REWRITE_ERASED;
 use crate::application::QueryError;
 use crate::application::records::FieldError;
 use crate::cli::shared::closing::book::REPAIR;
@@ -17,6 +16,10 @@ use crate::cli::shell::terminal;
 use crate::client::AskError;
 use crate::client::entries::Error;
 use crate::membership::register::LimitRefusal;
+
+/// What to do about a write that could undo an erasure.
+pub(crate) const REWRITE_ERASED: &str = "leave the erased data out. If somebody has decided to \
+    store it again, use `submit` or `agreement propose` with --rewrite-erased";
 
 /// The advice for a field that may not have had its expected value.
 pub(crate) const UNEXPECTED: &str = "read the record again. --if NAME=TEXT matches only text, so \

@@ -9,7 +9,7 @@ use consortium_procedures::rejection::{self, Denial, Rejection};
 use crate::api::{Outcome, Submitted};
 use crate::application::records::{Code, Operation, Space, Update};
 use crate::application::{code_name, kv};
-use crate::cli::shared::entry_advice::UNEXPECTED;
+use crate::cli::shared::entry_advice::{REWRITE_ERASED, UNEXPECTED};
 use crate::cli::shared::field_sets::advice_on_text;
 use crate::cli::shared::outcome::{Kind, describe};
 use crate::cli::shell::failure::{ErrorName, Failure};
@@ -18,10 +18,6 @@ use crate::cli::shell::terminal;
 use crate::client::Client;
 use crate::crypto::PublicKey;
 use crate::membership::register::LimitRefusal;
-
-/// What to do about a write that could undo an erasure.
-pub(crate) const REWRITE_ERASED: &str = "leave the erased data out. If somebody has decided to \
-    store it again, use `submit` or `agreement propose` with --rewrite-erased";
 
 /// How to choose another signer.
 const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";

@@ -111,7 +111,7 @@ pub struct Entries {
     writer: Option<Arc<Writer>>,
     at: Option<Moment>,
     fetching: Fetching,
-    /// When the write began, if this clone is for only one. Its steps share what is read after that.
+    /// When the write began, if this clone is for only one. Its steps share their reads.
     began_at: Option<Instant>,
     rewrites_erased: bool,
     /// The reader of the whole archive, if `reader` is that of one closed book.

@@ -103,7 +103,10 @@ fn suspects<'a>(transaction: &'a Transaction, result: &Outcome) -> Vec<&'a Bytes
             code,
             Some(Code::Reserved | Code::NoSpace | Code::Confidential | Code::Undeclared)
         );
-        return changes.filter(|_| is_about_a_key).collect();
+        if is_about_a_key {
+            return changes.collect();
+        }
+        return Vec::new();
     };
 
     // A signer that may not write in a space fails at its first key there.

@@ -510,7 +510,8 @@ fn check_report(report: &Report) -> Result<(), Failure> {
             Exit::TimedOut,
             ErrorName::TimedOut,
             what,
-            "check that a quorum of members is running, or raise --seconds or --timeout",
+            "check that a quorum of members is running, or raise --seconds or --timeout. A ledger \
+             with a rulebook of edition 2 takes no values from `bench`",
         ));
     }
 

@@ -306,7 +306,8 @@ impl<'a> Report<'a> {
         if self.args.existing != Existing::Keep && counts.kept > 0 {
             say(format!(
                 "note: the import skips {} of {} rows, because values of their keys have been \
-                 erased. To write such a row on purpose, use `consortium submit put`",
+                 erased. To write such a row on purpose, use `consortium submit put` with \
+                 --rewrite-erased",
                 counts.kept, counts.rows
             ));
         }

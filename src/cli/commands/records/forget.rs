@@ -71,9 +71,12 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
         writer.read_books(common, url)?;
     }
 
-    if !args.vote && targets.genesis.is_some() {
+    if targets.genesis.is_some() {
         let parts = writer.entries.parts_to_forget(&key).await;
         if let Some(parts) = parts.map_err(|error| writer.failure(error))? {
+            if args.vote {
+                return Err(needs_vote_on_each(&parts));
+            }
             return forget_fields(common, &targets, &writer, &key, parts).await;
         }
     }
@@ -122,6 +125,19 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     warn_if_unchecked();
     say(ERASING);
     Ok(())
+}
+
+/// A ballot has one operation, and an operation erases one part.
+fn needs_vote_on_each(parts: &ErasableParts) -> Failure {
+    let keys = parts
+        .own
+        .union(&parts.others)
+        .map(|key| terminal::bytes(key));
+    Failure::refused(
+        ErrorName::NotForgettable,
+        "the private fields of this record are stored under other keys, so no ballot was opened",
+        format!("vote on each of {}", Vec::from_iter(keys).join(", ")),
+    )
 }
 
 /// Erases the erasable private fields in all versions of the record at `key`.

@@ -43,9 +43,6 @@ pub(super) async fn propose(
     check::require_ok(path, &plan.check())?;
     match sign(common, targets, records, identity, &plan, None).await {
         Ok(()) => Ok(()),
-        Err(failure) if plan.proposal.declarations.is_some() => {
-            Err(blame_format(targets, Feature::Editions, "edition 2", failure).await)
-        }
         Err(failure) => Err(blame_format(targets, Feature::Rulebooks, "a rulebook", failure).await),
     }
 }

@@ -130,7 +130,7 @@ where
         ConfidentialError::NoSpace { .. } => next![
             "check the prefix with ",
             on_ledger("space show _private/"),
-            ", or create a space with ",
+            ", or add the space to the rulebook. Without one, use ",
             on_ledger("space create PREFIX --readers WHO --writers WHO"),
         ],
         ConfidentialError::NotReader { prefix } => {

@@ -29,6 +29,8 @@ const NO_BOOK: &str = "the private fields of this record are closed, and none of
 pub struct ErasableParts {
     /// The keys of the parts that the signer's company can erase.
     pub own: BTreeSet<Bytes>,
+    /// The keys of the other parts.
+    pub others: BTreeSet<Bytes>,
     /// The companies that can erase the other parts, for example those from before a hand-over.
     pub other_companies: BTreeSet<String>,
     /// Those of them whose parts have not been erased yet.
@@ -182,6 +184,7 @@ impl Entries {
             parts.own.insert(part);
             return;
         }
+        parts.others.insert(part.clone());
         parts.other_companies.extend(space.parties.clone());
 
         // A failed read must not stop an erasure, so that part counts as remaining.

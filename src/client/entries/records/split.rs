@@ -397,9 +397,14 @@ impl Write<'_> {
 
         let fields = group.fields.join(", ");
         if !self.is_proposed() {
+            let action = if has_parties {
+                "change them or their readers"
+            } else {
+                "give them their first values"
+            };
             let message = format!(
-                "only a reader of {fields} can change them or their readers, so one of them must \
-                 make this write, or accept it as an agreement"
+                "only a reader of {fields} can {action}, so one of them must make this write, or \
+                 accept it as an agreement"
             );
             return Err(Mismatch::new(None, message));
         }

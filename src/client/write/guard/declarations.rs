@@ -75,7 +75,7 @@ pub(super) fn check(
         Ok(()) => Ok(()),
         Err(reason) => {
             let message = format!(
-                "the key {} was refused because {reason}, so nothing was sent",
+                "{} cannot be written because {reason}, so nothing was sent",
                 quoted(key)
             );
             let mut problem = Problem::new(422, UNDECLARED_CODE, message, "");

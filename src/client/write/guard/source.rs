@@ -128,7 +128,7 @@ impl MemberAnswers {
         Ok(Box::pin(self.current_page(query)).await?.answer)
     }
 
-    /// Like [`Self::query`], but answers nothing for a ledger that is empty or has no spaces at all.
+    /// Like [`Self::query`], but answers nothing if the ledger is empty or lacks `records`.
     async fn answer_or_nothing(&mut self, query: Query) -> Result<Answer, AskError> {
         let may_be_empty =
             self.known == Height(0) && self.failure.is_none() && self.early.is_none();

@@ -1,11 +1,13 @@
 //! Describes the move of a ledger to edition 2.
 
 use consortium_application::records::{LIMIT_MAX, Query, Range, is_for_fields};
+use consortium_blocks::Feature;
 use consortium_rulebook::{Edition, Rulebook};
 
 use super::export::holds_shared_tables;
 use super::sentences::{Section, Topic, list, shown};
 use super::{Error, Records};
+use crate::upgrade::{StatusError, require_format};
 
 /// The most spaces outside the rulebook that a plan names.
 const NAMED_SPACES_MAX: usize = 10;
@@ -30,6 +32,12 @@ pub(super) async fn section(
                 record's parties write and erase its private fields, and an erased record is \
                 written again only with --rewrite-erased. This cannot be undone.";
     section.add(Topic::Change, text);
+
+    let format = require_format(records.ledger, Feature::Editions.first_format()).await;
+    if let Err(StatusError::OldFormat { needed, .. }) = format {
+        let text = format!("Edition 2 needs format {needed}. Run `consortium upgrade consent`.");
+        section.add(Topic::Obstacle, text);
+    }
 
     let mut outside = Vec::new();
     let query = Query::Spaces(Range::of("")).limited(LIMIT_MAX);

@@ -89,7 +89,13 @@ impl Plan {
             for old in &earlier_books {
                 earlier.extend(declared_at(Some(old), &space.prefix));
             }
-            let private = private_fields::of_space(space, before, &earlier, &standing.transition);
+            let private = private_fields::of_space(
+                space,
+                before,
+                &earlier,
+                &standing.transition,
+                book.edition(),
+            );
             section.extend(private.sentences);
             let moved = private_fields::of_moved_name(space, &earlier_books, &earlier);
             section.extend(moved);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use consortium_application::records::{Mode, Query, SpaceTransition, Who};
-use consortium_rulebook::{Field, Group, Rulebook, Space};
+use consortium_rulebook::{Edition, Field, Group, Rulebook, Space};
 
 use super::Error;
 use super::sentences::{Section, Sentence, Topic, have_private_rules_changed, list, shown};
@@ -36,6 +36,7 @@ pub(super) fn of_space(
     before: Option<&Space>,
     earlier: &[&Space],
     transition: &SpaceTransition,
+    edition: Edition,
 ) -> Section {
     let mut section = Section::new("");
     let has_new_rules = have_private_rules_changed(space, before);
@@ -57,11 +58,11 @@ pub(super) fn of_space(
         !old.any(|group| group.fields.contains(field))
     };
     let private = space.groups.iter().flat_map(|group| &group.fields);
-    if let fields @ [_, ..] = &Vec::from_iter(private.filter(is_new))[..] {
+    let is_reserved = edition >= Edition::Second && transition.current.is_none();
+    if !is_reserved && let fields @ [_, ..] = &Vec::from_iter(private.filter(is_new))[..] {
         let text = format!(
-            "Do not write {} before this rulebook is in effect. Until then, clients may send such \
-             fields as plain text. Members refuse that only from companies that have approved, and \
-             not for a field that is public now.",
+            "Do not write {} before this rulebook is in effect. Until then, a value is published \
+             if the space takes it as it is now.",
             list(fields, "or")
         );
         section.add(Topic::Warning, text);

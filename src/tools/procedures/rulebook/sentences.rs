@@ -402,7 +402,7 @@ pub(super) fn of_writer_fields(space: &Space, before: Option<&Space>) -> Option<
     }
 
     let text = match rule {
-        Some(message) => format!("Of its writers, {message}."),
+        Some(message) => format!("A rule narrows its writers: {message}."),
         None => "Each of its writers can now write any record.".to_owned(),
     };
     Some(Sentence::new(Topic::Access, text))
