@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_application::records::closed::{Batch, Source as ClosedSource};
-use consortium_application::records::{Answer, Closing, Query, digest_in};
+use consortium_application::records::{Answer, Closing, Entry, Query, digest_in};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::{Proof, StateProof};
 use consortium_client::confidential::is_private;
@@ -232,10 +232,10 @@ impl Book {
         Ok(())
     }
 
-    /// Returns the versions in `batch` that have a forgettable value.
-    pub fn stand_ins(batch: &Batch) -> Vec<StandIn> {
-        let entries = batch.pages.iter().flat_map(|page| page.versions());
-        let stand_ins = entries.filter_map(|entry| {
+    /// Returns the versions that belong to `batch` and have a forgettable value.
+    pub fn stand_ins(&self, batch: &Batch) -> Result<Vec<StandIn>, BookError> {
+        let entries = versions_of(&self.source, &self.closing.prefix, batch)?;
+        let stand_ins = entries.into_iter().filter_map(|entry| {
             let version = entry.version?;
             Some(StandIn {
                 key: entry.key,
@@ -243,7 +243,18 @@ impl Book {
                 digest: digest_in(&version.value?)?,
             })
         });
-        stand_ins.collect()
+        Ok(stand_ins.collect())
+    }
+
+    /// Returns whether this version is in the anchor, and not in a page.
+    pub fn is_in_anchor(&self, stand_in: &StandIn) -> Result<bool, BookError> {
+        if stand_in.key != self.closing.prefix {
+            return Ok(false);
+        }
+
+        let entry = newest_at_prefix(&self.source, &self.closing.prefix)?;
+        let newest = entry.and_then(|entry| entry.version);
+        Ok(newest.is_some_and(|version| version.number == stand_in.number))
     }
 
     /// Returns whether this version was forgotten before its prefix was closed.
@@ -256,9 +267,8 @@ impl Book {
     /// Returns the keys in `batch` that had lost values before the closing, each with a version up
     /// to which all were forgotten or no longer retained.
     pub fn erased_versions(&self, batch: &Batch) -> Result<BTreeMap<Bytes, u64>, BookError> {
-        // The newest version of a key that equals the prefix is in the anchor, and not in a page.
-        let mut versions = vec![(self.closing.prefix.clone(), u64::MAX)];
-        for entry in batch.pages.iter().flat_map(|page| page.versions()) {
+        let mut versions = Vec::new();
+        for entry in versions_of(&self.source, &self.closing.prefix, batch)? {
             versions.extend(entry.version.map(|version| (entry.key, version.number)));
         }
 
@@ -311,6 +321,25 @@ impl Source for Book {
     fn book(&self, _: &[u8]) -> Result<Option<Arc<dyn Source>>, entries::Error> {
         Ok(None)
     }
+}
+
+/// Returns the versions that belong to `batch`. The newest version of a key that equals the prefix
+/// is in none of the closed pages, so it counts as part of the last batch.
+pub(super) fn versions_of(
+    source: &ClosedSource,
+    prefix: &Bytes,
+    batch: &Batch,
+) -> Result<Vec<Entry>, BookError> {
+    let mut entries = Vec::from_iter(batch.pages.iter().flat_map(|page| page.versions()));
+    if batch.next.is_none() {
+        entries.extend(newest_at_prefix(source, prefix)?);
+    }
+    Ok(entries)
+}
+
+fn newest_at_prefix(source: &ClosedSource, prefix: &Bytes) -> Result<Option<Entry>, BookError> {
+    let answer = source.answer(&Query::Get(prefix.clone(), None), &|_| None);
+    Ok(answer.map_err(BookError::Unanswered)?.entries.pop())
 }
 
 /// Returns the size of the leaves in `batch`.

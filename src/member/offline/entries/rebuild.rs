@@ -22,6 +22,7 @@ use consortium_datadir::books::{BATCH_BYTES, BookError, Books, Folder, Lineage};
 use consortium_datadir::forgettable::files::{FOLDER, Name, Place};
 use consortium_storage::{Objects, in_parallel};
 
+use super::book::versions_of;
 use super::{Archive, ArchiveQueryError, batch_bytes};
 use crate::archive::forgettable;
 use crate::{ArchiveReader, ReadArchiveError, VerifyError};
@@ -99,7 +100,7 @@ pub fn rebuild_book(
             writer.add(page.id.low.clone(), page.id.level, &page.bytes)?;
         }
         if closing.is_forgettable {
-            let wanted = wanted_values(&source, &batch, is_erased)?;
+            let wanted = wanted_values(&source, &closing.prefix, &batch, is_erased)?;
             let missing = in_parallel(&wanted, |(key, versions)| values.copy(key, versions))?;
             missing_values += missing.iter().sum::<u64>();
         }
@@ -232,11 +233,12 @@ type Versions = Vec<(u64, Digest)>;
 /// Returns the keys in `batch`, each with its versions whose values are not erased.
 fn wanted_values(
     source: &ClosedSource,
+    prefix: &Bytes,
     batch: &Batch,
     is_erased: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Vec<(Bytes, Versions)>, BookError> {
     let mut wanted = BTreeMap::<Bytes, Versions>::new();
-    for entry in batch.pages.iter().flat_map(|page| page.versions()) {
+    for entry in versions_of(source, prefix, batch)? {
         let Some(version) = entry.version else {
             continue;
         };

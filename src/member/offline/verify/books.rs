@@ -78,7 +78,7 @@ fn count_missing_values(book: &Book) -> Result<u64, BookError> {
     let mut next = book.closing.is_forgettable.then(Bytes::new);
     while let Some(from) = next {
         let batch = book.batch(&from)?;
-        let settled = in_parallel(&Book::stand_ins(&batch), |stand_in| {
+        let settled = in_parallel(&book.stand_ins(&batch)?, |stand_in| {
             let value = books.value(folder, &stand_in.key, &stand_in.digest)?;
             let is_settled = value.is_some()
                 || books.is_erased(folder, &stand_in.key)?

@@ -199,7 +199,8 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
 
     let check = |anchor| Book::of(&books, genesis, b"p/", anchor);
     let book = members.anchor(b"p/", trust, check).await.unwrap();
-    let stand_ins = Book::stand_ins(&block_in_place(|| book.batch(b"")).unwrap());
+    let batch = block_in_place(|| book.batch(b"")).unwrap();
+    let stand_ins = book.stand_ins(&batch).unwrap();
     let mut served = Vec::new();
     for stand_in in &stand_ins {
         if let Ok((_, value)) = members.salted(&stand_in.key, stand_in.digest).await {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::closed::PageId;
-use consortium_application::records::{Closing, Confirmation, LOCATION_BYTES_MAX};
+use consortium_application::records::{Closing, Confirmation, LOCATION_BYTES_MAX, Phase};
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_client::AskError;
 use consortium_crypto::{Digest, Domain};
@@ -50,6 +50,7 @@ pub(crate) struct Copier<'a> {
     folder: Folder,
     /// How many values the copy lacked when they were last copied.
     missing: Cell<Option<u64>>,
+    lacks_optional_value: Cell<bool>,
 }
 
 impl<'a> Copier<'a> {
@@ -78,11 +79,18 @@ impl<'a> Copier<'a> {
             book,
             folder,
             missing: Cell::new(None),
+            lacks_optional_value: Cell::new(false),
         })
     }
 
     pub(crate) fn folder(&self) -> &Folder {
         &self.folder
+    }
+
+    /// Returns whether the copy lacked a value that is worth looking for, but does not count as
+    /// missing. See [`is_optional`].
+    pub(crate) fn lacks_optional_value(&self) -> bool {
+        self.lacks_optional_value.get()
     }
 
     /// Marks the copy as that of `member`, and fails if it is another member's.
@@ -250,15 +258,22 @@ impl<'a> Copier<'a> {
 
         let mut next = Some(Bytes::new());
         let mut missing = None;
+        self.lacks_optional_value.set(false);
         while let Some(from) = next {
             let batch = block_in_place(|| book.batch(&from))?;
-            let mut stand_ins = Book::stand_ins(&batch);
+            let mut stand_ins = book.stand_ins(&batch)?;
             stand_ins.retain(|stand_in| !erased.iter().any(|keys| keys.has(&stand_in.key)));
 
             let check = |stand_in: &StandIn| is_settled(book, folder, stand_in);
             let settled = block_in_place(|| in_parallel(&stand_ins, check))?;
             for (stand_in, is_settled) in stand_ins.into_iter().zip(settled) {
-                if !is_settled && !self.copy_value(&stand_in, members, archives).await? {
+                if is_settled || self.copy_value(&stand_in, members, archives).await? {
+                    continue;
+                }
+
+                if is_optional(book, &stand_in)? {
+                    self.lacks_optional_value.set(true);
+                } else {
                     let first = MissingValues {
                         count: 0,
                         first_key: stand_in.key,
@@ -392,6 +407,14 @@ fn is_settled(book: &Book, folder: &Folder, stand_in: &StandIn) -> Result<bool, 
         Some(salted) => put(book, folder, &salted),
         None => Ok(false),
     }
+}
+
+/// Returns whether a copy is complete even without this value.
+///
+/// Releases up to 0.5.0 did not copy the value of the version in the anchor. If the members have
+/// dropped it since, it may exist nowhere, which is no reason to withdraw the rest of the book.
+fn is_optional(book: &Book, stand_in: &StandIn) -> Result<bool, BookError> {
+    Ok(book.closing.phase >= Phase::Dropping && book.is_in_anchor(stand_in)?)
 }
 
 /// Stores a value, and returns whether it can be read back.

@@ -439,6 +439,43 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdrawn() {
+    let members = &TestLedger::start(1).await;
+    let owner = Owner::with_spaces(members, Mode::default()).await;
+    let keys = ["people/1", "people/10"];
+    for key in keys {
+        owner.entries.write(key, "Ada").await.unwrap();
+    }
+    freeze(members, b"people/1").await;
+    agree(members, 0, b"people/1").await;
+    assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
+    for key in keys {
+        assert_eq!(read(members, "a", key).await, Content::Value("Ada".into()));
+    }
+
+    let content = closing(members, b"people/1").await.content.unwrap();
+    let lose = async |key: &str| {
+        let place = Place::of(key.as_bytes());
+        let own = Files(members.dir(0).join("data").join(FOLDER));
+        until_async("a released value", async || {
+            let names = own.names(&place).unwrap();
+            let has_value = names.iter().any(|name| matches!(name, Name::Value(..)));
+            (!has_value).then_some(())
+        })
+        .await;
+        fs::remove_dir_all(members.path(&format!("a/books/{content}/{FOLDER}/{place}"))).unwrap();
+    };
+
+    // This leaves the book as release 0.5.0 wrote it.
+    lose("people/1").await;
+    assert_eq!(keep(members, 0, "a").await.problems, []);
+    assert_eq!(copies(members, "people/1").await, 1);
+
+    lose("people/10").await;
+    assert_eq!(keep(members, 0, "a").await.events, ["withdrawn"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_book_goes_to_the_archive_that_was_named_before_it_could_be_copied() {
     let members = &TestLedger::start(1).await;
     let owner = Owner::with_spaces(members, Mode::default()).await;

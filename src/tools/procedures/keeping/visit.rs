@@ -421,7 +421,7 @@ impl<C: Connect> Keeper<C> {
         };
         let mut missing = copy(visit.ledger).await.map_err(text)?;
         let mut failure = String::new();
-        if missing > accepted.unwrap_or(0) {
+        if missing > accepted.unwrap_or(0) || copier.lacks_optional_value() {
             // Even without other members, this notices a value that was forgotten meanwhile.
             let others = self.others();
             let members = others.as_ref().unwrap_or(visit.ledger);
