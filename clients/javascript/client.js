@@ -120,6 +120,7 @@ export class Client {
       lookUp: (id) => this.#lookUp(id),
       formerAttempt: (id) => formerKeys.attempt(id),
       formerKeys: () => formerKeys.listed(),
+      refreshFormerKeys: () => formerKeys.refresh(),
       send: (signed) => this.#send(signed),
       submit: (operation, once, guard) =>
         guard ? this.#submit(operation, once?.id, guard) : this.submit(operation, once),
@@ -354,7 +355,32 @@ export class Client {
 
   async #submit(operation, id, guard) {
     const signed = await this.#signUnlessExecuted(operation, id, guard);
-    return signed instanceof Uint8Array ? this.#send(signed) : unlessRejected(signed);
+    if (!(signed instanceof Uint8Array)) return unlessRejected(signed);
+
+    try {
+      return await this.#send(signed);
+    } catch (error) {
+      const isPossibleRetry = error instanceof LedgerError && error.code === "id_in_use";
+      if (id === undefined || !isPossibleRetry) throw error;
+      return this.#confirm(signed, id, error);
+    }
+  }
+
+  /**
+   * Settles a write whose operation a former key has executed with an unknown id.
+   * @param {Uint8Array<ArrayBuffer>} signed @param {string} id @param {LedgerError} refusal
+   */
+  async #confirm(signed, id, refusal) {
+    const { sequence, expiry, operation } = readSigned(signed);
+    const isComplete = await this.#connection.refreshFormerKeys();
+    const first = await this.#resultOfFormerKey(id, operation);
+    if (first) return unlessRejected(first);
+    if (!isComplete) throw refusal;
+
+    // This expiry confirms that the id is new.
+    const confirmed = { sequence, expiry: Number(expiry) - 1, operation };
+    const { encoded } = await signGroup(this.#ownKey(), this.verifier.genesis.chain, [confirmed]);
+    return this.#send(encoded);
   }
 
   /**
@@ -387,6 +413,15 @@ export class Client {
     const height = await guard.height();
     if (id === undefined) return this.#sign(key, operation, height, sequence);
 
+    const first = await this.#resultOfFormerKey(id, operation);
+    return first ?? this.#sign(key, operation, height, sequence);
+  }
+
+  /**
+   * Returns the answer to a write whose id a former key has used.
+   * @param {string} id @param {Uint8Array} operation
+   */
+  async #resultOfFormerKey(id, operation) {
     let former;
     try {
       former = await this.#connection.formerAttempt(id);
@@ -394,8 +429,7 @@ export class Client {
       if (!(error instanceof LedgerError) || error.code !== "id_in_use") throw error;
       return this.#recalledOr(error, id, operation);
     }
-    if (!former) return this.#sign(key, operation, height, sequence);
-    if (same(former.operation, operation)) return former;
+    if (!former || same(former.operation, operation)) return former;
 
     // The id also has another operation, but this key may have executed it with this one.
     return this.#recalledOr(conflict(), id, operation);

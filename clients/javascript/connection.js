@@ -42,6 +42,7 @@
  * @property {(id: string) => Promise<ProvedTransaction | undefined>} formerAttempt Returns what a
  *   former key of the client's name has executed with this id.
  * @property {() => Promise<string[]>} formerKeys Returns the keys that may have had that name.
+ * @property {() => Promise<boolean>} refreshFormerKeys Lists them again, and says if that is all.
  * @property {(signed: Uint8Array<ArrayBuffer>) => Promise<ProvedTransaction>} send
  * @property {(operation: Uint8Array, once?: {id?: string}, guard?: Guard) =>
  *   Promise<ProvedTransaction>} submit `guard` may already have read the spaces for the same call.

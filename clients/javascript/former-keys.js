@@ -1,7 +1,7 @@
 // @ts-check
 // Recognises a retry whose first attempt was signed by a key that has since been replaced.
 //
-// The ledger remembers an id under the key that signed it, so it would execute the retry again.
+// The ledger remembers an id under the key that signed it, so it cannot recognise the retry.
 // Members therefore list the keys that have had the client's name within the lifetime of an id, and
 // the client looks each id up under those keys before it signs. The list is normally empty, and is
 // cached, so an ordinary write costs no further request.
@@ -21,6 +21,7 @@ import { isRefusal } from "./members.js";
 /** @import { ProvedTransaction } from "./proofs.js" */
 /** @typedef {{key: string, until: number}} FormerKey A key, and the height at which it ended. */
 /** @typedef {FormerKey & {isConfirmed: boolean}} Listed Confirmed means by f + 1 members. */
+/** @typedef {{keys: Listed[], isComplete: boolean}} Listing */
 
 /** The most keys that a member lists. */
 const KEYS_MAX = 8;
@@ -31,7 +32,7 @@ const UNNAMED_MS = 1000;
 
 export class FormerKeys {
   #ledger;
-  /** Concurrent writes share one list. @type {Promise<Listed[]> | undefined} */
+  /** Concurrent writes share one list. @type {Promise<Listing> | undefined} */
   #cached;
   #expiresAt = 0;
 
@@ -46,7 +47,8 @@ export class FormerKeys {
    * @param {string} id
    */
   async attempt(id) {
-    for (const former of await this.#keys()) {
+    const { keys } = await this.#listing();
+    for (const former of keys) {
       const attempt = await this.#lastAttempt(former, id);
       if (attempt && !former.isConfirmed) throw idInUse();
       if (attempt) return attempt;
@@ -56,7 +58,14 @@ export class FormerKeys {
 
   /** Returns the keys that may have had the client's name. */
   async listed() {
-    return (await this.#keys()).map(({ key }) => key);
+    const { keys } = await this.#listing();
+    return keys.map(({ key }) => key);
+  }
+
+  /** Replaces the cached list, and returns whether the new one is known to have all keys. */
+  async refresh() {
+    this.#cached = undefined;
+    return (await this.#listing()).isComplete;
   }
 
   /**
@@ -95,7 +104,7 @@ export class FormerKeys {
     return undefined;
   }
 
-  #keys() {
+  #listing() {
     if (!this.#cached || performance.now() >= this.#expiresAt) {
       this.#expiresAt = Infinity;
       this.#cached = this.#askForKeys().catch((error) => {
@@ -126,7 +135,9 @@ export class FormerKeys {
 
     const isNamed = answers.filter((answer) => answer.isNamed).length >= needed;
     this.#expiresAt = performance.now() + (isNamed ? NAMED_MS : UNNAMED_MS);
-    return listed;
+
+    const knowing = answers.filter((answer) => answer.isNamed || answer.keys.length > 0);
+    return { keys: listed, isComplete: knowing.length >= needed && listed.length < KEYS_MAX };
   }
 }
 

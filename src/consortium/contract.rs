@@ -214,6 +214,9 @@ pub enum Verdict {
     /// The ledger accepts transactions only from clients on its allowlist, and this client is not
     /// on it.
     NotListed,
+    /// Another key with the client's name has executed the same operation, perhaps with the same
+    /// id. The transaction did not execute, and its own id is still unused.
+    PossibleRetry,
 }
 
 /// What the ledger knows about a transaction of which it remembers only the id.

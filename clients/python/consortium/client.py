@@ -53,10 +53,10 @@ from .first_attempt import (
     recall,
     settle,
 )
-from .former_keys import attempt_of_former_key, listing_former_keys
+from .former_keys import attempt_of_former_key, listing_former_keys, refresh_former_keys
 from .guard import Guard
 from .keyring import Cache
-from .keys import Key
+from .keys import Key, Unsigned
 from .listing import Listing as Listing
 from .many_puts import put_many
 from .member import Member
@@ -417,7 +417,28 @@ class Client:
     def _submit(self, operation: bytes, id: str | None, guard: Guard) -> Result:
         """Like `submit`, with a guard that may already have read the spaces for the same call."""
         signed = self._sign(operation, id, guard)
-        return settle(signed) if isinstance(signed, Result) else self._send(signed)
+        if isinstance(signed, Result):
+            return settle(signed)
+
+        try:
+            return self._send(signed)
+        except Refused as error:
+            if id is None or error.code != "id_in_use":
+                raise
+            return self._confirm(signed, id, error)
+
+    def _confirm(self, signed: bytes, id: str, refusal: Refused) -> Result:
+        """Settles a write whose operation a former key has executed with an unknown id."""
+        [(sequence, expiry, operation)] = read_group(signed[40:-64])
+        is_complete = refresh_former_keys(self)
+        if first := self._result_of_former_key(id, operation):
+            return settle(first)
+        if not is_complete:
+            raise refusal
+
+        # This expiry confirms that the id is new. It is not saved, so that a retry looks again.
+        confirmed = Unsigned(sequence, expiry - 1, operation)
+        return self._send(self._own_key()._group(self.genesis.chain, [confirmed]))
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
         """Returns a signed transaction for `send`. It expires after about 5,000 blocks.
@@ -444,6 +465,14 @@ class Client:
             return key.sign(self.genesis.chain, operation, present, ahead, None)
 
         saved = key.saved_operation(self.genesis.chain, id)
+        if first := self._result_of_former_key(id, operation):
+            return first
+        if saved in (b"", operation):
+            return key.sign(self.genesis.chain, operation, present, ahead, id)
+        return self._recalled_or(ids.conflict(), id, operation)
+
+    def _result_of_former_key(self, id: str, operation: bytes) -> Result | None:
+        """Returns the answer to a write whose id a former key has used."""
         try:
             former = attempt_of_former_key(self, id)
         except Refused as error:
@@ -451,10 +480,8 @@ class Client:
                 raise
             return self._recalled_or(error, id, operation)
 
-        if former and former.operation == operation:
+        if not former or former.operation == operation:
             return former
-        if not former and saved in (b"", operation):
-            return key.sign(self.genesis.chain, operation, present, ahead, id)
 
         # The id also has another operation, but this key may have executed it with this one.
         return self._recalled_or(ids.conflict(), id, operation)

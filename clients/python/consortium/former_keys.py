@@ -1,6 +1,6 @@
 """Recognises a retry whose first attempt was signed by a key that has since been replaced.
 
-The ledger remembers an id under the key that signed it, so it would execute the retry again.
+The ledger remembers an id under the key that signed it, so it cannot recognise the retry.
 Members therefore list the keys that have had the client's name within the lifetime of an id, and
 the client looks each id up under those keys before it signs. The list is normally empty, and is
 cached, so an ordinary write costs no further request.
@@ -126,6 +126,15 @@ def former_keys(client: ClientInterface) -> dict[tuple[str, int], bool]:
     if time.monotonic() < expires_at:
         return keys
 
+    refresh_former_keys(client)
+    _, keys = client._former_keys[own]
+    return keys
+
+
+def refresh_former_keys(client: ClientInterface) -> bool:
+    """Replaces the cached list, and returns whether the new one is known to have all keys."""
+    own = client._own_key().public
+
     def ask(member: Member, seconds: float) -> Listing:
         with member.open(f"/v1/former-keys/{own}", seconds) as response:
             if 400 <= response.status < 500 and response.status != 408:
@@ -140,7 +149,7 @@ def former_keys(client: ClientInterface) -> dict[tuple[str, int], bool]:
 
     answers = poll(client, ask, lambda answer: answer.is_unaware)
     needed = client._members.convincing(client.genesis.seats)
-    keys = {}
+    keys: dict[tuple[str, int], bool] = {}
     for former in sorted({former for answer in answers for former in answer.keys}):
         claims = sum(former in answer.keys for answer in answers)
         if not is_refuted(client, claims, len(answers) - claims):
@@ -149,7 +158,9 @@ def former_keys(client: ClientInterface) -> dict[tuple[str, int], bool]:
     is_named = sum(answer.is_named for answer in answers) >= needed
     seconds = NAMED_SECONDS if is_named else UNNAMED_SECONDS
     client._former_keys[own] = time.monotonic() + seconds, keys
-    return keys
+
+    is_known = sum(answer.is_named or bool(answer.keys) for answer in answers) >= needed
+    return is_known and len(keys) < KEYS_MAX
 
 
 def is_refuted(client: ClientInterface, claims: int, contradictions: int) -> bool:

@@ -133,6 +133,19 @@ pub trait Host: Send + Sync + 'static {
         self.submit(group, wait)
     }
 
+    /// Like [`Host::submit_for_caller`], but signs again with `key` if the ledger needs a
+    /// confirmation that the write is not a retry.
+    #[doc(hidden)]
+    fn submit_as<'a>(
+        &'a self,
+        _key: &'a SecretKey,
+        group: SignedGroup,
+        id: Option<String>,
+        wait: Wait,
+    ) -> Answer<'a, Answers> {
+        self.submit_for_caller(group, id, wait)
+    }
+
     /// Returns the member's current status. Must respond from memory.
     fn status(&self) -> Answer<'_, Status>;
 

@@ -114,7 +114,7 @@ pub(super) async fn submit(
                 let group = host.sign_as(name, key, &operation)?;
                 let group = group.ok_or_else(|| Problem::unregistered_signer(name))?;
                 admit(&member, &pass, std::slice::from_ref(&group))?;
-                host.submit_for_caller(group, operation.id, query.wait)
+                host.submit_as(key, group, operation.id, query.wait)
             } else {
                 let what = "received an operation to sign with the member's client key";
                 state.switch.gate.log_write(&pass, what);

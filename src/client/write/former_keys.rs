@@ -1,6 +1,6 @@
 //! Recognises a retry whose first attempt was signed by a key that has since been replaced.
 //!
-//! The ledger remembers an id under the key that signed it, so it would execute the retry again.
+//! The ledger remembers an id under the key that signed it, so it cannot recognise the retry.
 //! Members therefore list the keys that have had the client's name within the lifetime of an id,
 //! and the client looks each id up under those keys before it signs. The list is normally empty,
 //! and is cached, so an ordinary write costs no further request.
@@ -51,6 +51,8 @@ pub(crate) type Cache = Mutex<Option<Cached>>;
 
 pub(crate) struct Cached {
     keys: Vec<Listed>,
+    /// Whether a correct member knows the name, and the list is too short to have been cut off.
+    is_complete: bool,
     expires_at: Instant,
 }
 
@@ -124,6 +126,19 @@ impl Shared {
     pub(crate) async fn listed_keys(self: &Arc<Self>) -> Result<Vec<PublicKey>, ClientError> {
         let listed = self.former_keys(Instant::now()).await?;
         Ok(listed.iter().map(|listed| listed.former.key).collect())
+    }
+
+    /// Replaces the cached list, and returns whether the new one is known to have all former keys.
+    pub(super) async fn refresh_former_keys(
+        self: &Arc<Self>,
+        start: Instant,
+    ) -> Result<bool, ClientError> {
+        let asked = self.ask_former_keys(start).await?;
+
+        // As in `former_keys`, only a separate task may wait for the lock.
+        let shared = Arc::clone(self);
+        let store = async move { shared.former_keys.lock().await.insert(asked).is_complete };
+        tokio::spawn(store).await.map_err(|_| ClientError::Closed)
     }
 
     /// Asks whether a former key has executed `operation` with `id`. Returns the answer that
@@ -266,12 +281,19 @@ impl Shared {
         let mut keys: Vec<Listed> = claimed.into_iter().map(listed).collect();
         keys.retain(|listed| listed.support != Support::Refuted);
 
+        let is_known = poll.support(|answer| answer.name.is_some() || !answer.keys.is_empty());
+        let is_complete = is_known == Support::Confirmed && keys.len() < FormerKeys::KEYS_MAX;
+
         let age = match poll.support(|answer| answer.name.is_some()) {
             Support::Confirmed => NAMED_AGE,
             Support::Open | Support::Refuted => UNNAMED_AGE,
         };
         let expires_at = Instant::now() + age;
-        Ok(Cached { keys, expires_at })
+        Ok(Cached {
+            keys,
+            is_complete,
+            expires_at,
+        })
     }
 
     /// Asks all members, until 2f + 1 of them agree or an answer `is_proved`, which is then the

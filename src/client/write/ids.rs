@@ -176,24 +176,15 @@ impl Shared {
             }
             self.ask_height_since(height_needed_since()).await
         };
-        let former = match try_join(height, self.attempt_of_former_key(id, start)).await {
-            Ok(((), former)) => former,
-            Err(error) if error.has_code(ID_IN_USE) => {
-                return self.recalled_or(error, id, operation).await;
-            }
-            Err(error) => return Err(error),
-        };
-        if let Some(former) = former {
-            if former.operation == operation {
-                return Ok(former.submitted);
-            }
-            return self.recalled_or(ClientError::Conflict, id, operation).await;
+        let former = self.result_of_former_key(id, &operation, start);
+        if let ((), Some(first)) = try_join(height, former).await? {
+            return Ok(first);
         }
 
         let kept = match earlier {
             Some(kept) => kept,
             None => {
-                let fresh = self.sign_with_id(id, operation.clone());
+                let fresh = self.sign_with_id(id, operation.clone(), self.expiry_with_id());
                 keystore.keep(chain, &client, fresh, self.known_height())?
             }
         };
@@ -201,6 +192,54 @@ impl Shared {
             return self.recalled_or(ClientError::Conflict, id, operation).await;
         }
 
+        let expiry = kept.expiry;
+        let refusal = match self.send_signed(kept, is_repeated, wait, start).await {
+            Err(error) if error.has_code(ID_IN_USE) => error,
+            result => return result,
+        };
+
+        // A former key has executed the same operation, and the ledger cannot see with which id.
+        // These rare steps have large futures.
+        let is_complete = Box::pin(self.refresh_former_keys(start)).await?;
+        if let Some(first) = Box::pin(self.result_of_former_key(id, &operation, start)).await? {
+            return Ok(first);
+        }
+        if !is_complete {
+            return Err(refusal);
+        }
+
+        // This expiry confirms that the id is new. It is not saved, so that a retry looks again.
+        let confirmed = self.sign_with_id(id, operation, expiry.minus(1));
+        Box::pin(self.send_signed(confirmed, is_repeated, wait, start)).await
+    }
+
+    /// Returns the answer to a write whose id a former key has used.
+    async fn result_of_former_key(
+        self: &Arc<Self>,
+        id: &str,
+        operation: &Bytes,
+        start: Instant,
+    ) -> Result<Option<Submitted>, ClientError> {
+        let error = match self.attempt_of_former_key(id, start).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(former)) if former.operation == *operation => {
+                return Ok(Some(former.submitted));
+            }
+            Ok(Some(_)) => ClientError::Conflict,
+            Err(error) if error.has_code(ID_IN_USE) => error,
+            Err(error) => return Err(error),
+        };
+        let first = self.recalled_or(error, id, operation.clone()).await?;
+        Ok(Some(first))
+    }
+
+    async fn send_signed(
+        self: &Arc<Self>,
+        kept: Kept,
+        is_repeated: bool,
+        wait: Wait,
+        start: Instant,
+    ) -> Result<Submitted, ClientError> {
         let mut submission = self.submission(kept.group, wait, start);
         submission.id_expiry = Some(kept.expiry);
         let mut results = self.send(&submission, [kept.sequence]).await;
@@ -227,10 +266,10 @@ impl Shared {
         }
     }
 
-    fn sign_with_id(&self, id: &str, operation: Bytes) -> Kept {
+    fn sign_with_id(&self, id: &str, operation: Bytes, expiry: Height) -> Kept {
         let transaction = Transaction {
             sequence: sequence_of(&self.secret.public(), id),
-            expiry: self.expiry_with_id(),
+            expiry,
             operation,
         };
 

@@ -29,7 +29,7 @@ use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
 use crate::contract::Executed;
 use crate::ledger::digest::{hash_base, hash_ids, write_entry};
-use crate::ledger::{Base, ByPlace, CHUNK_BYTES_MAX, IdChunk, Name, Parts};
+use crate::ledger::{Base, ByPlace, IdChunk, Name, Parts, chunk_bytes_max};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
@@ -140,7 +140,7 @@ where
 
         // The boundaries of the following segments depend on chunk numbers and receipt indexes, and
         // not on sizes, so that an unchanged range gives the same segment in the next snapshot.
-        let span = (segment_bytes / CHUNK_BYTES_MAX).max(1) as u64;
+        let span = (segment_bytes / chunk_bytes_max(&ids)).max(1) as u64;
         for chunks in ids.chunk_by(|chunk, next| chunk.number() / span == next.number() / span) {
             let mut segment = IDS_HEAD.to_vec();
             for chunk in chunks {

@@ -58,6 +58,12 @@ pub(super) fn sort(
             {
                 places.push((place, Some(LimitRefusal::Replaced.with(Bytes::new()))));
             }
+            // The next block can compare it with everything that the name has written.
+            Course::Application(_, signer)
+                if fresh.id_account.is_some() && ledger.is_newly_named(key, &signer) =>
+            {
+                places.push((place, Some(Outcome::postponed())));
+            }
             Course::Application(operation, signer) => {
                 operations.push(operation);
                 signers.push(signer);

@@ -267,6 +267,7 @@ impl Ledger {
             Fate::Repeats => Verdict::Repeated(recall(name)),
             Fate::Completed(at) => Verdict::Completed(judgement.completed[*at as usize]),
             Fate::Conflict => Verdict::Conflict,
+            Fate::PossibleRetry => Verdict::PossibleRetry,
             Fate::Expired => Verdict::Expired,
             Fate::Busy => Verdict::Busy,
             Fate::NotListed => Verdict::NotListed,

@@ -52,7 +52,7 @@ use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
-pub(crate) use self::ids::CHUNK_BYTES_MAX;
+pub(crate) use self::ids::chunk_bytes_max;
 pub use self::ids::{EarlierKey, IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
 #[doc(hidden)]
 pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
@@ -450,6 +450,7 @@ impl Applied {
                 }
                 Verdict::Completed(_)
                 | Verdict::Conflict
+                | Verdict::PossibleRetry
                 | Verdict::Expired
                 | Verdict::Busy
                 | Verdict::NotListed => None,

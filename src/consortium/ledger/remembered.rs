@@ -9,6 +9,7 @@ use consortium_crypto::PublicKey;
 use consortium_machine::mutants::{self, Mutant};
 
 use super::Ledger;
+use super::ids::{IdUse, ReplacedKeys};
 use super::memory::Entry;
 use crate::{Answer, Verdict};
 
@@ -76,6 +77,11 @@ impl Ledger {
         let is_inherited = self.inherited.get(&name).is_some_and(|last| *last > height);
         if expiry <= height || expiry > most || is_inherited {
             return Some(Verdict::Expired);
+        }
+
+        if is_alone && before.is_none() {
+            let id_use = self.id_use(client, transaction, &mut ReplacedKeys::default());
+            return (id_use == IdUse::PossibleRetry).then_some(Verdict::PossibleRetry);
         }
 
         let is_taken = before.is_some_and(|entry| !is_same && entry.expiry > height);

@@ -13,7 +13,7 @@ use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
 
 use super::super::lookup::Lookup;
-use super::ids::{IdRoom, is_marked};
+use super::ids::{IdRoom, IdUse, NamedWrite, ReplacedKeys};
 use super::memory::ClientMemory;
 use super::memory_shares::MemoryRoom;
 use super::{Ledger, Name};
@@ -31,6 +31,8 @@ pub(super) enum Fate {
     Completed(u32),
     /// The client has used this sequence number for a different operation.
     Conflict,
+    /// Another key with the client's name has executed the same operation.
+    PossibleRetry,
     /// The expiry height has passed or is too far ahead.
     Expired,
     /// There is no room to remember the transaction or its id.
@@ -56,6 +58,8 @@ pub(super) struct Fresh {
     pub(super) operation: Bytes,
     /// The account that pays for the transaction's id, if one is to be recorded.
     pub(super) id_account: Option<u32>,
+    /// What is remembered under the signer's name if the transaction has an id and succeeds.
+    pub(super) named_write: Option<NamedWrite>,
 }
 
 /// The decisions for all transactions of a block.
@@ -106,6 +110,7 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
     let mut block = BlockJudge {
         room: has_quotas.then(|| MemoryRoom::new(ledger, count)),
         id_room: None,
+        replaced: ReplacedKeys::default(),
         count,
         ledger,
         height,
@@ -154,6 +159,7 @@ struct BlockJudge<'a> {
     room: Option<MemoryRoom<'a>>,
     /// The room for ids, which is measured when the first one needs it.
     id_room: Option<IdRoom>,
+    replaced: ReplacedKeys,
     /// The number of transactions in the block.
     count: usize,
     /// A number for each client in this block, which is quicker to hash than its key.
@@ -245,6 +251,7 @@ impl<'a> BlockJudge<'a> {
 
         let ledger = self.ledger;
         let mut id_account = None;
+        let mut named_write = None;
         if context.is_alone {
             if let Some(record) = ledger.ids.agreed(&name) {
                 let Some(completed) = record.completed(digest) else {
@@ -254,11 +261,14 @@ impl<'a> BlockJudge<'a> {
                 return Fate::Completed(self.judgement.completed.len() as u32 - 1);
             }
 
+            let id_use = ledger.id_use(&name.0, &transaction, &mut self.replaced);
+            if id_use == IdUse::PossibleRetry {
+                return Fate::PossibleRetry;
+            }
+
             // A key that cannot write needs no protection, and must not use up its member's room.
             let limit = || ledger.register.write_limit(&name.0);
-            if is_marked(&transaction, &ledger.parameters)
-                && !limit().is_some_and(WriteLimit::is_read_only)
-            {
+            if id_use == IdUse::New && !limit().is_some_and(WriteLimit::is_read_only) {
                 let room = self
                     .id_room
                     .get_or_insert_with(|| IdRoom::new(ledger, self.count));
@@ -266,6 +276,7 @@ impl<'a> BlockJudge<'a> {
                 if id_account.is_none() && ledger.rules_in_effect().has(Feature::LastingIds) {
                     return Fate::Busy;
                 }
+                named_write = ledger.named_write(&name.0, &digest);
             }
         }
 
@@ -287,6 +298,7 @@ impl<'a> BlockJudge<'a> {
             expiry,
             operation: transaction.operation,
             id_account,
+            named_write,
         });
         Fate::Executes
     }

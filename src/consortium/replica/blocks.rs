@@ -298,10 +298,10 @@ impl Consortium {
         let body = &applied.block.body;
         let batches = self.digests_of(body.batches());
         let transactions = applied.answers.len();
-        let has_busy = applied
+        let may_be_resent = applied
             .answers
             .iter()
-            .any(|answer| answer.verdict == Verdict::Busy);
+            .any(|answer| matches!(answer.verdict, Verdict::Busy | Verdict::PossibleRetry));
         let bytes = body.batches().map(|batch| self.pool.bytes_of(batch)).sum();
 
         if let Some(gate) = &mut self.gate {
@@ -336,7 +336,7 @@ impl Consortium {
         let extra_work = std::mem::take(&mut self.extra_work);
         self.pool.charge(self.began_at..now, &batches, &extra_work);
 
-        let resent = if has_busy {
+        let resent = if may_be_resent {
             self.pool.commit_busy(self.chain.ledger(), &batches)
         } else {
             self.pool.commit(height, &batches);

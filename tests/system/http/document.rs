@@ -22,7 +22,7 @@ use super::*;
 const ADDRESS: &str = "https://door/openapi.json";
 
 /// Responses that only other tests provoke, because they need a fault, a limit or a rulebook.
-const BEYOND: [&str; 19] = [
+const BEYOND: [&str; 20] = [
     "already_executed",
     "already_rejected",
     "behind",
@@ -31,6 +31,7 @@ const BEYOND: [&str; 19] = [
     "closing",
     "failed",
     "forbidden",
+    "id_in_use",
     "not_listed",
     "not_ready",
     "private_field",

@@ -3,6 +3,7 @@
 //! `src/consortium/FORMATS.md` specifies the bytes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consortium_blocks::{NAME_BYTES_MAX, is_name};
 use consortium_committee::Height;
@@ -16,8 +17,9 @@ use crate::ledger::Name;
 /// database rewrites it, so chunks are small.
 pub(super) const CHUNK_RECORDS: usize = 1_024;
 const RECORD_BYTES: usize = 24;
-/// The size of the longest encoding of a chunk, in which every record has its own account.
-pub(crate) const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
+const WRITE_BYTES: usize = 12;
+/// The size of the longest chunk without named writes, in which every record has its own account.
+const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
 
 /// The most inherited keys in a chunk.
 pub(super) const CHUNK_KEYS: usize = 128;
@@ -36,6 +38,14 @@ const INHERITED_ACCOUNT: Account = u32::MAX - 1;
 /// The first 96 bits of the hash of a transaction's name. To block one of a billion predictable ids
 /// of another client, an attacker would have to try about 2^66 names.
 pub(super) type Fingerprint = [u8; 12];
+
+/// Returns a bound on the size of each of `chunks`, which stays the same while they fill.
+pub(crate) fn chunk_bytes_max(chunks: &[Arc<IdChunk>]) -> usize {
+    if chunks.iter().all(|chunk| chunk.writes.is_empty()) {
+        return CHUNK_BYTES_MAX;
+    }
+    CHUNK_BYTES_MAX + CHUNK_RECORDS * WRITE_BYTES
+}
 
 /// Returns the fingerprint of a client's key and sequence number.
 pub(super) fn fingerprint((client, sequence): &Name) -> Fingerprint {
@@ -83,6 +93,31 @@ impl IdRecord {
     }
 }
 
+/// A successful write with an id, as it is remembered under its signer's name from format 6.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) struct NamedWrite {
+    /// A hash of the operation and the name. A collision only makes a signer confirm its write.
+    pub(super) content: [u8; 8],
+    /// A hash of the key, which is compared only with the other keys of the same name.
+    pub(super) key: [u8; 4],
+}
+
+impl NamedWrite {
+    pub(super) fn new(name: &str, key: &PublicKey, operation: &Digest) -> Self {
+        let mut content = Hasher::new(Domain::Operation);
+        content.update(b"write\0").update(operation.as_bytes());
+        content.update(name.as_bytes());
+
+        let mut signer = Hasher::new(Domain::Operation);
+        signer.update(b"key\0").update(key.as_bytes());
+
+        Self {
+            content: prefix(&content.finish().0),
+            key: prefix(&signer.finish().0),
+        }
+    }
+}
+
 /// A key that had a name on a predecessor ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InheritedKey {
@@ -127,6 +162,8 @@ pub struct IdChunk {
     /// The number of records for which each account pays.
     pub(super) accounts: BTreeMap<Account, u32>,
     pub(super) records: Vec<IdRecord>,
+    /// There is at most one for each record.
+    pub(super) writes: Vec<NamedWrite>,
     /// A chunk has either records or keys.
     pub(super) keys: Vec<InheritedKey>,
 }
@@ -139,6 +176,7 @@ impl IdChunk {
             due: None,
             accounts: BTreeMap::new(),
             records: Vec::new(),
+            writes: Vec::new(),
             keys: Vec::new(),
         }
     }
@@ -163,6 +201,7 @@ impl IdChunk {
         Self {
             accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
             records: records.collect(),
+            writes: self.writes.clone(),
             keys: Vec::new(),
             ..*self
         }
@@ -176,13 +215,14 @@ impl IdChunk {
     /// Returns the encoding, which is also what a state digest covers.
     pub fn to_bytes(&self) -> Vec<u8> {
         let size = 28 + 8 * self.accounts.len() + RECORD_BYTES * self.records.len();
-        let mut bytes = Vec::with_capacity(size);
+        let mut bytes = Vec::with_capacity(size + WRITE_BYTES * self.writes.len());
 
         for number in [self.number, self.last_us, self.due.unwrap_or_default().0] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
 
-        bytes.extend_from_slice(&(self.accounts.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(&(self.accounts.len() as u16).to_le_bytes());
+        bytes.extend_from_slice(&(self.writes.len() as u16).to_le_bytes());
         for (account, count) in &self.accounts {
             bytes.extend_from_slice(&account.to_le_bytes());
             bytes.extend_from_slice(&count.to_le_bytes());
@@ -193,6 +233,10 @@ impl IdChunk {
             bytes.extend_from_slice(&record.operation);
             bytes.extend_from_slice(&record.height);
             bytes.extend_from_slice(&record.code);
+        }
+        for write in &self.writes {
+            bytes.extend_from_slice(&write.content);
+            bytes.extend_from_slice(&write.key);
         }
 
         if self.records.is_empty() {
@@ -217,8 +261,11 @@ impl IdChunk {
         chunk.last_us = reader.u64().ok()?;
         chunk.due = Some(Height(reader.u64().ok()?)).filter(|due| due.0 > 0);
 
+        let accounts = u16::from_le_bytes(reader.array().ok()?);
+        let writes = usize::from(u16::from_le_bytes(reader.array().ok()?));
+
         let mut total = 0;
-        for _ in 0..reader.u32().ok()? {
+        for _ in 0..accounts {
             let account = reader.u32().ok()?;
             let count = reader.u32().ok()?;
             let is_sorted = chunk.accounts.keys().next_back() < Some(&account);
@@ -237,6 +284,17 @@ impl IdChunk {
                 operation: reader.array().ok()?,
                 height: reader.array().ok()?,
                 code: reader.array().ok()?,
+            });
+        }
+
+        if writes > total {
+            return None;
+        }
+        chunk.writes.reserve_exact(writes);
+        for _ in 0..writes {
+            chunk.writes.push(NamedWrite {
+                content: reader.array().ok()?,
+                key: reader.array().ok()?,
             });
         }
 

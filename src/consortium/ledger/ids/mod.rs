@@ -10,7 +10,8 @@
 //! the earlier blocks that this member has applied. What those formats compute cannot change, so
 //! it only lets a member answer a retry instead of ordering it.
 //!
-//! An id belongs to a key. The module `names` lets it protect the next key with the same name too.
+//! An id is recorded under its key. The modules `names` and `twins` make it protect the other keys
+//! with the same name too.
 //!
 //! Invariants:
 //! - From format 4, a marked transaction of a key that may write is recorded or does not execute.
@@ -27,6 +28,8 @@ mod chunk;
 mod names;
 mod room;
 mod table;
+mod twin_index;
+mod twins;
 
 use std::sync::Arc;
 
@@ -35,14 +38,16 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_membership::register::is_own;
 
-pub(crate) use self::chunk::CHUNK_BYTES_MAX;
 pub use self::chunk::IdChunk;
+pub(super) use self::chunk::NamedWrite;
+pub(crate) use self::chunk::chunk_bytes_max;
 use self::chunk::{HELD, IdRecord};
 pub use self::names::EarlierKey;
 pub(super) use self::names::ReplacedKeys;
 pub(super) use self::room::IdRoom;
 pub use self::room::{id_shares, ids_limit};
-use self::table::IdTable;
+use self::table::{IdTable, NewId};
+pub(super) use self::twins::IdUse;
 use super::{Ledger, Name, RestoreError, UnderWay};
 use crate::contract::{Completed, Executed, Verdict};
 
@@ -61,6 +66,10 @@ const STEP_BLOCKS_MAX: u64 = 1_000;
 /// the ledger's expiries are too short for a mark, and no transaction counts as having an id.
 pub fn id_step_blocks(parameters: &Parameters) -> u64 {
     (u64::from(parameters.expiry_blocks_max) / 20).clamp(1, STEP_BLOCKS_MAX)
+}
+
+fn grace_blocks(parameters: &Parameters) -> u64 {
+    GRACE_BLOCKS.min(parameters.expiry_blocks_max.into())
 }
 
 /// Returns whether `transaction`, which was signed alone, is marked as having an id. The ledger's
@@ -201,7 +210,7 @@ impl Ledger {
 
     /// Ages both tables, and records the ids of `block`, whose results are `executed`.
     pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
-        let grace_blocks = GRACE_BLOCKS.min(self.parameters.expiry_blocks_max.into());
+        let grace_blocks = grace_blocks(&self.parameters);
         let holds_chunks = self.rules_in_effect().has(Feature::StableIds);
         let Ids { agreed, local } = &mut self.ids;
         let mut changes = Vec::new();
@@ -218,7 +227,16 @@ impl Ledger {
 
         let records = block.judgement.fresh.iter().zip(executed);
         let records = records.filter_map(|(fresh, executed)| {
-            Some((fresh.id_account?, IdRecord::new(&fresh.name, executed)))
+            let has_succeeded = executed.outcome.code == 0;
+            Some(NewId {
+                account: fresh.id_account?,
+                record: IdRecord::new(&fresh.name, executed),
+                write: if has_succeeded {
+                    fresh.named_write
+                } else {
+                    None
+                },
+            })
         });
 
         if self.register.rules_in_effect().has(Feature::LastingIds) {

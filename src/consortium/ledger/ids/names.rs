@@ -8,6 +8,7 @@
 //! From format 5, the ledger makes that lookup reliable in two ways. It rejects the further ids of
 //! a *replaced* key, whose name has passed to another key, so an attempt that the lookup did not
 //! find can never take effect. And a successor ledger inherits the keys of all names with its ids.
+//! From format 6, `twins` also stops a retry whose signer has not made that lookup.
 //!
 //! Invariants:
 //! - From format 5, no transaction of a replaced key reaches the application if it has an id.
@@ -38,7 +39,7 @@ pub struct EarlierKey {
     pub key: PublicKey,
     /// The height at which it lost the name, or 0 if it had the name on a predecessor ledger.
     pub until: Height,
-    /// Whether the ledger still promises any id from before that height, of whichever key.
+    /// Whether the ledger still promises any key's id from before this one was replaced.
     pub may_have_ids: bool,
 }
 
@@ -100,13 +101,21 @@ impl Ledger {
             .iter()
             .rev()
             .filter(|holder| seen.insert(holder.key));
-        let earlier = distinct.map(|holder| EarlierKey {
-            key: *holder.key,
-            until: holder.until,
-            may_have_ids: holder.until == Height(0)
-                || oldest.is_some_and(|oldest| oldest <= holder.until),
-        });
-        earlier.take(EARLIER_KEYS_MAX).collect()
+
+        // A revoked key can go on using ids until the next one gets its name.
+        let named = self.register.current_name(key);
+        let mut replaced_by = named.map_or(Height(0), |named| named.since);
+        let mut earlier = Vec::new();
+        for holder in distinct.take(EARLIER_KEYS_MAX) {
+            earlier.push(EarlierKey {
+                key: *holder.key,
+                until: holder.until,
+                may_have_ids: holder.until == Height(0)
+                    || oldest.is_some_and(|oldest| oldest <= replaced_by.max(holder.until)),
+            });
+            replaced_by = holder.until;
+        }
+        earlier
     }
 
     /// Returns the keys that had the name of `key` before it on a predecessor ledger. A client has

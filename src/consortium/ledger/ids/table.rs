@@ -22,8 +22,10 @@ use std::sync::Arc;
 use consortium_committee::Height;
 
 use super::chunk::{
-    Account, CHUNK_RECORDS, Fingerprint, HELD, IdChunk, IdRecord, InheritedKey, fingerprint,
+    Account, CHUNK_RECORDS, Fingerprint, HELD, IdChunk, IdRecord, InheritedKey, NamedWrite,
+    fingerprint,
 };
+use super::twin_index::TwinIndex;
 use super::{IdChange, IdScope, LIFETIME_US, PROMISED_US};
 use crate::ledger::Name;
 use crate::lookup::Finder;
@@ -36,11 +38,19 @@ const CHUNKS_PER_BLOCK: usize = 16;
 /// records than that.
 type Position = u32;
 
+/// What a block adds to a table for one transaction.
+pub(super) struct NewId {
+    pub(super) account: Account,
+    pub(super) record: IdRecord,
+    pub(super) write: Option<NamedWrite>,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct IdTable {
     scope: IdScope,
     chunks: VecDeque<Arc<IdChunk>>,
     index: Finder<Position>,
+    twins: TwinIndex,
     /// The chunks of inherited keys that are still promised.
     key_chunks: VecDeque<Arc<IdChunk>>,
     /// The number of records for which each account pays. No count is zero. A chunk that is due is
@@ -56,8 +66,16 @@ fn position(chunk: &IdChunk, offset: usize) -> Position {
 }
 
 fn record_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdRecord {
+    &chunk_at(chunks, at).records[at as usize % CHUNK_RECORDS]
+}
+
+fn write_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> NamedWrite {
+    chunk_at(chunks, at).writes[at as usize % CHUNK_RECORDS]
+}
+
+fn chunk_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdChunk {
     let distance = at.wrapping_sub(position(&chunks[0], 0)) as usize;
-    &chunks[distance / CHUNK_RECORDS].records[distance % CHUNK_RECORDS]
+    &chunks[distance / CHUNK_RECORDS]
 }
 
 impl IdTable {
@@ -66,6 +84,7 @@ impl IdTable {
             scope,
             chunks: VecDeque::new(),
             index: Finder::default(),
+            twins: TwinIndex::default(),
             key_chunks: VecDeque::new(),
             accounts: BTreeMap::new(),
             len: 0,
@@ -99,6 +118,9 @@ impl IdTable {
                 }
                 table.add_to_index(position(&chunk, offset));
             }
+            for offset in 0..chunk.writes.len() {
+                table.add_to_twins(position(&chunk, offset));
+            }
 
             if chunk.due.is_none() {
                 for (account, count) in &chunk.accounts {
@@ -123,7 +145,7 @@ impl IdTable {
     }
 
     /// Returns the keys of predecessor ledgers, in the order in which they lost their names.
-    pub(super) fn inherited_keys(&self) -> impl Iterator<Item = &InheritedKey> {
+    pub(super) fn inherited_keys(&self) -> impl DoubleEndedIterator<Item = &InheritedKey> {
         self.key_chunks.iter().flat_map(|chunk| &chunk.keys)
     }
 
@@ -150,6 +172,16 @@ impl IdTable {
         Some(*record_at(&self.chunks, at))
     }
 
+    /// Returns the newest chunk in which another key has the name and the operation of `write`.
+    pub(super) fn chunk_of_twin(&self, write: NamedWrite) -> Option<&IdChunk> {
+        let twin = self.twins.find(write, |at| write_at(&self.chunks, at))?;
+        Some(chunk_at(&self.chunks, twin))
+    }
+
+    fn add_to_twins(&mut self, at: Position) {
+        self.twins.insert(at, |at| write_at(&self.chunks, at));
+    }
+
     fn add_to_index(&mut self, at: Position) {
         self.index.insert(at, |at| record_at(&self.chunks, at).name);
         self.len += 1;
@@ -159,12 +191,17 @@ impl IdTable {
     /// first record, which happens if a retry executes again before format 4.
     pub(super) fn append(
         &mut self,
-        records: impl Iterator<Item = (Account, IdRecord)>,
+        records: impl Iterator<Item = NewId>,
         now_us: u64,
         changes: &mut Vec<IdChange>,
     ) {
         let mut first_changed = None;
-        for (account, record) in records {
+        for NewId {
+            account,
+            record,
+            write,
+        } in records
+        {
             if self.find(record.name).is_some() {
                 continue;
             }
@@ -182,15 +219,21 @@ impl IdTable {
             first_changed.get_or_insert(last);
             let chunk = Arc::make_mut(&mut self.chunks[last]);
             let at = position(chunk, chunk.records.len());
+            let write_position = position(chunk, chunk.writes.len());
             chunk.records.push(record);
+            chunk.writes.extend(write);
             if chunk.records.len() == CHUNK_RECORDS {
                 chunk.records.shrink_to_fit();
+                chunk.writes.shrink_to_fit();
             }
             chunk.last_us = now_us;
 
             *chunk.accounts.entry(account).or_default() += 1;
             *self.accounts.entry(account).or_default() += 1;
             self.add_to_index(at);
+            if write.is_some() {
+                self.add_to_twins(write_position);
+            }
         }
 
         if let Some(first) = first_changed {
@@ -255,11 +298,17 @@ impl IdTable {
 
     /// Forgets the chunks that became due below `height`.
     pub(super) fn drop_due_before(&mut self, height: Height, changes: &mut Vec<IdChange>) {
-        let is_over = |chunk: &mut Arc<IdChunk>| chunk.due.is_some_and(|due| due < height);
+        let is_over = |chunk: &Arc<IdChunk>| chunk.due.is_some_and(|due| due < height);
         for _ in 0..CHUNKS_PER_BLOCK {
-            let Some(chunk) = self.chunks.pop_front_if(is_over) else {
+            let Some(chunk) = self.chunks.front().cloned().filter(is_over) else {
                 return;
             };
+            for offset in 0..chunk.writes.len() {
+                let oldest = position(&chunk, offset);
+                self.twins.remove(oldest, |at| write_at(&self.chunks, at));
+            }
+
+            self.chunks.pop_front();
             if let Some(next) = self.chunks.front() {
                 let step = next.number.wrapping_sub(chunk.number);
                 assert_eq!(step, 1, "chunks must have consecutive numbers");

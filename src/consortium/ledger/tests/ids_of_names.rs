@@ -6,9 +6,9 @@ use super::ids::Run;
 use super::own::secret;
 use super::*;
 
-const OLD: u8 = 50;
-const NEW: u8 = 51;
-const NEWEST: u8 = 52;
+pub(super) const OLD: u8 = 50;
+pub(super) const NEW: u8 = 51;
+pub(super) const NEWEST: u8 = 52;
 const REPLACED: u16 = LimitRefusal::Replaced.code();
 const NONE: [u8; 0] = [];
 
@@ -21,28 +21,28 @@ impl Run {
     }
 
     /// Executes a new id of `key`, and returns its code.
-    fn code(&mut self, key: u8, id: u64) -> u16 {
+    pub(super) fn code(&mut self, key: u8, id: u64) -> u16 {
         let applied = self.apply(vec![self.with_id(key, id, "x")]);
         assert_eq!(kinds(&applied), ["executed"]);
         told(&applied.answers[0]).outcome.code
     }
 
-    fn consent(&self, member: u8, key: u8) -> Consent {
+    pub(super) fn consent(&self, member: u8, key: u8) -> Consent {
         let member = format!("member-{member}");
         Consent::make(&self.ledger.tip().chain, &member, "shop", &secret(key))
     }
 
     /// Registers `key` as the client `shop` of `member`.
-    fn add(&mut self, member: u8, key: u8) {
+    pub(super) fn add(&mut self, member: u8, key: u8) {
         let act = Act::ListClient("shop".into(), self.consent(member, key));
         assert_eq!(self.act(member, act), 0);
     }
 
-    fn revoke(&mut self, member: u8) {
+    pub(super) fn revoke(&mut self, member: u8) {
         assert_eq!(self.act(member, Act::StrikeClient("shop".into())), 0);
     }
 
-    fn replace(&mut self, member: u8, key: u8) {
+    pub(super) fn replace(&mut self, member: u8, key: u8) {
         self.revoke(member);
         self.add(member, key);
     }
@@ -61,7 +61,7 @@ impl Run {
 }
 
 /// Returns a ledger on which [`OLD`] has executed the id 1 as a client of member 0.
-fn after_first_attempt(version: u8) -> Run {
+pub(super) fn after_first_attempt(version: u8) -> Run {
     let mut run = Run::new(version);
     run.add(0, OLD);
     assert_eq!(run.send(OLD, 1, "open"), "executed");
@@ -115,7 +115,7 @@ fn the_switch_to_format_5_protects_the_ids_and_keys_from_before_it() {
 
 #[test]
 fn only_a_probe_is_answered_from_the_ids_of_an_earlier_key() {
-    for version in [4, 5] {
+    for version in [4, 5, 6] {
         let mut run = after_first_attempt(version);
         assert_eq!(run.probe(NEW, 1, "open"), None);
         run.replace(0, NEW);
@@ -142,6 +142,17 @@ fn an_earlier_key_may_have_ids_until_their_grace_period_begins() {
         let earlier = run.ledger.earlier_keys(&secret(NEW).public());
         assert_eq!(earlier[0].may_have_ids, expected, "{hours} hours later");
     }
+}
+
+#[test]
+fn a_key_may_have_ids_from_between_its_revocation_and_its_replacement() {
+    let mut run = Run::new(6);
+    run.add(0, OLD);
+    run.revoke(0);
+    assert_eq!(run.code(OLD, 1), 0);
+
+    run.add(0, NEW);
+    assert!(run.ledger.earlier_keys(&secret(NEW).public())[0].may_have_ids);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod own;
 mod shares;
 mod signers;
 mod snapshot_sizes;
+mod twins;
 mod upgrade;
 mod views;
 
@@ -113,6 +114,7 @@ fn kinds(applied: &Applied) -> Vec<&'static str> {
         Verdict::Repeated(_) => "repeated",
         Verdict::Completed(_) => "completed",
         Verdict::Conflict => "conflict",
+        Verdict::PossibleRetry => "possible retry",
         Verdict::Expired => "expired",
         Verdict::Busy => "busy",
         Verdict::NotListed => "not listed",
@@ -125,6 +127,7 @@ fn told(answer: &Answer) -> &Executed {
         Verdict::Executed(executed) | Verdict::Repeated(executed) => executed,
         Verdict::Completed(_)
         | Verdict::Conflict
+        | Verdict::PossibleRetry
         | Verdict::Expired
         | Verdict::Busy
         | Verdict::NotListed => {

@@ -215,7 +215,7 @@ impl Oracle {
                         || first.is_some_and(|first| describes(completed, first))
                 }
                 Verdict::Executed(_) | Verdict::Busy | Verdict::NotListed => false,
-                Verdict::Conflict | Verdict::Expired => true,
+                Verdict::Conflict | Verdict::PossibleRetry | Verdict::Expired => true,
             };
             if !is_right {
                 let what = format!("member {member} remembers {answer:?} instead of {first:?}");
@@ -460,7 +460,7 @@ impl Oracle {
                 "the transaction was rejected because its client is not registered, but this \
                  ledger accepts all clients",
             ),
-            Verdict::Conflict | Verdict::Busy => Ok(()),
+            Verdict::Conflict | Verdict::PossibleRetry | Verdict::Busy => Ok(()),
         }
     }
 

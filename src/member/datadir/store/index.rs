@@ -136,6 +136,7 @@ pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
             Verdict::Repeated(executed) => (executed, None),
             Verdict::Completed(_)
             | Verdict::Conflict
+            | Verdict::PossibleRetry
             | Verdict::Expired
             | Verdict::Busy
             | Verdict::NotListed => continue,

@@ -157,6 +157,11 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
                 })
             }
             Settled::Answered(Verdict::Conflict, _) => refused(Refusal::Conflict),
+            Settled::Answered(Verdict::PossibleRetry, _) => api::Settled::Refused(api::Refused {
+                client,
+                sequence,
+                error: super::former_keys::possible_retry(),
+            }),
             Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
                 reason: "the transaction's expiry height has passed or is too far ahead".into(),
             }),

@@ -5,21 +5,24 @@
 //! from `GET /v1/former-keys/{client}`. A key is listed only while it may have ids, because those
 //! lookups slow down the client's writes.
 
-use consortium_api::{self as api, Answers, FormerKey, FormerKeys, Refusal};
+use consortium_api::{self as api, Answers, FormerKey, FormerKeys, Problem, Refusal, Wait};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::PublicKey;
+use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::store::proofs::LookupError;
 use consortium_replica::{Completed, Verdict};
 
 use super::block_readers::TRANSACTIONS;
 use super::host::refusal;
+use super::readiness::refuse_if_removed;
 use super::{answers, late_retries, retention, signed_operations};
 use crate::handle::{Handle, Parts};
 use crate::threads::messages::ToReplica;
 
 /// How long a key is listed at least, in block time. It may have used ids after it lost its name.
 const LISTED_US: u64 = 25 * 3_600 * 1_000_000;
+
+const ID_IN_USE: &str = "id_in_use";
 
 /// Returns the keys that have recently had the name that `key` has now.
 pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Refusal> {
@@ -61,9 +64,66 @@ fn is_recent(parts: &Parts, height: Height) -> Result<bool, LookupError> {
     Ok(time_us.is_none_or(|time_us| tip.timestamp_us.saturating_sub(time_us) < LISTED_US))
 }
 
+/// Returns the error for [`Verdict::PossibleRetry`]. Its status is not 409, because Rust clients
+/// take that for a conflict, after which a caller would choose a new id.
+pub(super) fn possible_retry() -> Problem {
+    let message = "another key with this signer's name has executed the same operation, perhaps \
+                   with this id, so nothing more was written";
+    let help = "If this is a retry, the write has succeeded. If it is a second write, submit it \
+                with the same id from a client that supports format 6, or else without an id.";
+    Problem::new(410, ID_IN_USE, message, help)
+}
+
+/// Submits what this member has signed for a caller, unless a former key has executed `id`. With
+/// the signer's `key`, it also confirms a write that the ledger cannot tell from a retry.
+pub(super) async fn submit(
+    handle: &Handle,
+    key: Option<&SecretKey>,
+    group: SignedGroup,
+    id: Option<String>,
+    wait: Wait,
+) -> Result<Answers, Refusal> {
+    refuse_if_removed(&handle.parts)?;
+    let Some(id) = id else {
+        return api::Host::submit(handle, group, wait).await;
+    };
+    if let Some(first) = earlier_answer(handle, &group, &id).await? {
+        return Ok(first);
+    }
+
+    let answers = api::Host::submit(handle, group.clone(), wait).await?;
+    let is_possible_retry = matches!(
+        &answers.transactions[..],
+        [api::Settled::Refused(refused)] if refused.error.code == ID_IN_USE
+    );
+    if !is_possible_retry {
+        return Ok(answers);
+    }
+
+    // The name may have changed hands since the first lookup.
+    if let Some(first) = earlier_answer(handle, &group, &id).await? {
+        return Ok(first);
+    }
+
+    // A full list may lack the key that has used the id.
+    let is_complete = of(handle, group.client).await?.keys.len() < FormerKeys::KEYS_MAX;
+    let genesis = &handle.parts.who.genesis;
+    let bounds = genesis.parameters.bounds();
+    let refused = group.transactions(&bounds).into_iter().flatten().next();
+    if is_complete
+        && let Some(key) = key
+        && let Some(mut transaction) = refused
+    {
+        transaction.expiry = transaction.expiry.minus(1);
+        let confirmed = SignedGroup::sign(&genesis.chain(), key, &[transaction]);
+        return api::Host::submit(handle, confirmed, wait).await;
+    }
+    Ok(answers)
+}
+
 /// Answers `group`, which this member has signed for a caller, if a former key of the signer's
 /// name has executed `id`. The group must then not be submitted.
-pub(super) async fn earlier_answer(
+async fn earlier_answer(
     handle: &Handle,
     group: &SignedGroup,
     id: &str,

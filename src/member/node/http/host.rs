@@ -101,7 +101,8 @@ impl api::Host for Handle {
     fn submit_operation(&self, operation: api::Operation, wait: Wait) -> Answer<'_, Answers> {
         Box::pin(async move {
             let group = sign(&self.parts, &operation)?;
-            self.submit_for_caller(group, operation.id, wait).await
+            let key = self.parts.who.client.as_ref();
+            former_keys::submit(self, key, group, operation.id, wait).await
         })
     }
 
@@ -111,15 +112,17 @@ impl api::Host for Handle {
         id: Option<String>,
         wait: Wait,
     ) -> Answer<'_, Answers> {
-        Box::pin(async move {
-            refuse_if_removed(&self.parts)?;
-            if let Some(id) = id
-                && let Some(answers) = former_keys::earlier_answer(self, &group, &id).await?
-            {
-                return Ok(answers);
-            }
-            api::Host::submit(self, group, wait).await
-        })
+        Box::pin(former_keys::submit(self, None, group, id, wait))
+    }
+
+    fn submit_as<'a>(
+        &'a self,
+        key: &'a SecretKey,
+        group: SignedGroup,
+        id: Option<String>,
+        wait: Wait,
+    ) -> Answer<'a, Answers> {
+        Box::pin(former_keys::submit(self, Some(key), group, id, wait))
     }
 
     fn sign_as(

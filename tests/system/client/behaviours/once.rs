@@ -42,6 +42,7 @@ fn all_clients_behave_alike_with_four_members() {
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
         members_of_an_earlier_release_do_not_hide_a_former_key,
+        a_new_key_can_repeat_an_operation_with_another_id,
     ]);
 }
 
@@ -403,6 +404,26 @@ fn an_attempt_in_flight_cannot_execute_after_its_key_was_replaced(scene: &mut Sc
     assert_eq!(result["code_name"], "replaced", "{response}");
     scene.settle();
     assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
+}
+
+/// The ledger cannot tell the second write from a retry, so the client has to confirm it.
+fn a_new_key_can_repeat_an_operation_with_another_id(scene: &mut Scene<'_>) {
+    let key = scene.key("twin");
+    let first = with_id(put(&key, "1"), &scene.key("first-twin"));
+    let second = with_id(put(&key, "1"), &scene.key("second-twin"));
+    scene.sign_as_client_of("member-0", "old-twin");
+    let name = scene.signer.clone();
+    scene.ok(&first);
+
+    scene.sign_as("new-twin");
+    scene.run(&format!("client revoke {name} --as member-0"));
+    scene.run(&format!("client add {name} {} --as member-0", scene.signer));
+    for call in [&second, &first, &second] {
+        scene.ok(call);
+    }
+
+    scene.settle();
+    assert_eq!(scene.ok(&read("history", &key)), json!(["1", "1"]));
 }
 
 fn a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket(scene: &mut Scene<'_>) {
