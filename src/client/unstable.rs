@@ -2,4 +2,6 @@
 
 pub use crate::entries::retries::unless_attempted;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
+#[cfg(feature = "confidential")]
+pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 pub use crate::write::failed_key::rejection_of;

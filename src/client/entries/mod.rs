@@ -86,6 +86,8 @@ use self::records::Depth;
 #[doc(hidden)]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
+pub(crate) use self::records::queued;
+#[cfg(feature = "confidential")]
 #[doc(hidden)]
 pub use self::resumable::Placement;
 use self::source::Origin;

@@ -3,6 +3,7 @@
 //! Most tests have the single member bob, whose named clients play the other parties.
 
 mod drivers;
+mod editions;
 mod exactly_once;
 mod history;
 mod own_objects;

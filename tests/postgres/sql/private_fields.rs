@@ -39,7 +39,7 @@ fn invoice(buyer: &str, more: &str) -> String {
 }
 
 /// Returns whether a file below `dir` contains `text`.
-fn has_text(dir: &Path, text: &str) -> bool {
+pub(super) fn has_text(dir: &Path, text: &str) -> bool {
     fs::read_dir(dir).expect("a directory").any(|entry| {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
@@ -483,6 +483,10 @@ fn an_erasure_that_leaves_versions_of_other_companies_says_so() {
     assert_eq!(rig.settled(), "a|executed|partial");
     let message = rig.local("SELECT message FROM ledger.outbox WHERE id = 'a'");
     assert_says(&message, "only alice can erase");
+
+    rig.alice("forget invoices/1");
+    rig.local("SELECT ledger.forget('b', 'invoices/1')");
+    assert_eq!(rig.settled(), "a|executed|partial\nb|executed|");
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub(super) mod object;
 pub(super) mod open;
 mod pending;
 mod plan;
+pub(crate) mod queued;
 mod request;
 mod rulebooks;
 mod rules;

@@ -10,6 +10,7 @@ use consortium_client::ClientError;
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, Keyring, is_private};
 use consortium_client::entries::{self, Entries, StoredForm};
+use consortium_client::unstable::{QueuedError, QueuedWrite, check_queued_acceptance};
 use consortium_crypto::Digest;
 use serde::Deserialize;
 use serde_json::Value;
@@ -24,7 +25,8 @@ use crate::{Halt, LedgerReader};
 /// The columns of `consortium.requests` that [`Request::of`] reads.
 pub(super) const COLUMNS: &str =
     "sequence, attempt, operation, r.key, value, arguments::text, uuid_send(seed), id, number,
-    state, code, message";
+    state, code, message, CASE WHEN arguments #> '{transaction, rewrite_erased}' = 'true'
+        THEN (date_part('epoch', requested_at) * 1000000)::bigint END";
 
 /// A request that is not settled.
 pub(super) struct Request {
@@ -40,6 +42,8 @@ pub(super) struct Request {
     pub(super) number: i64,
     pub(super) status: Status,
     pub(super) message: Option<String>,
+    /// When it was made, if it has the option `rewrite_erased`.
+    rewrites_erased_before_us: Option<u64>,
 }
 
 /// What has happened to a request so far.
@@ -119,6 +123,17 @@ impl From<entries::Error> for Unsent {
     }
 }
 
+impl From<QueuedError> for Unsent {
+    fn from(error: QueuedError) -> Self {
+        match error {
+            QueuedError::Undeclared(_) => refused("undeclared", error),
+            QueuedError::Erased => refused("erased", error),
+            QueuedError::Mistyped(_) => refused("invalid_record", error),
+            QueuedError::Other(error) => error.into(),
+        }
+    }
+}
+
 /// No message names a field, because the outbox keeps it for longer than a confidential value.
 impl From<FieldError> for Unsent {
     fn from(error: FieldError) -> Self {
@@ -162,6 +177,7 @@ impl Request {
             number: row.get(8),
             status,
             message: row.get(11),
+            rewrites_erased_before_us: row.get::<_, Option<i64>>(12).map(i64::cast_unsigned),
         }
     }
 
@@ -230,6 +246,22 @@ impl Request {
         let new = self.value.as_deref().unwrap_or_default();
         let cas = kv::Operation::CompareAndSet { key, old, new };
         cas.to_bytes().map_err(invalid)
+    }
+
+    /// Returns the write that the client prepares and uploads for this request's `operation`.
+    pub(super) fn queued<'a>(
+        &'a self,
+        operation: Bytes,
+        keyring: &'a Keyring,
+        entries: &'a Entries,
+    ) -> QueuedWrite<'a> {
+        QueuedWrite {
+            entries,
+            keyring,
+            operation,
+            seed: &self.seed,
+            rewrites_erased_before_us: self.rewrites_erased_before_us,
+        }
     }
 
     /// Returns the sequence number of the current attempt.
@@ -359,7 +391,7 @@ async fn accept(
     keyring.check_spaces(&opened).await?;
     if agreement.closed_by.is_none() {
         entries.include(page.height);
-        entries.check_proposed_records(&agreement, &opened).await?;
+        check_queued_acceptance(entries, &agreement, &opened).await?;
         keyring.secure_values(&agreement).await?;
     }
 

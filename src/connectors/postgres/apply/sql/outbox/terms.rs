@@ -40,6 +40,13 @@ struct SetStep {
 /// Reads `given`. The result has no sets if it is an ordinary transaction.
 pub(super) fn read(given: &Value) -> Result<Update, Unsent> {
     let mut ordinary = given.clone();
+    if let Some(parts) = ordinary.as_object_mut()
+        && let Some(option) = parts.remove("rewrite_erased")
+        && !option.is_boolean()
+    {
+        return Err(invalid("rewrite_erased must be true or false"));
+    }
+
     let mut steps = Vec::new();
     if let Some(Value::Array(changes)) = ordinary.get_mut("do") {
         let is_set = |step: &Value| {

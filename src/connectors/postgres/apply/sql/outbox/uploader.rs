@@ -10,9 +10,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::{AgreementState, Operation, Query, record_of_part};
+use consortium_application::records::{AgreementState, Operation, Query};
 use consortium_client::committee::Height;
-use consortium_client::confidential::{ConfidentialError, Keyring, private_keys};
+use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_client::entries::{Entries, StoredForm};
 use consortium_health::{Reading, Task};
 use futures_util::future::join_all;
@@ -143,12 +143,12 @@ async fn check_erasure(entries: &Entries, key: &Bytes) -> Result<Option<Caveat>,
     let parts = Box::pin(entries.parts_to_forget(key)).await;
     let who = match parts.map_err(Unsent::from) {
         Ok(parts) => {
-            let mut parts = parts.unwrap_or_default();
-            parts.other_companies.append(&mut parts.unchecked_companies);
-            if parts.other_companies.is_empty() {
+            let parts = parts.unwrap_or_default();
+            let companies = &parts.pending_companies | &parts.unchecked_companies;
+            if companies.is_empty() {
                 return Ok(None);
             }
-            Vec::from_iter(parts.other_companies).join(", ")
+            Vec::from_iter(companies).join(", ")
         }
         Err(Unsent::Refused(_) | Unsent::Blocked(_)) => "other companies".to_owned(),
         Err(Unsent::Failed(halt)) => return Err(halt),
@@ -202,17 +202,7 @@ async fn upload_one(
         }
     }
 
-    let seed = &request.seed;
-    let mut operation = request.operation(ledger, keyring, entries, 0).await?;
-    let has_parts = private_keys(executed)
-        .iter()
-        .any(|key| record_of_part(key).is_some());
-    if has_parts {
-        entries.include(height);
-        entries.expire_spaces();
-        operation = Box::pin(entries.split_for_outbox(operation, seed, Some(executed))).await?;
-    }
-    Ok(keyring
-        .upload_prepared(operation, seed, executed, height)
-        .await?)
+    let operation = request.operation(ledger, keyring, entries, 0).await?;
+    let write = request.queued(operation, keyring, entries);
+    Ok(write.upload(executed, height).await?)
 }

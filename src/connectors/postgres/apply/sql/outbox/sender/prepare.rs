@@ -1,7 +1,6 @@
 //! Decides whether a request is signed, held back or refused, and which bytes are signed for it.
 
 use bytes::Bytes;
-use consortium_application::records::Condition;
 use consortium_client::committee::Height;
 use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::{self, Content};
@@ -11,8 +10,7 @@ use super::Sender;
 use crate::Halt;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
-    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, refused,
-    transaction_of,
+    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload,
 };
 use crate::apply::sql::{json, problem_of_read};
 
@@ -142,7 +140,7 @@ impl Sender<'_> {
             return Ok(Some(self.keyring.prepare(erasure, &request.seed).await?));
         }
 
-        let mut plain = match expected {
+        let plain = match expected {
             Some(expected) => {
                 let old = self.stored_text_of(request, expected).await?;
                 Bytes::from(request.cas(Some(old.as_bytes()))?)
@@ -154,35 +152,27 @@ impl Sender<'_> {
             }
         };
 
-        if self.has_records(request, &plain).await? {
+        let write = request.queued(plain, self.keyring, &self.entries);
+        let depends = write.dependencies().await?;
+        if depends.reads_records {
             if is_waiting && self.follows_write(request).await.map_err(Unsent::Failed)? {
                 return Ok(None);
             }
-            plain = match self.split(request, plain).await {
-                // A private rule can read another record, which an earlier request may write.
-                Err(Unsent::Refused(_)) if is_waiting => return Ok(None),
-                split => split?,
-            };
+            self.entries.include(Height(self.floor));
         }
-        let prepared = self.keyring.prepare(plain.clone(), &request.seed).await;
 
-        // The client itself compares a value that the members cannot see.
-        let compares =
-            |(_, condition): &(Bytes, Condition)| matches!(condition, Condition::Value(_));
-        if is_waiting
-            && prepared.as_ref() != Ok(&plain)
-            && transaction_of(&plain).conditions.iter().any(compares)
-        {
+        let prepared = write.prepare().await.map_err(Unsent::from);
+        let may_change = match &prepared {
+            // The client itself compares a value that the members cannot see.
+            Ok(prepared) => depends.compares_values && *prepared != write.operation,
+            // A private rule can read another record, which an earlier request may write.
+            Err(Unsent::Refused(_)) => depends.compares_values || depends.reads_records,
+            Err(Unsent::Blocked(_) | Unsent::Failed(_)) => depends.compares_values,
+        };
+        if is_waiting && may_change {
             return Ok(None);
         }
-
-        // The members cannot check what is encrypted or salted. The message has no key, because the
-        // outbox keeps it for longer than a secret one.
         let prepared = prepared?;
-        if prepared != plain {
-            let checked = Box::pin(self.entries.check_secret_values(&plain)).await;
-            checked.map_err(|mismatch| refused("invalid_record", mismatch))?;
-        }
 
         // An upload after a crash could not compute the same values again.
         if reads_records && needs_upload(&prepared) {

@@ -1,14 +1,10 @@
-//! Prepares the requests that concern records with private fields.
-//!
-//! The client splits such a record according to the rulebook that is in effect now, so the tables
-//! and their columns have no say in what is encrypted. It reads the record and checks the private
-//! rules first, which is only right once our earlier requests for that record have executed.
+//! Prepares a request that erases the private fields of a record.
 
 use bytes::Bytes;
 use consortium_api::Wait;
 use consortium_application::records::Operation;
 use consortium_client::committee::Height;
-use consortium_client::confidential::{ConfidentialError, is_private};
+use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries;
 use futures_util::future::try_join_all;
 
@@ -18,25 +14,6 @@ use crate::apply::sql::problem_of_read;
 use crate::halt::plain;
 
 impl Sender<'_> {
-    /// Returns whether `operation` has values for a space with private fields.
-    pub(super) async fn has_records(
-        &self,
-        request: &Request,
-        operation: &Bytes,
-    ) -> Result<bool, Unsent> {
-        if request.key().is_some_and(|key| is_private(key.as_bytes())) {
-            return Ok(false);
-        }
-        Ok(self.entries.needs_split(operation).await?)
-    }
-
-    /// Returns `whole` with public records and parts, which have yet to be encrypted.
-    pub(super) async fn split(&self, request: &Request, whole: Bytes) -> Result<Bytes, Unsent> {
-        self.entries.include(Height(self.floor));
-        let split = self.entries.split_for_outbox(whole, &request.seed, None);
-        Ok(Box::pin(split).await?)
-    }
-
     /// Erases all erasable parts of the record that `request` forgets except one, and returns the
     /// erasure of that one. Returns `None` if the key has no such parts.
     ///
@@ -57,14 +34,15 @@ impl Sender<'_> {
             Err(error) => return Err(error.into()),
         };
 
-        let others = Vec::from_iter(parts.other_companies).join(", ");
         let Some(last) = parts.own.pop_last() else {
+            let others = Vec::from_iter(parts.other_companies).join(", ");
             let why = format!("only {others} can erase the private fields of this record");
             return Err(refused("denied", why));
         };
         try_join_all(parts.own.into_iter().map(|part| self.forget(part))).await?;
 
-        if !others.is_empty() {
+        if !parts.pending_companies.is_empty() {
+            let others = Vec::from_iter(parts.pending_companies).join(", ");
             self.plan.report.warning(&plain(&format!(
                 "some versions of {key} have private fields that only {others} can erase"
             )));
